@@ -1,9 +1,14 @@
 //! One client: its connection, its requests, and what it counts.
 
+use std::cell::RefCell;
 use std::io::{Error, ErrorKind};
+use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+use tokio::time::{Sleep, sleep};
 
 use super::connection::{Connection, Reply};
 use super::failure::Failure;
@@ -44,7 +49,10 @@ pub(super) struct Shared {
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) requests: Requests,
-    pub(super) outcome: Outcome,
+    /// Shared by the clients of a thread.
+    pub(super) outcome: Rc<RefCell<Outcome>>,
+    /// Kept between requests: to postpone a timer costs much less than to start one.
+    timeout: Option<Pin<Box<Sleep>>>,
     member: usize,
     /// The target of a redirect; replaces `member`.
     redirected: Option<Address>,
@@ -102,11 +110,12 @@ impl Shared {
 }
 
 impl Worker {
-    pub(super) fn new(shared: &Arc<Shared>, number: usize) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>, outcome: &Rc<RefCell<Outcome>>, number: usize) -> Self {
         Self {
             shared: Arc::clone(shared),
             requests: Requests::new(&shared.plan, number),
-            outcome: Outcome::default(),
+            outcome: Rc::clone(outcome),
+            timeout: None,
             member: number,
             redirected: None,
             connection: None,
@@ -114,7 +123,7 @@ impl Worker {
     }
 
     /// Send requests until the run is over.
-    pub(super) async fn run(mut self) -> Outcome {
+    pub(super) async fn run(mut self) {
         while let Some(due) = self.shared.next_due().await {
             let result = self
                 .request(|requests, member| requests.next(member))
@@ -122,7 +131,6 @@ impl Worker {
                 .map(drop);
             self.count(due, result).await;
         }
-        self.outcome
     }
 
     /// Write key number `key`, without counting it.
@@ -135,12 +143,12 @@ impl Worker {
     /// Count the result of a request; after a lost connection, wait before the next one.
     pub(super) async fn count(&mut self, due: Instant, result: Result<(), Failure>) {
         match result {
-            Ok(()) => self.outcome.succeed(due.elapsed()),
+            Ok(()) => self.outcome.borrow_mut().succeed(due.elapsed()),
             Err(failure) => {
-                self.outcome.fail(&failure);
+                self.outcome.borrow_mut().fail(&failure);
                 self.shared.failed.fetch_add(1, Ordering::Relaxed);
                 if self.connection.is_none() {
-                    tokio::time::sleep(RECONNECT_AFTER).await;
+                    sleep(RECONNECT_AFTER).await;
                 }
             }
         }
@@ -154,40 +162,48 @@ impl Worker {
     /// The [`Failure`] of the request.
     pub(super) async fn request(
         &mut self,
-        make: impl for<'a> Fn(&'a mut Requests, &Address) -> &'a [u8],
+        make: impl for<'a> Fn(&'a mut Requests, &str) -> &'a [u8],
     ) -> Result<Summary, Failure> {
-        match tokio::time::timeout(RESPONSE_TIMEOUT, self.follow(make)).await {
-            Ok(result) => result,
-            Err(_) => {
+        let timeout = self.timeout.take();
+        let mut timeout = timeout.unwrap_or_else(|| Box::pin(sleep(RESPONSE_TIMEOUT)));
+        timeout
+            .as_mut()
+            .reset((Instant::now() + RESPONSE_TIMEOUT).into());
+        let result = tokio::select! {
+            biased;
+            result = self.follow(make) => result,
+            () = &mut timeout => {
                 self.disconnect();
                 Err(Failure::Timeout)
             }
-        }
+        };
+        self.timeout = Some(timeout);
+        result
     }
 
     async fn follow(
         &mut self,
-        make: impl for<'a> Fn(&'a mut Requests, &Address) -> &'a [u8],
+        make: impl for<'a> Fn(&'a mut Requests, &str) -> &'a [u8],
     ) -> Result<Summary, Failure> {
         for _ in 0..=REDIRECTS_MAX {
-            let member = self.member().clone();
             if !self
                 .connection
                 .as_ref()
                 .is_some_and(|connection| connection.alive)
             {
-                self.connection = match Connection::open(&member, &self.shared.tls).await {
-                    Ok(connection) => Some(connection),
-                    Err(error) => {
-                        self.disconnect();
-                        return Err(Failure::Connect(error.kind()));
-                    }
-                };
+                self.connection =
+                    match Box::pin(Connection::open(self.member(), &self.shared.tls)).await {
+                        Ok(connection) => Some(connection),
+                        Err(error) => {
+                            self.disconnect();
+                            return Err(Failure::Connect(error.kind()));
+                        }
+                    };
             }
             let Some(connection) = self.connection.as_mut() else {
                 break;
             };
-            let request = make(&mut self.requests, &member);
+            let request = make(&mut self.requests, &connection.host);
             let location = match connection.exchange(request).await {
                 Err(error) => {
                     self.disconnect();

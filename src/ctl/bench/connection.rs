@@ -21,6 +21,8 @@ pub(super) struct Connection {
     stream: Stream,
     input: Vec<u8>,
     chunks: Vec<u8>,
+    /// The member, as in the `Host` header.
+    pub(super) host: String,
     /// Whether it can be used for another request.
     pub(super) alive: bool,
 }
@@ -42,8 +44,9 @@ impl Connection {
     pub(super) async fn open(member: &Address, tls: &Connector) -> Result<Self, Error> {
         Ok(Self {
             stream: connect(member, tls, OPTIONS).await?,
-            input: Vec::with_capacity(4096),
+            input: Vec::with_capacity(1280),
             chunks: Vec::new(),
+            host: member.to_string(),
             alive: true,
         })
     }

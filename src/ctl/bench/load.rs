@@ -1,5 +1,7 @@
 //! A run: threads, each with its share of the clients.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -60,13 +62,14 @@ fn run_clients(
 ) -> Result<Outcome, Exit> {
     let runtime = runtime()?;
     let tasks = LocalSet::new();
-    let total = tasks.block_on(&runtime, async {
+    let outcome = Rc::new(RefCell::new(Outcome::default()));
+    tasks.block_on(&runtime, async {
         let mut running = Vec::new();
         for number in clients {
-            let worker = Worker::new(shared, number);
+            let worker = Worker::new(shared, &outcome, number);
             if shared.plan.workload == Workload::Watch {
                 if number == 0 {
-                    let writer = Worker::new(shared, shared.plan.clients);
+                    let writer = Worker::new(shared, &outcome, shared.plan.clients);
                     running.push(tokio::task::spawn_local(watch::write(writer)));
                 }
                 running.push(tokio::task::spawn_local(watch::watch(worker)));
@@ -74,16 +77,13 @@ fn run_clients(
                 running.push(tokio::task::spawn_local(worker.run()));
             }
         }
-        let mut total = Outcome::default();
         for task in running {
-            match task.await {
-                Ok(outcome) => total.merge(outcome),
-                Err(_) => total.fail(&Failure::Panicked),
+            if task.await.is_err() {
+                outcome.borrow_mut().fail(&Failure::Panicked);
             }
         }
-        total
     });
-    Ok(total)
+    Ok(outcome.take())
 }
 
 /// Write every key once.
@@ -94,7 +94,11 @@ fn fill(plan: &Plan, tls: &Connector) -> Result<(), Exit> {
     LocalSet::new().block_on(&runtime, async {
         let mut running = Vec::new();
         for number in 0..CLIENTS.min(plan.keys) {
-            let mut worker = Worker::new(&shared, usize::try_from(number).unwrap_or(0));
+            let mut worker = Worker::new(
+                &shared,
+                &Rc::default(),
+                usize::try_from(number).unwrap_or(0),
+            );
             let keys = (number..plan.keys).step_by(usize::try_from(CLIENTS).unwrap_or(1));
             running.push(tokio::task::spawn_local(async move {
                 for key in keys {

@@ -10,11 +10,10 @@ use super::failure::Failure;
 /// The number of different failures that are counted separately; the others are counted together.
 const FAILURES_MAX: usize = 20;
 
-/// Significant digits of a latency. Two digits keep the histogram of one client at a few kilobytes, and there may
-/// be 20,000 clients.
+/// Significant digits of a latency. Two digits keep a histogram small enough for the cache of a processor.
 const DIGITS: u8 = 2;
 
-/// The result of a client, or of all of them.
+/// The result of the clients of a thread, or of all of them.
 pub(super) struct Outcome {
     /// The latencies of successful responses, in nanoseconds.
     latency: Histogram<u64>,
@@ -56,7 +55,7 @@ impl Outcome {
         *self.failures.entry(failure).or_default() += 1;
     }
 
-    /// Add the counts of another client.
+    /// Add the counts of other clients.
     pub(super) fn merge(&mut self, other: Self) {
         // As for recording: the histogram grows to the range of the other one.
         let _ = self.latency.add(other.latency);

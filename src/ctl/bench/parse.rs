@@ -3,6 +3,8 @@
 
 use std::io::{Error, ErrorKind};
 
+use memchr::{memchr, memchr_iter, memmem};
+
 /// The longest header section that is read; a longer one is an error.
 pub(super) const HEAD_MAX: usize = 64 << 10;
 
@@ -43,26 +45,32 @@ pub(super) enum Body {
 ///
 /// `InvalidData` if it is too long, has no valid status line or no valid length.
 pub(super) fn head(input: &[u8]) -> Result<Option<Head>, Error> {
-    let Some(end) = find(input, b"\r\n\r\n") else {
-        if input.len() > HEAD_MAX {
-            return Err(invalid("header section too long"));
-        }
-        return Ok(None);
+    let mut ends = memchr_iter(b'\n', input).map(|at| at + 1);
+    let incomplete = || match input.len() > HEAD_MAX {
+        true => Err(invalid("header section too long")),
+        false => Ok(None),
     };
-    let (first, fields) = input.split_at(find(input, b"\r\n").unwrap_or(end));
+    let Some(length) = ends.next() else {
+        return incomplete();
+    };
     let mut head = Head {
-        status: status(first)?,
-        length: end + 4,
+        status: status(&input[..length])?,
+        length,
         body: Body::UntilEnd,
-        keep_alive: first.starts_with(b"HTTP/1.1"),
+        keep_alive: input.starts_with(b"HTTP/1.1"),
         location: None,
         index: None,
     };
-    let fields = fields
-        .get(2..end.saturating_sub(first.len()))
-        .unwrap_or_default();
-    for line in fields.split(|byte| *byte == b'\n') {
-        field(&mut head, line.trim_ascii_end())?;
+    loop {
+        let Some(end) = ends.next() else {
+            return incomplete();
+        };
+        let line = &input[head.length..end];
+        head.length = end;
+        if line == b"\r\n" {
+            break;
+        }
+        field(&mut head, line)?;
     }
     if matches!(head.status, 100..200 | 204 | 304) {
         head.body = Body::Fixed(0);
@@ -128,7 +136,7 @@ fn status(line: &[u8]) -> Result<u16, Error> {
 }
 
 fn field(head: &mut Head, line: &[u8]) -> Result<(), Error> {
-    let Some(colon) = line.iter().position(|byte| *byte == b':') else {
+    let Some(colon) = memchr(b':', line) else {
         return Ok(());
     };
     let (name, value) = line.split_at(colon);
@@ -164,7 +172,7 @@ fn decimal(text: &[u8]) -> Option<u64> {
 }
 
 fn find(text: &[u8], what: &[u8]) -> Option<usize> {
-    text.windows(what.len()).position(|window| window == what)
+    memmem::find(text, what)
 }
 
 fn invalid(what: &str) -> Error {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use super::Limit;
 use super::client::Worker;
 use super::failure::Failure;
-use super::outcome::Outcome;
 
 /// The number in the value of a write that is not measured.
 const UNMEASURED: u64 = 0;
@@ -16,13 +15,13 @@ const UNMEASURED: u64 = 0;
 const LAST: u64 = u64::MAX;
 
 /// A watcher: the latency of every event counts from the start of its write, until the last event.
-pub(super) async fn watch(mut worker: Worker) -> Outcome {
+pub(super) async fn watch(mut worker: Worker) {
     let shared = Arc::clone(&worker.shared);
     let mut since = match write_stamp(&mut worker, UNMEASURED).await {
         Ok(index) => index + 1,
         Err(failure) => {
-            worker.outcome.fail(&failure);
-            return worker.outcome;
+            worker.outcome.borrow_mut().fail(&failure);
+            return;
         }
     };
     loop {
@@ -52,11 +51,10 @@ pub(super) async fn watch(mut worker: Worker) -> Outcome {
             }
         }
     }
-    worker.outcome
 }
 
 /// The writer of the watched key. Its own requests are not counted.
-pub(super) async fn write(mut worker: Worker) -> Outcome {
+pub(super) async fn write(mut worker: Worker) {
     let shared = Arc::clone(&worker.shared);
     loop {
         let due = match shared.plan.rate {
@@ -69,7 +67,10 @@ pub(super) async fn write(mut worker: Worker) -> Outcome {
         let stamp = due.saturating_duration_since(shared.start).as_nanos();
         let stamp = u64::try_from(stamp).unwrap_or(LAST).clamp(1, LAST - 1);
         if let Err(failure) = write_stamp(&mut worker, stamp).await {
-            worker.outcome.fail(&Failure::Write(Box::new(failure)));
+            worker
+                .outcome
+                .borrow_mut()
+                .fail(&Failure::Write(Box::new(failure)));
             shared.failed.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -79,9 +80,11 @@ pub(super) async fn write(mut worker: Worker) -> Outcome {
     }
     shared.stop.store(true, Ordering::Relaxed);
     if let Err(failure) = write_stamp(&mut worker, LAST).await {
-        worker.outcome.fail(&Failure::Write(Box::new(failure)));
+        worker
+            .outcome
+            .borrow_mut()
+            .fail(&Failure::Write(Box::new(failure)));
     }
-    worker.outcome
 }
 
 /// The delay of the writer after a failure.

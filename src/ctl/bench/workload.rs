@@ -1,9 +1,6 @@
 //! The bytes of the requests.
 
-use std::io::Write;
-
 use super::{Plan, Workload};
-use crate::cluster::Address;
 
 /// Formats one client's requests in one buffer.
 pub(super) struct Requests {
@@ -30,7 +27,7 @@ impl Requests {
     }
 
     /// The next request of the workload.
-    pub(super) fn next(&mut self, member: &Address) -> &[u8] {
+    pub(super) fn next(&mut self, member: &str) -> &[u8] {
         let key = self.random() % self.keys;
         match self.workload {
             Workload::Put => self.put(member, key),
@@ -46,21 +43,19 @@ impl Requests {
     }
 
     /// The request that writes key number `key`.
-    pub(super) fn put(&mut self, member: &Address, key: u64) -> &[u8] {
-        self.buffer.clear();
-        let (directory, length) = (&self.directory, self.value.len() + 6);
-        // Writing to memory cannot fail.
-        let _ = write!(
-            self.buffer,
-            "PUT /v2/keys{directory}/{key:08} HTTP/1.1\r\nHost: {member}\r\n\
-             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {length}\r\n\r\nvalue="
-        );
+    pub(super) fn put(&mut self, member: &str, key: u64) -> &[u8] {
+        self.begin("PUT", member, key, "");
+        self.append([
+            "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: ",
+            itoa::Buffer::new().format(self.value.len() + "value=".len()),
+            "\r\n\r\nvalue=",
+        ]);
         self.buffer.extend_from_slice(&self.value);
         &self.buffer
     }
 
     /// The request that writes the watched key with a value that starts with this number.
-    pub(super) fn put_stamp(&mut self, member: &Address, stamp: u64) -> &[u8] {
+    pub(super) fn put_stamp(&mut self, member: &str, stamp: u64) -> &[u8] {
         let digits = format!("{stamp:020}.");
         if self.value.len() < digits.len() {
             self.value.resize(digits.len(), b'x');
@@ -72,18 +67,39 @@ impl Requests {
     }
 
     /// The request that watches the watched key.
-    pub(super) fn watch(&mut self, member: &Address, since: u64) -> &[u8] {
+    pub(super) fn watch(&mut self, member: &str, since: u64) -> &[u8] {
         self.get(member, 0, &format!("?wait=true&waitIndex={since}"))
     }
 
-    fn get(&mut self, member: &Address, key: u64, query: &str) -> &[u8] {
-        self.buffer.clear();
-        let directory = &self.directory;
-        let _ = write!(
-            self.buffer,
-            "GET /v2/keys{directory}/{key:08}{query} HTTP/1.1\r\nHost: {member}\r\n\r\n"
-        );
+    fn get(&mut self, member: &str, key: u64, query: &str) -> &[u8] {
+        self.begin("GET", member, key, query);
+        self.append(["\r\n"]);
         &self.buffer
+    }
+
+    /// Begin a request with its first line and its host. The name of a key has at least eight digits.
+    fn begin(&mut self, method: &str, member: &str, key: u64, query: &str) {
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(key);
+        let zeros = "00000000".get(digits.len()..).unwrap_or_default();
+        self.buffer.clear();
+        self.append([method, " /v2/keys"]);
+        self.buffer.extend_from_slice(self.directory.as_bytes());
+        self.append([
+            "/",
+            zeros,
+            digits,
+            query,
+            " HTTP/1.1\r\nHost: ",
+            member,
+            "\r\n",
+        ]);
+    }
+
+    fn append<const N: usize>(&mut self, parts: [&str; N]) {
+        for part in parts {
+            self.buffer.extend_from_slice(part.as_bytes());
+        }
     }
 
     /// Xorshift, by hand: the choice of the next key needs no better randomness.

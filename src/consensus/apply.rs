@@ -9,11 +9,12 @@ use tracing::{error, info};
 
 use super::answer::{Position, Refused, Written};
 use super::applied_state::{AppliedState, RaftStatus};
-use super::input::{StartedWatch, WatcherId};
+use super::input::{Delivery, StartedWatch, WatcherId};
 use super::member_changes::{self, Changes};
 use super::pending_writes::PendingWrites;
 use super::raft_log::RaftLog;
 use super::subscriptions::Subscriptions;
+use super::wakes::{Waiter, wake_together};
 use crate::cluster::{Member, MemberId};
 use crate::store::{Command, CommandId, Event, Interest, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
@@ -64,7 +65,7 @@ impl Applier {
         }
     }
 
-    /// Apply `committed` while holding the lock once, then deliver answers and events.
+    /// Apply `committed` while holding the lock once. Answers and events wait for [`Applier::deliver`].
     pub(super) fn apply(
         &mut self,
         committed: Vec<eraftpb::Entry>,
@@ -114,7 +115,6 @@ impl Applier {
             applied.configuration.clone_from(&self.configuration);
         }
         drop(applied);
-        self.deliver();
         outcome
     }
 
@@ -155,8 +155,13 @@ impl Applier {
     }
 
     /// End a watch.
-    pub(super) fn unwatch(&mut self, id: WatcherId) {
+    pub(super) fn unwatch(&mut self, id: &WatcherId) {
         self.subscriptions.remove(id);
+    }
+
+    /// Send an event to the next slice of its watchers.
+    pub(super) fn continue_delivery(&self, delivery: Delivery) {
+        self.subscriptions.continue_delivery(delivery);
     }
 
     /// The index of the last applied entry.
@@ -273,16 +278,20 @@ impl Applier {
         self.answers.push((answer, written));
     }
 
-    fn deliver(&mut self) {
+    /// Send the answers and the events of what was applied. No watch may start between the two calls.
+    pub(super) fn deliver(&mut self) {
+        if self.answers.is_empty() && self.events.is_empty() {
+            return;
+        }
         // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
         // thread, so after these events.
-        for (answer, written) in self.answers.drain(..) {
-            // The client may have disconnected.
-            let _ = answer.send(written);
-        }
-        for event in self.events.drain(..) {
-            self.subscriptions.deliver(&event);
-        }
+        wake_together(Waiter::Request, || {
+            for (answer, written) in self.answers.drain(..) {
+                // The client may have disconnected.
+                let _ = answer.send(written);
+            }
+        });
+        self.subscriptions.deliver(self.events.drain(..));
     }
 }
 

@@ -83,7 +83,7 @@ impl<O: Outbox> Driver<O> {
         let mut next_tick = now + self.tick;
         let mut timer = Timer::new(self.origin).map_err(DriverError::Timer)?;
         self.core.campaign_if_alone();
-        self.do_work(now);
+        self.do_work(now).await;
         let mut is_busy = false;
         loop {
             let first = self.wait(&mut next_tick, &mut timer).await;
@@ -100,8 +100,11 @@ impl<O: Outbox> Driver<O> {
                     return end;
                 }
             }
-            self.do_work(now);
-            run_others().await;
+            self.do_work(now).await;
+            if !self.inputs.is_empty() {
+                // A driver that never waits would keep the links from reading.
+                tokio::task::yield_now().await;
+            }
         }
     }
 
@@ -119,13 +122,13 @@ impl<O: Outbox> Driver<O> {
             let now = self.now();
             let latest = *next_tick + slack;
             if now >= latest {
-                self.tick(next_tick, now);
+                self.tick(next_tick, now).await;
                 continue;
             }
             let until = self.core.due_at().map_or(latest, |at| at.min(latest));
             if now >= until {
                 self.core.pass_time(now);
-                self.do_work(now);
+                self.do_work(now).await;
                 continue;
             }
             let input = tokio::select! {
@@ -138,19 +141,19 @@ impl<O: Outbox> Driver<O> {
             };
             let now = self.now();
             if now + slack >= *next_tick {
-                self.tick(next_tick, now);
+                self.tick(next_tick, now).await;
             }
             // There is always one: the driver holds a sender itself.
             return Ok(input.unwrap_or(Input::Stop));
         }
     }
 
-    fn tick(&mut self, next_tick: &mut Duration, now: Duration) {
+    async fn tick(&mut self, next_tick: &mut Duration, now: Duration) {
         let since_origin = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let at_origin = wall_clock().as_nanos().saturating_sub(since_origin);
         self.core.set_wall_clock(WallTime::from_nanos(at_origin));
         self.core.tick(now);
-        self.do_work(now);
+        self.do_work(now).await;
         // A process that was paused does not catch up on ticks: time passed for its peers as well.
         *next_tick = (*next_tick + self.tick).max(now);
     }
@@ -204,7 +207,7 @@ impl<O: Outbox> Driver<O> {
         None
     }
 
-    fn do_work(&mut self, mut now: Duration) {
+    async fn do_work(&mut self, mut now: Duration) {
         while let Some(work) = self.core.work(now) {
             if work.applied > 0 {
                 now = self.measure_apply(work.applied, now);
@@ -224,8 +227,14 @@ impl<O: Outbox> Driver<O> {
                 self.removed_ids
                     .send_replace(removed_ids.into_iter().collect());
             }
+            let has_messages = !messages.is_empty();
             for message in messages {
                 self.outbox.send(message);
+            }
+            if has_messages {
+                // The links send them now: the threads that are woken next may take the processor.
+                run_others().await;
+                now = self.now();
             }
             if let Some(write) = write {
                 self.unsynced.push_back((write.number, now));
@@ -271,7 +280,9 @@ impl<O: Outbox> Driver<O> {
         let write = move || {
             let SnapshotJob { meta, store } = job;
             let started = Instant::now();
-            let saved = save(&meta, &mut image::encode(&store));
+            // Threads that serve requests wait for one chunk at most, not for a whole time slice.
+            let mut chunks = image::encode(&store).inspect(|_| thread::yield_now());
+            let saved = save(&meta, &mut chunks);
             match &saved {
                 Ok(bytes) => {
                     let took = started.elapsed();

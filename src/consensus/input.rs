@@ -12,7 +12,7 @@ use super::answer::{Position, Refused, Written};
 use super::change::Change;
 use super::message::Message;
 use crate::cluster::{MemberId, Refusal};
-use crate::store::{self, Command, Event, Interest, Store};
+use crate::store::{self, Command, Event, Interest, Path, Store};
 use crate::wal::{SnapshotMeta, StorageError};
 
 /// The sending side of the driver's queue.
@@ -88,6 +88,8 @@ pub enum Request {
     },
     /// A live watch was dropped.
     Unwatch(WatcherId),
+    /// Continue to send an event to its watchers. The driver queues this for itself, behind the other inputs.
+    Deliver(Delivery),
     /// Change the membership. Only the leader accepts it.
     Change {
         /// The change.
@@ -104,9 +106,20 @@ pub struct DriverHealth {
     pub unsynced: Duration,
 }
 
-/// The number of a live watch; never reused during the life of the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct WatcherId(pub u64);
+/// Identifies a live watch.
+#[derive(Clone, Debug)]
+pub struct WatcherId {
+    /// Never reused during the life of the process.
+    pub(super) number: u64,
+    /// The key that it watches.
+    pub(super) path: Path,
+}
+
+/// An event, and the long polls that end with it and do not have it yet.
+pub struct Delivery {
+    pub(super) event: Arc<Event>,
+    pub(super) watchers: std::vec::IntoIter<mpsc::Sender<Arc<Event>>>,
+}
 
 /// A watch that was started: the events it found in the history, and where later ones come from.
 pub struct StartedWatch {
@@ -181,7 +194,7 @@ impl Drop for LiveWatch {
             // After the driver has stopped there is no watcher left to remove.
             let _ = self
                 .inputs
-                .send(Input::Requests(vec![Request::Unwatch(self.id)]));
+                .send(Input::Requests(vec![Request::Unwatch(self.id.clone())]));
         }
     }
 }

@@ -134,7 +134,7 @@ fn is_valid(configuration: &Configuration) -> bool {
         && (is_in_transition || !auto_leave)
 }
 
-/// Check the commands that `from` forwards, and encode them again: what is in the log can be decoded by all members.
+/// Check the commands that `from` forwards: what is in the log can be decoded by all members.
 ///
 /// # Errors
 ///
@@ -143,16 +143,14 @@ pub(super) fn check_commands(
     from: MemberId,
     commands: Vec<Forwarded>,
 ) -> Result<Vec<Forwarded>, Impossible> {
-    let check = |Forwarded { id, command }| {
-        let command = codec::decode_command(&command).ok();
-        let command = command.filter(|command| command.is_from_client() && id.member == from);
-        let command = command.ok_or(Impossible::Command)?;
-        Ok(Forwarded {
-            id,
-            command: codec::encode_command(&command),
-        })
+    let is_valid = |Forwarded { id, command }: &Forwarded| {
+        id.member == from
+            && codec::decode_command(command).is_ok_and(|command| command.is_from_client())
     };
-    commands.into_iter().map(check).collect()
+    match commands.iter().all(is_valid) {
+        true => Ok(commands),
+        false => Err(Impossible::Command),
+    }
 }
 
 #[cfg(test)]

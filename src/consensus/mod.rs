@@ -1,7 +1,8 @@
 //! Raft, and the one task that runs it.
 //!
 //! In reading order: `input` is what the driver receives and `answer` how requests are answered; `handle`
-//! is the way in for requests, which `submissions` sends, and `applied_state` what every task may read.
+//! is the way in for requests, which `submissions` sends, `wakes` the way back, and `applied_state` what
+//! every task may read.
 //! `driver` is the task, with its `timer`, `core` what it runs, `wal_thread` the owner of the log on disk.
 //!
 //! `core` is built from `pending_writes`, `pending_reads`, `subscriptions` and `member_changes` (the
@@ -39,6 +40,7 @@ pub mod start;
 mod submissions;
 mod subscriptions;
 mod timer;
+mod wakes;
 mod wal_thread;
 
 pub use answer::{Position, Refused, Written};
@@ -54,4 +56,5 @@ pub use metrics::Metrics;
 pub use settings::Settings;
 pub use start::{Running, Start};
 pub use submissions::submit_together;
+pub use wakes::Wakes;
 pub use wal_thread::{commit, gather};

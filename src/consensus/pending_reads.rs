@@ -14,6 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use super::answer::Refused;
+use super::wakes::{Waiter, wake_together};
 use crate::cluster::MemberId;
 
 /// How long a read waits before it is refused.
@@ -123,15 +124,15 @@ impl PendingReads {
 
     /// The log is applied up to `index`: release the reads that waited for it.
     pub(super) fn release(&mut self, index: u64) {
-        for (_, reads) in self
+        let released = self
             .confirmed
-            .extract_if(.., |(needed, _)| *needed <= index)
-        {
-            for read in reads {
+            .extract_if(.., |(needed, _)| *needed <= index);
+        wake_together(Waiter::Request, || {
+            for read in released.flat_map(|(_, reads)| reads) {
                 // The client may have disconnected.
                 let _ = read.answer.send(Ok(()));
             }
-        }
+        });
     }
 
     /// Refuse the reads that waited for [`READ_WAIT_MAX`].

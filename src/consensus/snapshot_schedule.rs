@@ -7,8 +7,8 @@ use super::settings::Settings;
 use crate::store::Store;
 use crate::wal::SnapshotMeta;
 
-/// How many bytes of entries make a snapshot due, however few the entries are: until it is taken all of
-/// them are in memory, and the write-ahead log cannot be shortened.
+/// How many bytes of entries make a snapshot due, however few the entries are: until it is taken the
+/// write-ahead log cannot be shortened.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
 /// How many times as many bytes as the last snapshot the entries since then take before the next one, up to [`LOG_BYTES_MAX`]: a

@@ -1,15 +1,20 @@
 //! The live watches of this member. The store's [`WatcherIndex`] finds the watchers of an event; this file
 //! delivers it to them.
+//!
+//! A long poll leaves the index with its event, so nothing depends on when it receives it. If there are many, they receive it in
+//! slices, between which the driver handles other inputs.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::answer::Position;
-use super::input::{Inputs, LiveWatch, StartedWatch, WatchRest, WatcherId};
+use super::input::{
+    Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchRest, WatcherId,
+};
 use super::metrics::Metrics;
+use super::wakes::{Waiter, wake_together};
 use crate::store::{Event, Interest, Store, WatcherIndex};
 
 /// How many events of the history one answer carries at most; a stream asks again for more.
@@ -18,15 +23,15 @@ const PAST_EVENTS_MAX: usize = 1_000;
 /// How many events a live watch may lag behind before it is ended; its client resumes at the next index.
 const LIVE_EVENTS_MAX: usize = 1024;
 
+/// How many long polls receive an event at a time.
+const SLICE: usize = 128;
+
 /// The live watches.
 pub(super) struct Subscriptions {
-    index: WatcherIndex,
-    live: HashMap<u64, Subscriber>,
+    index: WatcherIndex<Subscriber>,
     next_id: u64,
     inputs: Inputs,
     metrics: Arc<Metrics>,
-    /// The watchers of one event; kept for its capacity.
-    matches: Vec<u64>,
 }
 
 struct Subscriber {
@@ -38,12 +43,10 @@ impl Subscriptions {
     /// No watches yet. A dropped watch reports itself to `inputs`.
     pub(super) fn new(inputs: Inputs, metrics: Arc<Metrics>) -> Self {
         Self {
-            index: WatcherIndex::new(),
-            live: HashMap::new(),
+            index: WatcherIndex::default(),
             next_id: 0,
             inputs,
             metrics,
-            matches: Vec::new(),
         }
     }
 
@@ -70,65 +73,79 @@ impl Subscriptions {
         }
     }
 
-    /// Deliver an event to the watches that it matches.
-    pub(super) fn deliver(&mut self, event: &Arc<Event>) {
-        self.index.matches(event, &mut self.matches);
-        for id in self.matches.drain(..) {
-            let Some(subscriber) = self.live.get(&id) else {
-                continue;
-            };
-            // A full queue means that the watch lagged too far behind: dropping its sender ends it after
-            // the queued events. A dropped receiver reports itself by `Request::Unwatch`.
-            let sent = subscriber.events.try_send(event.clone());
-            if matches!(sent, Err(TrySendError::Full(_))) {
-                self.metrics.lagged_watches.add(1);
-            }
-            if sent.is_err() || !subscriber.stream {
-                self.index.remove(id);
-                self.live.remove(&id);
-            }
-        }
+    /// Deliver events to the watches that they match.
+    pub(super) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
+        wake_together(Waiter::Watcher, || {
+            events.for_each(|event| self.deliver_one(event))
+        });
         self.publish_count();
     }
 
+    /// Send an event to the next slice of its watchers.
+    pub(super) fn continue_delivery(&self, delivery: Delivery) {
+        wake_together(Waiter::Watcher, || self.send_slice(delivery));
+    }
+
     /// End a watch.
-    pub(super) fn remove(&mut self, id: WatcherId) {
-        self.index.remove(id.0);
-        self.live.remove(&id.0);
+    pub(super) fn remove(&mut self, id: &WatcherId) {
+        self.index.remove(id.number, &id.path);
         self.publish_count();
     }
 
     /// End all watches, because the tree was replaced; their clients resume from the new history.
     pub(super) fn remove_all(&mut self) {
-        for (id, _) in self.live.drain() {
-            self.index.remove(id);
-        }
+        self.index = WatcherIndex::default();
         self.publish_count();
+    }
+
+    fn deliver_one(&mut self, event: Arc<Event>) {
+        let ended = self.index.extract_matches(&event, |subscriber| {
+            if !subscriber.stream {
+                return true;
+            }
+            // A full queue means that the stream lagged too far behind: dropping its sender ends it after
+            // the queued events.
+            let sent = subscriber.events.try_send(event.clone());
+            if matches!(sent, Err(TrySendError::Full(_))) {
+                self.metrics.lagged_watches.add(1);
+            }
+            sent.is_err()
+        });
+        let long_polls = ended.into_iter().filter(|subscriber| !subscriber.stream);
+        let watchers: Vec<_> = long_polls.map(|subscriber| subscriber.events).collect();
+        let watchers = watchers.into_iter();
+        self.send_slice(Delivery { event, watchers });
+    }
+
+    fn send_slice(&self, mut delivery: Delivery) {
+        for watcher in delivery.watchers.by_ref().take(SLICE) {
+            // The client may have disconnected.
+            let _ = watcher.try_send(delivery.event.clone());
+        }
+        if delivery.watchers.len() > 0 {
+            // If the driver stops, the watches end without the event, and their clients resume before it.
+            let _ = self
+                .inputs
+                .send(Input::Requests(vec![Request::Deliver(delivery)]));
+        }
     }
 
     fn publish_count(&self) {
-        self.metrics.watches.set(self.live.len() as u64);
+        self.metrics.watches.set(self.index.len() as u64);
     }
 
     fn add_live(&mut self, interest: Interest, stream: bool, since: u64) -> LiveWatch {
-        let id = self.next_id;
+        let number = self.next_id;
         self.next_id += 1;
-        let (sender, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 1 });
-        self.index.add(id, &interest, since, stream);
-        self.live.insert(
-            id,
-            Subscriber {
-                events: sender,
-                stream,
-            },
-        );
+        let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 1 });
+        self.index
+            .add(number, &interest, since, Subscriber { events, stream });
         self.publish_count();
-        LiveWatch::new(
-            (WatcherId(id), stream),
-            receiver,
-            self.inputs.clone(),
-            since,
-        )
+        let id = WatcherId {
+            number,
+            path: interest.path,
+        };
+        LiveWatch::new((id, stream), receiver, self.inputs.clone(), since)
     }
 }
 

@@ -11,8 +11,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use super::balance::{self, Loads};
-use super::wakes::Wakes;
-use crate::consensus::submit_together;
+use crate::consensus::{Wakes, submit_together};
 use crate::net::RuntimeThread;
 
 /// A thread for each processor, on which connections are served. A connection stays on its thread while that has the right

@@ -60,7 +60,6 @@ mod stats;
 mod status;
 mod transaction;
 mod unix;
-mod wakes;
 mod watching;
 
 use std::sync::Arc;
@@ -206,11 +205,27 @@ impl Pages {
         if let Some(allow) = page.refuses(request.method()) {
             return reply::not_allowed(allow);
         }
+        if let Page::Keys(key) = page
+            && self.is_open(page, request.method())
+        {
+            return keys::answer(self, Caller::Anonymous, key, request).await;
+        }
+        // Large futures are boxed: that of each request would have room for them, and is moved several times.
+        Box::pin(self.answer_admitted(port, source, page, request)).await
+    }
+
+    /// Answer a request if its caller may use the page.
+    async fn answer_admitted(
+        self: &Arc<Self>,
+        port: &Port,
+        source: &Source,
+        page: Page<'_>,
+        request: &mut Request<Incoming>,
+    ) -> Reply {
         let (caller, body) = match self.admit(port, source, page, request).await {
             Ok(admitted) => admitted,
             Err(reply) => return reply,
         };
-        // Large and rare futures are boxed: that of each request would have room for them, and is moved several times.
         match page {
             Page::Keys(key) => keys::answer(self, caller, key, request).await,
             Page::Transaction => Box::pin(transaction::answer(self, caller, request)).await,
@@ -291,11 +306,7 @@ impl Pages {
         request: &Request<Incoming>,
     ) -> Result<Caller, Reply> {
         let need = page.need(request.method());
-        if need == Some(Need::Nothing) {
-            return Ok(Caller::Anonymous);
-        }
-        // Everyone may use keys while access control is off; reading them must stay fast.
-        if need.is_none() && !self.handle.applied().store.access().enabled {
+        if self.is_open(page, request.method()) {
             return Ok(Caller::Anonymous);
         }
         let rules = self.rules();
@@ -319,6 +330,14 @@ impl Pages {
             true => reply::denied_message(&denied),
             false => reply::denied(&denied, self.index()),
         })
+    }
+
+    /// Whether everyone may use a page. That is so for keys while access control is off.
+    fn is_open(&self, page: Page<'_>, method: &Method) -> bool {
+        match page.need(method) {
+            Some(need) => need == Need::Nothing,
+            None => !self.handle.applied().store.access().enabled,
+        }
     }
 
     /// Users and roles as of now.

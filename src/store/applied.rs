@@ -83,6 +83,14 @@ impl Applied {
 
 /// Add a number. Returns false if it is there already.
 fn insert(runs: &mut Runs, number: u64) -> bool {
+    // Nearly every number follows the highest one.
+    if let Some(&(first, last)) = runs.get_max()
+        && last.checked_add(1) == Some(number)
+        && let Some(last) = runs.get_mut(&first)
+    {
+        *last = number;
+        return true;
+    }
     let before = runs.get_prev(&number).map(|(&first, &last)| (first, last));
     if before.is_some_and(|(_, last)| number <= last) {
         return false;

@@ -43,9 +43,12 @@ mod kind {
 /// The longest stamp and id, in bytes.
 const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
 
+/// The room for a command before its length is known, in bytes.
+const USUAL_BYTES: usize = 512;
+
 /// Encode the body of a command.
 pub fn encode_command(command: &Command) -> Bytes {
-    let mut out = Vec::with_capacity(64);
+    let mut out = Vec::with_capacity(USUAL_BYTES);
     put_command(&mut out, command);
     Bytes::from(out)
 }

@@ -6,139 +6,115 @@ use std::sync::Arc;
 
 use super::{Event, Interest, Path};
 
-/// The live watchers, by key. They are not part of the store: each member has its own, with its own ids. The
-/// number is not limited here; the caller limits it.
-#[derive(Debug, Default)]
-pub struct WatcherIndex {
-    watchers: BTreeMap<Arc<str>, BTreeMap<u64, Watcher>>,
-    paths: BTreeMap<u64, Arc<str>>,
+/// The live watchers, by key, each with a `T` by which it is reached. They are not part of the store: each member has its own,
+/// with its own ids. The number is not limited here; the caller limits it.
+#[derive(Debug)]
+pub struct WatcherIndex<T> {
+    watchers: BTreeMap<Arc<str>, BTreeMap<u64, Watcher<T>>>,
+    count: usize,
 }
 
 #[derive(Debug)]
-struct Watcher {
+struct Watcher<T> {
     recursive: bool,
     since: u64,
-    stream: bool,
+    subscriber: T,
 }
 
-impl WatcherIndex {
-    /// An index without watchers.
-    pub fn new() -> Self {
-        Self::default()
+impl<T> Default for WatcherIndex<T> {
+    fn default() -> Self {
+        Self {
+            watchers: BTreeMap::new(),
+            count: 0,
+        }
     }
+}
 
-    /// Add watcher `id` for events from index `since` (0 for any): for all of them if it is a `stream`, otherwise
-    /// for one. An existing watcher with that id is replaced.
-    pub fn add(&mut self, id: u64, interest: &Interest, since: u64, stream: bool) {
-        self.remove(id);
-        let path = interest.path.shared_text();
+impl<T> WatcherIndex<T> {
+    /// Add watcher `id` for events from index `since` (0 for any). It replaces a watcher with the same key and id.
+    pub fn add(&mut self, id: u64, interest: &Interest, since: u64, subscriber: T) {
         let watcher = Watcher {
             recursive: interest.recursive,
             since,
-            stream,
+            subscriber,
         };
-        self.paths.insert(id, Arc::clone(&path));
-        self.watchers.entry(path).or_default().insert(id, watcher);
+        let here = self.watchers.entry(interest.path.shared_text());
+        self.count += usize::from(here.or_default().insert(id, watcher).is_none());
     }
 
-    /// Remove watcher `id`. Returns whether there was one.
-    pub fn remove(&mut self, id: u64) -> bool {
-        let Some(path) = self.paths.remove(&id) else {
-            return false;
-        };
-        if let Some(here) = self.watchers.get_mut(&path) {
-            here.remove(&id);
-            if here.is_empty() {
-                self.watchers.remove(&path);
-            }
-        }
-        true
+    /// Remove watcher `id` of `path`, if there is one.
+    pub fn remove(&mut self, id: u64, path: &Path) {
+        self.shrink(path.text(), |here| drop(here.remove(&id)));
     }
 
     /// The number of watchers.
     pub fn len(&self) -> usize {
-        self.paths.len()
+        self.count
     }
 
     /// Whether there are no watchers.
     pub fn is_empty(&self) -> bool {
-        self.paths.is_empty()
+        self.count == 0
     }
 
-    /// Append to `matches` the id of each watcher that `event` matches, each once, and remove those that wait
-    /// for one event only. The result is the same as that of [`Interest::matches`] for each watcher.
-    pub fn matches(&mut self, event: &Event, matches: &mut Vec<u64>) {
+    /// Call `ends` once for each watcher that `event` matches, as [`Interest::matches`] defines it. Those for which it returns
+    /// true are removed and returned.
+    pub fn extract_matches(&mut self, event: &Event, mut ends: impl FnMut(&T) -> bool) -> Vec<T> {
+        let mut ended = Vec::new();
         if self.is_empty() {
-            return;
+            return ended;
         }
-        let first = matches.len();
-        let mut matching = Matching {
-            index: event.index(),
-            matches,
-            once: Vec::new(),
-        };
-        self.at_and_above(event, &mut matching);
-        self.below(event, &mut matching);
-        let once = matching.once;
-        debug_assert!(once.len() <= matches.len() - first);
-        for id in once {
-            self.remove(id);
-        }
-    }
-
-    /// Add the watchers of the event's key, and the recursive ones of the directories above.
-    fn at_and_above(&self, event: &Event, matching: &mut Matching<'_>) {
+        let removed = self.find_removed(event);
         let key = &event.node.path;
-        if let Some(here) = self.watchers.get(key.text()) {
-            matching.add(here, |_| true);
+        let changed = [key].into_iter().chain(&removed);
+        let changed = changed.map(|path| (path.text(), true));
+        for (text, is_changed) in changed.chain(visible_from(key).map(|text| (text, false))) {
+            self.shrink(text, |here| {
+                let extracted = here.extract_if(.., |_, watcher| {
+                    (is_changed || watcher.recursive)
+                        && event.index() >= watcher.since
+                        && ends(&watcher.subscriber)
+                });
+                ended.extend(extracted.map(|(_, watcher)| watcher.subscriber));
+            });
         }
-        let text = key.text();
-        // From the nearest directory up: a key that is hidden from one is hidden from all above it.
-        for (slash, _) in text.rmatch_indices('/') {
-            if key.is_root() || text[slash..].starts_with("/_") {
-                break;
-            }
-            let above = if slash == 0 { "/" } else { &text[..slash] };
-            if let Some(here) = self.watchers.get(above) {
-                matching.add(here, |watcher| watcher.recursive);
-            }
+        ended
+    }
+
+    /// Let `remove` remove watchers of a key, if it has any.
+    fn shrink(&mut self, key: &str, remove: impl FnOnce(&mut BTreeMap<u64, Watcher<T>>)) {
+        let Some(here) = self.watchers.get_mut(key) else {
+            return;
+        };
+        let before = here.len();
+        remove(here);
+        self.count -= before - here.len();
+        if here.is_empty() {
+            self.watchers.remove(key);
         }
     }
 
-    /// Add the watchers of keys that were removed with the event's key.
-    fn below(&self, event: &Event, matching: &mut Matching<'_>) {
+    /// The watched keys that were removed with the event's key.
+    fn find_removed(&self, event: &Event) -> Vec<Path> {
         if event.removed.is_empty() {
-            return;
+            return Vec::new();
         }
         let prefix = event.node.path.prefix();
         let (from, to) = (format!("{prefix}/"), format!("{prefix}0"));
         let range = (Included(from.as_str()), Excluded(to.as_str()));
-        for (path, here) in self.watchers.range::<str, _>(range) {
-            let is_removed =
-                Path::parse(path).is_ok_and(|path| event.removed.binary_search(&path).is_ok());
-            if is_removed {
-                matching.add(here, |_| true);
-            }
-        }
+        let below = self.watchers.range::<str, _>(range);
+        below
+            .filter_map(|(text, _)| Path::parse(text).ok())
+            .filter(|path| event.removed.binary_search(path).is_ok())
+            .collect()
     }
 }
 
-/// The watchers of one event, while they are collected.
-struct Matching<'a> {
-    index: u64,
-    matches: &'a mut Vec<u64>,
-    once: Vec<u64>,
-}
-
-impl Matching<'_> {
-    fn add(&mut self, here: &BTreeMap<u64, Watcher>, wants: impl Fn(&Watcher) -> bool) {
-        for (&id, watcher) in here {
-            if wants(watcher) && self.index >= watcher.since {
-                self.matches.push(id);
-                if !watcher.stream {
-                    self.once.push(id);
-                }
-            }
-        }
-    }
+/// The directories above a key from which it is not hidden, nearest first: a key that is hidden from one is hidden from all
+/// above it.
+fn visible_from(key: &Path) -> impl Iterator<Item = &str> {
+    let text = key.prefix();
+    text.rmatch_indices('/')
+        .take_while(|&(slash, _)| !text[slash..].starts_with("/_"))
+        .map(|(slash, _)| &text[..slash.max(1)])
 }

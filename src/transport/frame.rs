@@ -25,6 +25,9 @@ const FORWARD_BYTES_MAX: usize = 4 << 20;
 /// How many bytes the read buffer grows by at a time, independent of the length in a frame.
 const READ_STEP: usize = 64 * 1024;
 
+/// The read buffer grows when it has room for fewer bytes than this.
+const READ_MIN: usize = 1024;
+
 /// The bytes of a frame before its body.
 const HEAD_BYTES: usize = 4 + 1;
 
@@ -141,7 +144,10 @@ impl From<Malformed> for FrameError {
 /// [`FrameError`]: the bytes are not a valid frame. The connection must be closed.
 pub(super) fn take(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, FrameError> {
     let Some((head, rest)) = buffer.split_first_chunk::<HEAD_BYTES>() else {
-        buffer.reserve(READ_STEP);
+        // Entries share the buffer that they were read into, so each reservation is a new allocation.
+        if buffer.capacity() < READ_MIN {
+            buffer.reserve(READ_STEP);
+        }
         return Ok(None);
     };
     let [l0, l1, l2, l3, kind] = *head;

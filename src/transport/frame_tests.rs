@@ -28,6 +28,25 @@ fn read_all(mut bytes: BytesMut) -> (Vec<Body>, Option<FrameError>) {
     }
 }
 
+/// A follower keeps thousands of entries, and each keeps the buffer that it was read into.
+#[test]
+fn short_frames_share_a_buffer() {
+    let frame = frames(&[Body::StoreHash { index: 1, hash: 2 }]);
+    let mut buffer = BytesMut::new();
+    let [first, second] = [(); 2].map(|()| {
+        assert_eq!(take(&mut buffer, FRAME_BYTES_MAX), Ok(None));
+        buffer.extend_from_slice(&frame);
+        take(&mut buffer, FRAME_BYTES_MAX)
+            .ok()
+            .flatten()
+            .expect("a frame")
+    });
+    assert_eq!(
+        first.body.as_ptr().addr() + frame.len(),
+        second.body.as_ptr().addr()
+    );
+}
+
 #[test]
 fn a_length_is_checked_before_it_is_used() {
     let mut bytes = BytesMut::from(&u32::MAX.to_le_bytes()[..]);

@@ -11,6 +11,8 @@ mod members;
 mod propose;
 mod reads;
 mod ready;
+#[cfg(test)]
+mod tests;
 mod time;
 mod told_commits;
 mod work;
@@ -205,7 +207,8 @@ impl Core {
                 // The client may have disconnected; dropping the answer ends the watch.
                 let _ = answer.send(self.applier.watch(interest, stream, since));
             }
-            Request::Unwatch(id) => self.applier.unwatch(id),
+            Request::Unwatch(id) => self.applier.unwatch(&id),
+            Request::Deliver(delivery) => self.applier.continue_delivery(delivery),
             Request::Change { change, answer } => {
                 if self.leads() {
                     self.changes.add(change, Some(answer), now);
@@ -511,35 +514,6 @@ impl Core {
     /// The index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.applier.applied_index()
-    }
-
-    /// The next work to do; none until there is another input.
-    pub fn work(&mut self, now: Duration) -> Option<Work> {
-        self.follow_leader(now);
-        self.forward_new(now);
-        self.propose_change(now);
-        self.propose_due(now);
-        self.tell_commit(now);
-        self.query_commit(now);
-        let mut work = Work::default();
-        if self.raft.has_ready() {
-            self.handle_ready(&mut work, now);
-        } else if self.outgoing.is_empty()
-            && self.removed_ids.is_none()
-            && !self.has_new_address
-            && !self.is_commit_due()
-            && !self.snapshots.is_due(self.applied_index(), now)
-        {
-            return None;
-        }
-        work.write = work.write.or_else(|| self.write_commit(now));
-        work.snapshot = self.take_snapshot(now);
-        if std::mem::take(&mut self.has_new_address) {
-            work.members = Some(self.members_with_current_urls());
-        }
-        work.removed_ids = self.removed_ids.take();
-        self.add_outgoing(&mut work, now);
-        Some(work)
     }
 
     /// If the term, the leader or the role changed: publish it, and send all pending writes again.

@@ -1,4 +1,4 @@
-//! Handles a `Ready` of the raft crate: messages to send, entries to write, entries to apply.
+//! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to apply.
 
 use std::time::Duration;
 
@@ -15,8 +15,41 @@ use crate::store::Store;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
+    /// The next work to do; none until there is another input. Call it until it returns none before passing the next input.
+    pub fn work(&mut self, now: Duration) -> Option<Work> {
+        // Only now, when messages and writes are on their way: the lanes that this wakes compete for the processor.
+        self.applier.deliver();
+        self.follow_leader(now);
+        self.forward_new(now);
+        self.propose_change(now);
+        self.propose_due(now);
+        self.tell_commit(now);
+        self.query_commit(now);
+        let mut work = Work::default();
+        if self.raft.has_ready() {
+            self.handle_ready(&mut work, now);
+        } else if self.outgoing.is_empty()
+            && self.removed_ids.is_none()
+            && !self.has_new_address
+            && !self.is_commit_due()
+            && !self.snapshots.is_due(self.applied_index(), now)
+        {
+            // Last, so that the next query has left before the lanes take the processor.
+            self.reads.release(self.applied_index());
+            return None;
+        }
+        work.write = work.write.or_else(|| self.write_commit(now));
+        work.snapshot = self.take_snapshot(now);
+        if std::mem::take(&mut self.has_new_address) {
+            work.members = Some(self.members_with_current_urls());
+        }
+        work.removed_ids = self.removed_ids.take();
+        self.add_outgoing(&mut work, now);
+        Some(work)
+    }
+
     /// Turn the next `Ready` of the raft crate into work, and apply its committed entries.
-    pub(super) fn handle_ready(&mut self, work: &mut Work, now: Duration) {
+    fn handle_ready(&mut self, work: &mut Work, now: Duration) {
         let mut ready = self.raft.ready();
         let number = ready.number();
         let mut batch = Batch::default();
@@ -72,20 +105,19 @@ impl Core {
         for state in reads {
             self.confirm_query(&state);
         }
-        self.reads.release(self.applier.applied_index());
         if self.raft.store().take_newer_wanted() {
             self.snapshots.request();
         }
     }
 
     /// The snapshot that is due, if there is one.
-    pub(super) fn take_snapshot(&mut self, now: Duration) -> Option<SnapshotJob> {
+    fn take_snapshot(&mut self, now: Duration) -> Option<SnapshotJob> {
         let log = &self.raft.raft.raft_log;
         let term = log.term(self.applier.applied_index()).unwrap_or(0);
         self.snapshots.take_due(&self.applier, term, now)
     }
 
-    /// Apply committed entries, and answer the writes that waited for them.
+    /// Apply committed entries. The next work answers the writes that waited for them.
     fn apply(&mut self, committed: Vec<eraftpb::Entry>, work: &mut Work, now: Duration) {
         self.raft_status.clock = self.clock;
         let known = self.raft.raft.raft_log.committed;
@@ -186,7 +218,7 @@ impl Core {
     }
 
     /// Add the messages that do not come from the raft crate, and the clock's reading to heartbeats.
-    pub(super) fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
+    fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
         work.messages.append(&mut self.outgoing);
         let reading = self.clock.read(now);
         for message in &mut work.messages {

@@ -127,30 +127,35 @@ fn heard_in_all(run: &Run, key: &str) -> usize {
         .count()
 }
 
+/// The ids of the watchers that an event matches. Those from 100 on wait for one event only.
+fn find_matches(index: &mut WatcherIndex<u64>, event: &Event) -> Vec<u64> {
+    let mut matches = Vec::new();
+    let ended = index.extract_matches(event, |&id| {
+        matches.extend((id < 100).then_some(id));
+        id >= 100
+    });
+    matches.extend(ended);
+    matches
+}
+
 #[test]
 fn watchers_match_once_or_always_and_not_below_their_index() {
     let mut run = Run::new();
-    let mut hub = WatcherIndex::new();
-    hub.add(1, &interest("/a", false), 0, false);
-    hub.add(2, &interest("/", true), 0, true);
-    hub.add(3, &interest("/a", false), 3, false);
-    hub.add(4, &interest("/b", false), 0, true);
-    let told = |hub: &mut WatcherIndex, run: &mut Run, command: Command| {
-        let event = run.done(command);
-        let mut matches = vec![99];
-        hub.matches(&event, &mut matches);
-        matches.sort_unstable();
-        matches
-    };
-    assert_eq!(told(&mut hub, &mut run, set("/a", "1")), [1, 2, 99]);
-    assert_eq!(told(&mut hub, &mut run, set("/a", "2")), [2, 99]);
-    assert_eq!(told(&mut hub, &mut run, set("/a", "3")), [2, 3, 99]);
-    assert_eq!(hub.len(), 2);
-    assert!(hub.remove(2) && !hub.remove(2));
-    hub.add(4, &interest("/c", false), 0, true);
-    assert_eq!(told(&mut hub, &mut run, set("/b", "1")), [99]);
-    assert_eq!(told(&mut hub, &mut run, set("/c", "1")), [4, 99]);
-    assert!(hub.remove(4) && hub.is_empty());
+    let mut index = WatcherIndex::default();
+    index.add(101, &interest("/a", false), 0, 101);
+    index.add(2, &interest("/", true), 0, 2);
+    index.add(103, &interest("/a", false), 3, 103);
+    index.add(4, &interest("/b", false), 0, 4);
+    let mut write = |index: &mut _, key| find_matches(index, &run.done(set(key, "1")));
+    assert_eq!(write(&mut index, "/a"), [2, 101]);
+    assert_eq!(write(&mut index, "/a"), [2]);
+    assert_eq!(write(&mut index, "/a"), [2, 103]);
+    assert_eq!(index.len(), 2);
+    index.remove(2, &path("/"));
+    index.remove(2, &path("/"));
+    assert_eq!(write(&mut index, "/b"), [4]);
+    index.remove(4, &path("/b"));
+    assert!(index.is_empty());
 }
 
 proptest! {
@@ -160,14 +165,14 @@ proptest! {
         keys in prop::collection::vec((key(), any::<bool>(), 1u64..20), 1..8),
     ) {
         let mut run = Run::new();
-        let mut hub = WatcherIndex::new();
+        let mut index = WatcherIndex::default();
         let interests: Vec<_> = keys
             .into_iter()
             .map(|(path, recursive, since)| (Interest { path, recursive }, since))
             .collect();
         for (id, (interest, since)) in (0..).zip(&interests) {
-            hub.add(id, interest, *since, true);
-            hub.add(id + 100, interest, *since, false);
+            index.add(id, interest, *since, id);
+            index.add(id + 100, interest, *since, id + 100);
         }
         let mut live = vec![Vec::new(); interests.len()];
         let mut once = vec![Vec::new(); interests.len()];
@@ -175,8 +180,7 @@ proptest! {
             run.events.clear();
             let _ = run.store.apply(entry, &mut run.events);
             for event in &run.events {
-                let mut matches = Vec::new();
-                hub.matches(event, &mut matches);
+                let matches = find_matches(&mut index, event);
                 for (id, heard) in (0..).zip(&mut live) {
                     heard.extend(matches.iter().filter(|hearer| **hearer == id).map(|_| event.index()));
                 }

@@ -1,0 +1,208 @@
+//! The order of a core's work, in small clusters whose disks and links take no time. `tests/simulation` has the faults.
+
+use std::time::Instant;
+
+use futures_util::FutureExt;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::*;
+use crate::cluster::ClusterId;
+use crate::consensus::{Input, LiveWatch, Refused, WatchRest, Written};
+use crate::store::{Command, Content, HistoryLimits, Interest, Path};
+use crate::wal::Configuration;
+
+const NOW: Duration = Duration::from_secs(1);
+
+/// Voters, of which the first one leads.
+struct Cluster {
+    cores: Vec<Core>,
+    /// What the cores queue for themselves.
+    inputs: mpsc::UnboundedReceiver<Input>,
+}
+
+impl Cluster {
+    fn new(size: u64) -> Self {
+        let (sender, inputs) = mpsc::unbounded_channel();
+        let cores = (1..=size)
+            .map(|id| start(id, size, sender.clone()))
+            .collect();
+        let mut cluster = Self { cores, inputs };
+        cluster.cores[0].raft.campaign().expect("a voter");
+        cluster.run(size);
+        assert!(cluster.cores[0].leads());
+        cluster
+    }
+
+    /// Run until there is no work. Only the first `connected` members receive messages.
+    fn run(&mut self, connected: u64) {
+        while let Some(messages) = self
+            .cores
+            .iter_mut()
+            .map(finish_work)
+            .find(|sent| !sent.is_empty())
+        {
+            for message in messages
+                .into_iter()
+                .filter(|message| message.to.get() <= connected)
+            {
+                let to = self
+                    .cores
+                    .iter_mut()
+                    .find(|core| core.settings.member == message.to);
+                to.expect("a member").step(message, NOW);
+            }
+        }
+    }
+}
+
+fn start(id: u64, size: u64, inputs: Inputs) -> Core {
+    let configuration = Configuration {
+        voters: (1..=size).collect(),
+        ..Configuration::default()
+    };
+    let snapshot = SnapshotMeta {
+        index: 1,
+        term: 1,
+        configuration,
+    };
+    let store = Store::new(HistoryLimits::default());
+    let applied = AppliedState::new(store, &snapshot, 1, Instant::now(), NOW);
+    let hard_state = HardState {
+        term: 1,
+        vote: 0,
+        commit: 1,
+    };
+    let recovered = Recovered {
+        hard_state,
+        snapshot,
+        entries: Vec::new(),
+        is_end_incomplete: false,
+    };
+    let (cluster, id) = ClusterId::new(7).zip(MemberId::new(id)).expect("not zero");
+    let applied = Arc::new(RwLock::new(applied));
+    Core::start(
+        Settings::new(cluster, id, 1),
+        recovered,
+        applied,
+        inputs,
+        NOW,
+    )
+    .expect("valid settings")
+}
+
+/// Do all work of a core, with its writes. Returns its messages.
+fn finish_work(core: &mut Core) -> Vec<Message> {
+    let works: Vec<Work> = std::iter::from_fn(|| core.work(NOW)).collect();
+    let written = works
+        .iter()
+        .filter_map(|work| Some(work.write.as_ref()?.number))
+        .max();
+    let mut messages: Vec<_> = works.into_iter().flat_map(|work| work.messages).collect();
+    if let Some(number) = written {
+        core.persisted(number);
+        messages.extend(finish_work(core));
+    }
+    messages
+}
+
+fn write(core: &mut Core) -> oneshot::Receiver<Result<Written, Refused>> {
+    let (answer, answered) = oneshot::channel();
+    let path = Path::parse("/key").expect("a key");
+    let command = Command::Set {
+        path,
+        content: Content::Value("value".into()),
+        ttl: None,
+    };
+    let permit = Arc::new(Semaphore::new(1))
+        .try_acquire_owned()
+        .expect("a permit");
+    core.request(
+        Request::Write {
+            command,
+            answer,
+            permit,
+        },
+        NOW,
+    );
+    answered
+}
+
+fn long_poll(core: &mut Core) -> LiveWatch {
+    let (answer, mut answered) = oneshot::channel();
+    let interest = Interest {
+        path: Path::root(),
+        recursive: true,
+    };
+    core.request(
+        Request::Watch {
+            interest,
+            stream: false,
+            since: None,
+            answer,
+        },
+        NOW,
+    );
+    let WatchRest::Live(live) = answered.try_recv().expect("an answer").rest else {
+        panic!("the watch does not wait");
+    };
+    live
+}
+
+/// The index of the event that a watch has received.
+fn received(watch: &mut LiveWatch) -> Option<u64> {
+    Some(watch.next().now_or_never()??.index())
+}
+
+#[test]
+fn a_linearizable_read_at_a_follower_needs_a_majority() {
+    for (size, connected) in [(3, 2), (4, 2), (4, 3), (5, 2), (5, 3)] {
+        let mut cluster = Cluster::new(size);
+        let (answer, mut answered) = oneshot::channel();
+        cluster.cores[1].request(Request::Barrier(answer), NOW);
+        cluster.run(connected);
+        let expected = (connected > size / 2).then_some(Ok(()));
+        assert_eq!(answered.try_recv().ok(), expected, "{connected} of {size}");
+    }
+}
+
+#[test]
+fn the_next_entries_are_written_before_clients_are_answered() {
+    let core = &mut Cluster::new(1).cores[0];
+    let mut first = write(core);
+    let written = core.work(NOW).and_then(|work| work.write).expect("a write");
+    assert!(core.work(NOW).is_none());
+    core.persisted(written.number);
+    let mut second = write(core);
+    assert!(core.work(NOW).is_some_and(|work| work.write.is_some()));
+    assert!(first.try_recv().is_err());
+    while core.work(NOW).is_some() {}
+    assert!(first.try_recv().is_ok());
+    assert!(second.try_recv().is_err(), "it is not on disk");
+}
+
+#[test]
+fn writes_overtake_the_delivery_to_many_long_polls_and_each_gets_its_own_event() {
+    let Cluster {
+        mut cores,
+        mut inputs,
+    } = Cluster::new(1);
+    let core = &mut cores[0];
+    let mut early: Vec<_> = (0..1_000).map(|_| long_poll(core)).collect();
+    let mut first = write(core);
+    finish_work(core);
+    assert!(first.try_recv().is_ok());
+    let mut late = long_poll(core);
+    let mut second = write(core);
+    finish_work(core);
+    assert!(second.try_recv().is_ok());
+    assert_eq!(
+        (received(&mut early[999]), received(&mut late)),
+        (None, Some(2))
+    );
+    while let Ok(Input::Requests(requests)) = inputs.try_recv() {
+        requests
+            .into_iter()
+            .for_each(|request| core.request(request, NOW));
+    }
+    assert!(early.iter_mut().all(|watch| received(watch) == Some(1)));
+}

@@ -27,7 +27,7 @@ const CROWDED_IDLE_MAX: Duration = Duration::from_secs(5);
 const BODY_GRACE: Duration = Duration::from_secs(1);
 
 /// An unread body up to this length is skipped, if it was received; the connection stays open then.
-const SKIPPED_BYTES_MAX: u64 = 4 << 10;
+pub(super) const SKIPPED_BYTES_MAX: u64 = 4 << 10;
 
 /// A request up to this length is not counted in the budget of bytes.
 const FREE_BYTES_MAX: usize = 64 << 10;
@@ -123,7 +123,9 @@ impl Activity {
             BodyLength::Chunked => CHUNKED,
         };
         self.body.store(length, Ordering::Relaxed);
-        self.has_body.store(length == 0, Ordering::Relaxed);
+        if length == 0 {
+            self.note_body_received();
+        }
         self.enter(REQUEST);
         RequestGuard {
             activity: self.clone(),
@@ -185,7 +187,7 @@ impl Activity {
             }
             IDLE => expired(since, limits.read),
             HEAD => expired(since, HEAD_TIME_MAX) || expired(since, limits.read),
-            REQUEST if !self.has_body.load(Ordering::Relaxed) && !limits.read.is_zero() => {
+            REQUEST if !self.has_body() && !limits.read.is_zero() => {
                 expired(since, limits.read + BODY_GRACE)
             }
             // All that a response waits for has timeouts of its own.
@@ -239,6 +241,7 @@ impl Activity {
     pub(super) fn note_head(&self, behind: usize) {
         self.behind_head.store(behind, Ordering::Relaxed);
         self.body.store(NOT_PARSED, Ordering::Relaxed);
+        self.has_body.store(false, Ordering::Relaxed);
     }
 
     /// The length of the body, once the head is parsed.
@@ -253,6 +256,11 @@ impl Activity {
     /// Note that the whole body was received.
     pub(super) fn note_body_received(&self) {
         self.has_body.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the whole body was received.
+    pub(super) fn has_body(&self) -> bool {
+        self.has_body.load(Ordering::Relaxed)
     }
 
     /// Keep a query string that is too long for the URI of the next request.
@@ -316,7 +324,7 @@ impl RequestGuard {
             Some(BodyLength::Known(length)) => length <= behind_head.min(SKIPPED_BYTES_MAX),
             Some(BodyLength::Chunked) | None => false,
         };
-        !can_skip && !self.activity.has_body.load(Ordering::Relaxed)
+        !can_skip && !self.activity.has_body()
     }
 
     /// Whether there is room for the body of the request now, if its length is known. It is counted while it is received. One

@@ -210,16 +210,15 @@ pub(super) async fn params(
     limits: &Limits,
 ) -> Result<Params, Rejection> {
     let body = whole(request, limits).await?;
-    let mut params = Params::default();
-    if !body.is_empty() && matches!(*request.method(), Method::PUT | Method::POST) {
-        params = match body.len() > PARSED_HERE_MAX {
-            true => {
-                let headers = request.headers().clone();
-                parse_elsewhere(move || form(&headers, &body)).await?
-            }
-            false => form(request.headers(), &body)?,
-        };
-    }
+    let has_form = !body.is_empty() && matches!(*request.method(), Method::PUT | Method::POST);
+    let mut params = if !has_form {
+        Params::default()
+    } else if body.len() > PARSED_HERE_MAX {
+        let headers = request.headers().clone();
+        Box::pin(parse_elsewhere(move || form(&headers, &body))).await?
+    } else {
+        form(request.headers(), &body)?
+    };
     if let Some(query) = query(request) {
         params.read(&query)?;
     }

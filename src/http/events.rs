@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, Write as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -31,9 +31,8 @@ pub(super) struct Events {
 }
 
 /// Where a request leaves its events for the task of its connection.
-#[derive(Clone)]
 pub(super) struct Handover {
-    events: Arc<Mutex<Option<Events>>>,
+    events: Mutex<Option<Events>>,
     stop: watch::Receiver<bool>,
 }
 
@@ -41,7 +40,7 @@ impl Handover {
     /// For a connection that ends with the signal `stop`.
     pub(super) fn new(stop: watch::Receiver<bool>) -> Self {
         Self {
-            events: Arc::default(),
+            events: Mutex::default(),
             stop,
         }
     }

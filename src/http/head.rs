@@ -49,6 +49,31 @@ pub(super) fn find_end(bytes: &[u8], from: usize) -> Option<usize> {
     })
 }
 
+/// Whether a head announces a body of exactly `length` bytes, and in no other way than by one `Content-Length`.
+pub(super) fn announces(head: &[u8], length: usize) -> bool {
+    let mut digits = itoa::Buffer::new();
+    let digits = digits.format(length).as_bytes();
+    let mut is_announced = false;
+    for at in memchr_iter(b'\n', head) {
+        let value_of = |name: &[u8]| {
+            let (start, rest) = head[at + 1..].split_at_checked(name.len())?;
+            start.eq_ignore_ascii_case(name).then_some(rest)
+        };
+        if let Some(value) = value_of(b"content-length") {
+            let rest = value
+                .strip_prefix(b": ")
+                .and_then(|value| value.strip_prefix(digits));
+            if is_announced || !rest.is_some_and(|rest| rest.starts_with(b"\r\n")) {
+                return false;
+            }
+            is_announced = true;
+        } else if value_of(b"transfer-encoding").is_some() {
+            return false;
+        }
+    }
+    is_announced
+}
+
 /// The number of bytes before the request line. Some clients send an empty line after a body (RFC 9112, 2.2).
 pub(super) fn blank(bytes: &[u8]) -> usize {
     let first = bytes.iter().position(|byte| !matches!(byte, b'\r' | b'\n'));

@@ -1,6 +1,6 @@
 //! What a client sends, given to hyper one request at a time.
 //!
-//! hyper gets the head of a request, with an escaped target ([`head`]), then its body, and asks for more when the request
+//! hyper gets the head of a request, with an escaped target ([`head`]), then its body (a short one with the head), and asks for more when the request
 //! is answered. So the place of each request line is known. The end of the connection ends a watch, whatever was sent
 //! before it, while another request is still answered if the client only closed its side for writing.
 
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::activity::{Activity, BodyLength};
+use super::activity::{Activity, BodyLength, SKIPPED_BYTES_MAX};
 use super::chunks::Chunks;
 use super::head::{self, HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
 
@@ -161,9 +161,17 @@ impl Input {
                     if let Some(end) = head::find_end(read, 0)
                         && head::is_plain(&read[..end])
                     {
-                        self.waiting.extend_from_slice(&read[end..]);
-                        buffer.set_filled(end);
-                        activity.note_head(length - end);
+                        let (head, rest) = read.split_at(end);
+                        activity.note_head(rest.len());
+                        // For a second read, hyper would allocate another buffer.
+                        let is_whole = (1..=SKIPPED_BYTES_MAX).contains(&(rest.len() as u64))
+                            && head::announces(head, rest.len());
+                        if is_whole {
+                            activity.note_body_received();
+                        } else {
+                            self.waiting.extend_from_slice(rest);
+                            buffer.set_filled(end);
+                        }
                         self.next = Next::AfterHead;
                         return true;
                     }
@@ -198,6 +206,7 @@ impl Input {
         if let Next::AfterHead = self.next {
             self.body = 0;
             self.next = match activity.body_length() {
+                Some(_) if activity.has_body() => Next::Answer,
                 Some(BodyLength::Known(length)) => Next::Body(length),
                 Some(BodyLength::Chunked) => Next::Chunks(Chunks::new()),
                 // hyper rejects the head, and reads no more.

@@ -125,6 +125,44 @@ proptest! {
     }
 }
 
+/// hyper gets a short body together with its head. What follows a head must never be taken for its body by mistake: the
+/// target of the next request would not be escaped.
+#[tokio::test]
+async fn only_an_announced_body_is_read_with_its_head() {
+    let next = "GET /#b HTTP/1.1\r\nHost: h\r\n\r\n";
+    let whole = format!("PUT /a  {next}");
+    for (fields, body, expected) in [
+        ("content-LENGTH: 29", "", vec![whole.as_str()]),
+        (
+            "Content-Length-Not: 29",
+            "",
+            vec!["PUT /a  ", "GET /%23b  "],
+        ),
+        ("X: Content-Length: 29", "", vec!["PUT /a  ", "GET /%23b  "]),
+        (
+            "Content-Length: 3",
+            "abc",
+            vec!["PUT /a  abc", "GET /%23b  "],
+        ),
+    ] {
+        let first = format!("PUT /a HTTP/1.1\r\nHost: h\r\n{fields}\r\n\r\n{body}{next}");
+        let found = answers([next, &first, next].map(str::as_bytes).into_iter()).await;
+        assert_eq!(
+            found,
+            [&["GET /%23b  "], &expected[..], &["GET /%23b  "]].concat(),
+            "{fields}"
+        );
+    }
+    for fields in [
+        "Content-Length: 29\r\nTransfer-Encoding: chunked",
+        "Content-Length: 29\r\nContent-Length: 3",
+        "Content-Length: 290",
+    ] {
+        let head = format!("PUT /a HTTP/1.1\r\n{fields}\r\n\r\n");
+        assert!(!super::head::announces(head.as_bytes(), 29), "{fields}");
+    }
+}
+
 #[tokio::test]
 async fn a_long_query_arrives_whole() {
     let value = "#\"x".repeat(300_000);

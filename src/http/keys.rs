@@ -46,7 +46,7 @@ pub(super) async fn answer(
                 let Permitted { answer, check } = check(&pages.handle.applied())?;
                 Some((check, move |result| rights::conceal(answer, result)))
             };
-            write(pages, &command, permit).await
+            Box::pin(write(pages, &command, permit)).await
         }
         Operation::Read {
             ref path,
@@ -67,8 +67,14 @@ pub(super) async fn answer(
             ..
         } => {
             let head_only = *request.method() == Method::HEAD;
-            let watch = watching::answer(pages, (caller, interest), stream, since, head_only);
-            Box::pin(watch).await
+            Box::pin(watching::answer(
+                pages,
+                (caller, interest),
+                stream,
+                since,
+                head_only,
+            ))
+            .await
         }
     }
 }

@@ -487,10 +487,15 @@ fn indexed(status: StatusCode, position: Position, body: Body) -> Reply {
     let headers = reply.headers_mut();
     headers.reserve(5);
     headers.insert(CONTENT_TYPE, JSON);
-    headers.insert(ETCD_INDEX, HeaderValue::from(position.index));
-    headers.insert(RAFT_INDEX, HeaderValue::from(position.raft_index));
-    headers.insert(RAFT_TERM, HeaderValue::from(position.raft_term));
+    headers.insert(ETCD_INDEX, number(position.index));
+    headers.insert(RAFT_INDEX, number(position.raft_index));
+    headers.insert(RAFT_TERM, number(position.raft_term));
     reply
+}
+
+/// A number as the value of a header. `HeaderValue::from` allocates twice.
+fn number(number: u64) -> HeaderValue {
+    HeaderValue::from_str(itoa::Buffer::new().format(number)).unwrap_or_else(|_| number.into())
 }
 
 fn unread(status: StatusCode, cause: String, index: u64) -> Reply {

@@ -194,6 +194,7 @@ struct Connection {
     cluster: Option<HeaderValue>,
     /// The host that the first valid request was for.
     host: OnceLock<HeaderValue>,
+    handover: Handover,
 }
 
 impl Connection {
@@ -301,24 +302,24 @@ where
     let stop = endpoint.policy().stop.clone();
     let mut socket = Socket::new(stream, activity.clone(), endpoint.clone());
     let noted = activity.clone();
-    let handover = Handover::new(stop.clone());
-    let to_task = handover.clone();
     let connection = Arc::new(Connection {
         cluster: endpoint.cluster().and_then(reply::cluster_id),
         endpoint,
         source,
         host: OnceLock::new(),
+        handover: Handover::new(stop.clone()),
     });
+    let shared = connection.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         // Noted at once: the socket must know it before hyper reads on.
         let mut guard = noted.start_request(body::length(&request));
         if let Some(query) = noted.take_long_query() {
             request.extensions_mut().insert(LongQuery(query));
         }
-        let (connection, handover) = (connection.clone(), to_task.clone());
+        let connection = shared.clone();
         async move {
             let mut reply = connection.respond(&mut guard, &mut request).await;
-            handover.put(&request, &mut reply, guard);
+            connection.handover.put(&request, &mut reply, guard);
             Ok::<_, Infallible>(reply)
         }
     });
@@ -331,9 +332,9 @@ where
             return;
         }
         // While the client does not take the head of a response, the rest of it is with hyper.
-        let events = || match activity.is_blocked() {
-            true => None,
-            false => handover.take(),
+        let events = || match activity.is_watch() && !activity.is_blocked() {
+            true => connection.handover.take(),
+            false => None,
         };
         // In boxes: an idle connection needs room for neither.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::activity::Activity;
 use super::input::Input;
@@ -30,10 +31,12 @@ pub(super) struct Socket<S> {
     linger: Option<Linger>,
     /// What is left to write of the answer that replaces hyper's.
     replacement: Option<Bytes>,
+    /// Whether it may [defer writes](Socket::defer_write). In a pool of threads that would wake another thread.
+    may_defer: bool,
 }
 
 impl<S> Socket<S> {
-    /// Wrap `stream`.
+    /// Wrap `stream`. Must be called on a tokio runtime.
     pub(super) fn new(stream: S, activity: Arc<Activity>, endpoint: Endpoint) -> Self {
         Self {
             stream,
@@ -42,7 +45,22 @@ impl<S> Socket<S> {
             input: Input::new(),
             linger: None,
             replacement: None,
+            may_defer: Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread,
         }
+    }
+
+    /// Let the other tasks of this thread that are ready run before a response is written. Returns whether the write is deferred;
+    /// until it is repeated, the connection counts as blocked.
+    ///
+    /// So a thread first makes all responses of a turn, and then sends them in a row. The code of each step stays in the cache
+    /// of the processor, and a client with many connections is woken less often.
+    fn defer_write(&self, context: &Context<'_>) -> bool {
+        let defers = self.may_defer && !self.activity.is_blocked() && !self.activity.is_watch();
+        if defers {
+            self.activity.note_write(true);
+            context.waker().wake_by_ref();
+        }
+        defers
     }
 }
 
@@ -147,6 +165,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     ) -> Poll<io::Result<usize>> {
         if let Some(written) = self.write_replacement(context, bytes) {
             return written;
+        }
+        if self.defer_write(context) {
+            return Poll::Pending;
         }
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.note_write(context, polled.is_pending())?;

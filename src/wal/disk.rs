@@ -66,6 +66,15 @@ pub trait Disk: Clone + Send + 'static {
     /// Those of the file system; `NotFound` if there is no such file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
+    /// Remove a large file without waiting until its space is free.
+    ///
+    /// # Errors
+    ///
+    /// As [`Disk::remove`].
+    fn remove_large(&self, name: &str) -> io::Result<()> {
+        self.remove(name)
+    }
+
     /// Make durable what was created, renamed and removed in a folder.
     ///
     /// # Errors

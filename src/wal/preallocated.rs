@@ -155,7 +155,7 @@ impl<D: Disk> Preallocated<D> {
             return Ok(());
         };
         if self.ready.len() >= PREALLOCATED_MAX || length != self.length {
-            return self.disk.remove(segment);
+            return self.disk.remove_large(segment);
         }
         let name = format!("{stem}.spare");
         self.disk.rename(segment, &name)?;

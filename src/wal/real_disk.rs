@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::thread;
 
 use nix::errno::Errno;
 
@@ -123,6 +124,16 @@ impl Disk for RealDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.path(name))
+    }
+
+    fn remove_large(&self, name: &str) -> io::Result<()> {
+        // The kernel frees pages and blocks in the thread that closes the file last. Without a descriptor or another thread,
+        // that is this one.
+        let file = File::open(self.path(name));
+        self.remove(name)?;
+        let thread = thread::Builder::new().name("remove".to_owned());
+        let _ = thread.spawn(move || drop(file));
+        Ok(())
     }
 
     fn sync_folder(&self, folder: &str) -> io::Result<()> {

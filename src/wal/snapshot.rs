@@ -278,7 +278,11 @@ pub fn remove_old_snapshots<D: Disk>(disk: &D, meta: &SnapshotMeta) -> Result<()
         .filter(|found| *found < named)
         .collect();
     older.pop();
-    remove(disk, older.into_iter().map(|(i, t)| snapshot_name(i, t)))
+    older.into_iter().try_for_each(|(index, term)| {
+        let name = snapshot_name(index, term);
+        disk.remove_large(&name)
+            .map_err(StorageError::io(disk, "remove", &name))
+    })
 }
 
 /// Remove all snapshots that are older than the one that the log begins with.

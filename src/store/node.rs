@@ -15,8 +15,6 @@ pub(super) struct Node {
     pub(super) modified: u64,
     /// The time at which it expires.
     pub(super) deadline: Option<ClusterTime>,
-    /// A hash of the node and its key, as long as it is in the tree.
-    pub(super) hash: u64,
 }
 
 impl Node {
@@ -31,7 +29,6 @@ impl Node {
             created: index,
             modified: index,
             deadline,
-            hash: 0,
         }
     }
 
@@ -45,16 +42,15 @@ impl Node {
         self.value.is_none()
     }
 
-    /// The node with the hash that it has at `path`. The formula is a part of the peer protocol.
-    pub(super) fn hashed(mut self, path: &Path) -> Self {
-        self.hash = hash::numbers([
+    /// The hash of the node at `path`. The formula is a part of the peer protocol.
+    pub(super) fn hash(&self, path: &Path) -> u64 {
+        hash::numbers([
             hash::bytes(path.text().as_bytes()),
             self.value.as_ref().map_or(0, |value| hash::bytes(value)),
             self.deadline.map_or(u64::MAX, ClusterTime::as_nanos),
             self.created,
             self.modified,
-        ]);
-        self
+        ])
     }
 
     /// The node as shown in answers and events at the time `now`.

@@ -33,22 +33,20 @@ struct Totals {
 impl Totals {
     fn add(&mut self, path: &Path, node: &Node) {
         self.bytes += length(path, node);
-        self.hash = self.hash.wrapping_add(node.hash);
+        self.hash = self.hash.wrapping_add(node.hash(path));
     }
 
     fn subtract(&mut self, path: &Path, node: &Node) {
         self.bytes = self.bytes.saturating_sub(length(path, node));
-        self.hash = self.hash.wrapping_sub(node.hash);
+        self.hash = self.hash.wrapping_sub(node.hash(path));
     }
 }
 
 impl Tree {
     /// A tree with only the root.
     pub(super) fn new() -> Self {
-        let root = Path::root();
-        let node = Node::directory(0).hashed(&root);
         Self {
-            nodes: OrdMap::unit(root, node),
+            nodes: OrdMap::unit(Path::root(), Node::directory(0)),
             deadlines: OrdSet::new(),
             totals: Totals::default(),
         }
@@ -94,7 +92,7 @@ impl Tree {
 
     /// Put a node at `path`, replacing an existing one. Its parent must exist.
     pub(super) fn put(&mut self, path: Path, node: Node) {
-        let (deadline, node) = (node.deadline, node.hashed(&path));
+        let deadline = node.deadline;
         self.totals.add(&path, &node);
         let before = self.nodes.insert(path.clone(), node);
         self.account_for_replaced(&path, before.as_ref(), deadline);
@@ -113,7 +111,7 @@ impl Tree {
         let Some(node) = self.nodes.get_mut(path) else {
             return Ok(None);
         };
-        let new = change(node)?.hashed(path);
+        let new = change(node)?;
         let deadline = new.deadline;
         self.totals.add(path, &new);
         let before = std::mem::replace(node, new);
@@ -157,7 +155,7 @@ impl Tree {
                 Some(node) if node.is_directory() => {}
                 Some(_) => return Err(Error::at(Code::NotDirectory, &directory, index)),
                 None => {
-                    let node = Node::directory(index + 1).hashed(&directory);
+                    let node = Node::directory(index + 1);
                     self.totals.add(&directory, &node);
                     self.nodes.insert(directory, node);
                 }

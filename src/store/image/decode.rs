@@ -263,7 +263,6 @@ impl Decoder {
             deadline,
             created: reader.number()?,
             modified: reader.number()?,
-            hash: 0,
         };
         let tree = &mut self.store.tree;
         let is_in_order = match path.parent() {

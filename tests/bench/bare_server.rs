@@ -54,6 +54,8 @@ async fn serve(stream: std::net::TcpStream) -> Result<(), Box<dyn Error>> {
 fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).ok_or("no address")?;
     let listener = TcpListener::bind(address)?;
+    // With the default of 128, some of 256 clients wait a second for their connection.
+    socket2::SockRef::from(&listener).listen(4096)?;
     // As a member does: a thread for each processor, and a connection stays on its thread.
     let mut threads = Vec::new();
     for _ in 0..thread::available_parallelism()?.get() {

@@ -1,149 +1,234 @@
-"""What is measured besides throughput. Each case has a cluster of its own, and returns names with numbers."""
+"""What is measured besides the loads. Each case gets a new cluster, and yields works with their measurements."""
+import contextlib
 import socket
 import statistics
 import time
 
-from cluster import Cluster, Usage, fetch, memory
+from cluster import Cluster, fetch
 from crowd import Crowd, fill, get, put
+from loads import bench
+from probe import Probe
+from usage import cpu_time, disk_writes, memory
 
-CONNECTIONS, KEYS, STREAMS, KILLS = 10_000, 100_000, 1_000, 17
-# Many keys, and how many writes a comparison needs.
-MANY, WRITES = 1_000_000, 20_000
-# How often two clusters are compared.
-TURNS = 7
+WATCHERS, FEW_WATCHERS, KEYS, MANY_KEYS = 10_000, (100, 1_000), 100_000, 1_000_000
+STREAMS, STREAM_WRITES = 1_000, 20_000
+# The numbers of keys below a million that are plotted. etcd stops at the last.
+CHECKPOINTS = (1_000, 10_000, KEYS)
+VALUE = b"v" * 128
+# The kills in a round, and how often a cluster that has grown is compared with a new one, by how many writes.
+KILLS, TURNS, WRITES = {"oxetcd": 17, "etcd": 5}, {"oxetcd": 5, "etcd": 2}, 4_000
+# oxetcd returns memory that it no longer needs every 10 s.
+RELEASE_SECONDS, IDLE_SECONDS = 11, 10
+SNAPSHOT_SECONDS_MAX = 120
 
 
-def request(port, text):
-    """Milliseconds until the answer to a request on a new connection begins."""
-    start = time.monotonic()
-    with socket.create_connection(("127.0.0.1", port)) as connection:
-        connection.sendall(text)
-        connection.recv(1 << 16)
+@contextlib.contextmanager
+def start_early(args):
+    """Members of oxetcd for the cases that use `settled_memory`, so that they settle while the loads run."""
+    with contextlib.ExitStack() as stack:
+        yield {(case, "oxetcd"): stack.enter_context(Cluster("oxetcd", args.ours, 1, args.dir))
+               for case in (watchers, few_watchers, growth, many_keys, streams) if args.only in case.__name__}
+
+
+def measure(args, results, case, count, side, path, early):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.push(early) if early else stack.enter_context(Cluster(side, path, count, args.dir))
+        for work, values in case(args, cluster):
+            results.add(work, side, values)
+
+
+def settled_memory(cluster):
+    """The memory of a new member, once oxetcd has returned what it needed only to start; that would hide growth."""
+    if cluster.kind == "oxetcd":
+        time.sleep(max(0, cluster.ready_at + RELEASE_SECONDS - time.monotonic()))
+    return memory(cluster)
+
+
+def wait_for_release(cluster):
+    # Go returns memory only after minutes, so etcd just gets the time to finish its work.
+    time.sleep(RELEASE_SECONDS if cluster.kind == "oxetcd" else 4)
+
+
+def milliseconds_since(start):
     return (time.monotonic() - start) * 1e3
 
 
-def watchers(cluster):
+def time_request(port, text):
+    """Milliseconds until the answer to a request on a new connection begins."""
+    start = time.monotonic()
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+        connection.sendall(text)
+        connection.recv(1 << 16)
+    return milliseconds_since(start)
+
+
+def notify(cluster, crowd):
+    """One change in the directory that the crowd watches."""
+    port, count, resident = cluster.ports[0], len(crowd.sockets), memory(cluster)
+    cpu, start = cpu_time(cluster), time.monotonic()
+    first = time_request(port, put("/v2/keys/watched/a", b"x"))
+    second = time_request(port, put("/v2/keys/other", b"x"))
+    crowd.receive(lambda text, _: None if b'"node"' in text else text)
+    whole = milliseconds_since(start)
+    return f"{count:,} watchers", {
+        "the watched PUT, ms": first, "the next PUT, ms": second, "until all are notified, ms": whole,
+        "CPU for a watcher, µs": (cpu_time(cluster) - cpu) / count, "watchers notified/s": count / whole * 1e3,
+        "resident memory, MB": resident / 1e6}
+
+
+def watch(_):
+    return get("/v2/keys/watched?wait=true&recursive=true")
+
+
+def watchers(_, cluster):
     """10,000 watchers of a directory, and one change."""
-    port, before = cluster.ports[0], memory(cluster)
-    with Crowd(port, CONNECTIONS) as crowd:
+    before = settled_memory(cluster)
+    with Crowd(cluster.ports[0], WATCHERS) as crowd:
         time.sleep(1)
-        idle = memory(cluster) - before
-        crowd.send(lambda _: get("/v2/keys/watched?wait=true&recursive=true"))
-        # oxetcd returns memory that it no longer needs every 10 s.
-        time.sleep(12)
-        waiting, usage, start = memory(cluster) - before, Usage(cluster), time.monotonic()
-        first = request(port, put("/v2/keys/watched/a", b"x"))
-        second = request(port, put("/v2/keys/other", b"x"))
-        crowd.receive(lambda text, _: None if b'"node"' in text else text)
-        return {
-            "idle connection, kB": idle / CONNECTIONS / 1e3,
-            "waiting watcher, kB": waiting / CONNECTIONS / 1e3,
-            "PUT with 10,000 watchers, ms": first,
-            "the next PUT, ms": second,
-            "until all watchers know, ms": (time.monotonic() - start) * 1e3,
-            "CPU for a watcher, µs": usage.since()[0] / CONNECTIONS * 1e6,
-        }
+        yield "memory", {"idle connection, kB": (memory(cluster) - before) / WATCHERS / 1e3}
+        crowd.send(watch)
+        wait_for_release(cluster)
+        yield "memory", {"waiting watcher, kB": (memory(cluster) - before) / WATCHERS / 1e3}
+        yield notify(cluster, crowd)
 
 
-def keys(cluster):
-    """100,000 keys of 64 bytes with values of 128."""
-    port, before = cluster.ports[0], memory(cluster)
-    fill(port, (f"/v2/keys/keys/{number:058}" for number in range(KEYS)), b"v" * 128)
-    time.sleep(5)
-    used = memory(cluster) - before
-    first = request(port, get("/v2/keys/?recursive=true"))
-    return {"key besides its 192 bytes, B": used / KEYS - 192, "first byte of a listing of 100,000 keys, ms": first}
+def few_watchers(_, cluster):
+    """The same change with fewer watchers, for the plots."""
+    settled_memory(cluster)
+    for count in FEW_WATCHERS:
+        with Crowd(cluster.ports[0], count) as crowd:
+            crowd.send(watch)
+            time.sleep(1)
+            yield notify(cluster, crowd)
 
 
-def writes(cluster, directory, count):
-    """Seconds and processor time for writes to 100 keys of a directory."""
-    usage, start = Usage(cluster), time.monotonic()
-    fill(cluster.ports[0], (f"/v2/keys/{directory}/{number % 100:058}" for number in range(count)), b"v" * 128)
-    return time.monotonic() - start, usage.since()[0]
+def time_writes(cluster, directory):
+    """The processor time for writes to 100 keys of a directory."""
+    start = cpu_time(cluster)
+    fill(cluster.ports[0], (f"/v2/keys/{directory}/{number % 100:057}" for number in range(WRITES)), VALUE)
+    return cpu_time(cluster) - start
 
 
-def beside_new(cluster, new, directory, count):
-    """How much longer writes to a directory of a cluster take than those to a new one, and how much more processor time, in
-    percent. They are measured in turn: the host may change its speed."""
-    pairs = [(writes(cluster, directory, count), writes(new, "small", count)) for _ in range(TURNS)]
-    return [100 * statistics.median(old[at] / new[at] for old, new in pairs) for at in (0, 1)]
+def compare_with_new(cluster, directory, options=()):
+    """The processor time for writes to a directory, in percent of that in a new cluster; measured in turn."""
+    with Cluster(cluster.kind, cluster.path, 1, cluster.base, options) as new:
+        return 100 * statistics.median(time_writes(cluster, directory) / time_writes(new, "small")
+                                       for _ in range(TURNS[cluster.kind]))
 
 
-def growth(cluster):
-    """The processor time for a write after something has grown from 100 to 100,000, or to 10,000 watchers."""
-    port, result = cluster.ports[0], {}
-    fill(port, (f"/v2/keys/large/{number:058}" for number in range(KEYS)), b"v" * 128)
-
-    def measure(line, directory="small"):
-        # A new one for each line, so that it stays small.
-        with Cluster(cluster.kind, cluster.path, 1, cluster.base) as new:
-            result[line] = beside_new(cluster, new, directory, WRITES // 4)[1]
-
-    measure("PUT with 100,000 events in the history, %")
-    measure("PUT in a directory of 100,000 keys, %", "large")
-    with Crowd(port, CONNECTIONS) as crowd:
-        crowd.send(lambda number: get(f"/v2/keys/elsewhere/{number}?wait=true"))
+def growth(_, cluster):
+    """The memory for 100,000 keys of 64 bytes, and the cost of a write after something has grown."""
+    port, before, work = cluster.ports[0], settled_memory(cluster), "CPU for a PUT after growth"
+    fill(port, (f"/v2/keys/large/{number:057}" for number in range(KEYS)), VALUE)
+    wait_for_release(cluster)
+    yield "memory", {"key besides its 192 bytes, B": (memory(cluster) - before) / KEYS - 192}
+    if cluster.kind == "oxetcd":     # the history of etcd does not grow
+        yield work, {"100,000 events in the history, %": compare_with_new(cluster, "small", ["-watch-history", "100"])}
+    yield work, {"100,000 keys in the directory, %": compare_with_new(cluster, "large")}
+    with Crowd(port, WATCHERS) as crowd:
+        crowd.send(lambda number: get(f"/v2/keys/other/{number}?wait=true"))
         time.sleep(2)
-        measure("PUT with 10,000 watchers of other keys, %")
-    return result
+        yield work, {"10,000 watchers of other keys, %": compare_with_new(cluster, "small")}
 
 
-def many(cluster):
-    """A million keys."""
-    port = cluster.ports[0]
-    fill(port, (f"/v2/keys/many/{number // 1000:04}/{number:053}" for number in range(MANY)), b"v" * 128)
-    with Cluster(cluster.kind, cluster.path, 1, cluster.base) as new:
-        rate = 1e4 / beside_new(cluster, new, "small", WRITES)[0]
-    slowest = max(request(port, put("/v2/keys/small/one", b"x")) for _ in range(2000))
+def list_keys(cluster):
+    """A recursive GET of all keys, read to its last chunk."""
     before, largest = memory(cluster), 0
-    with socket.create_connection(("127.0.0.1", port)) as connection:
+    with socket.create_connection(("127.0.0.1", cluster.ports[0]), timeout=60) as connection:
         start = time.monotonic()
         connection.sendall(get("/v2/keys/many?recursive=true"))
         text = connection.recv(1 << 16)
-        first = (time.monotonic() - start) * 1e3
-        while text and not text.endswith(b"0\r\n\r\n"):
-            text = connection.recv(1 << 20)
-            largest = max(largest, memory(cluster) - before)
-    return {"rate of PUT with 1,000,000 keys, %": rate, "slowest of 2,000 PUTs then, ms": slowest,
-            "first byte of a listing of 1,000,000 keys, ms": first, "memory for that listing, MB": largest / 1e6}
+        first = milliseconds_since(start)
+        while not text.endswith(b"0\r\n\r\n"):
+            received = connection.recv(1 << 20)
+            if not received:
+                raise ConnectionError("the listing is incomplete")
+            text, largest = text[-4:] + received[-5:], max(largest, memory(cluster) - before)
+    return {"first byte of a recursive GET, ms": first, "memory for that GET, MB": largest / 1e6}
 
 
-def streams(cluster):
-    """1,000 clients that watch a busy directory and read nothing."""
-    port, before = cluster.ports[0], memory(cluster)
-    with Crowd(port, STREAMS, buffer=4096) as crowd:
+def many_keys(args, cluster):
+    """A store that grows to a million keys."""
+    def grow(start, end):
+        paths = (f"/v2/keys/many/{number // 1000:04}/{number:053}" for number in range(start, end))
+        fill(cluster.ports[0], paths, VALUE)
+
+    settled_memory(cluster)
+    for start, end in zip((0, *CHECKPOINTS), CHECKPOINTS):
+        grow(start, end)
+        yield f"{end:,} keys", {"resident memory, MB": memory(cluster) / 1e6, **bench(args, cluster)}
+    yield f"{KEYS:,} keys", list_keys(cluster)
+    if cluster.kind == "etcd":
+        return
+    work = f"{MANY_KEYS:,} keys"
+    grow(KEYS, MANY_KEYS // 2)
+    snapshots = cluster.list_snapshots()
+    with Probe(cluster) as probe:
+        grow(MANY_KEYS // 2, MANY_KEYS)
+        # Snapshots of a large store are rare: overwrite keys until the probe has run during one.
+        deadline = time.monotonic() + SNAPSHOT_SECONDS_MAX
+        while cluster.list_snapshots() <= snapshots:
+            if time.monotonic() > deadline:
+                raise TimeoutError("the member takes no snapshot")
+            grow(0, KEYS // 4)
+    yield work, {"slowest request under write load, ms": probe.slowest, "resident memory, MB": memory(cluster) / 1e6}
+    with Cluster(cluster.kind, cluster.path, 1, cluster.base) as new:
+        bench(args, new)     # warms up
+        for _ in range(3):
+            full, empty = bench(args, cluster), bench(args, new)
+            yield work, {**full, "PUT rate, % of an empty store's": 100 * full["rate"] / empty["rate"]}
+    yield work, list_keys(cluster)
+
+
+def streams(_, cluster):
+    """1,000 clients that watch a busy directory and read nothing. The writes stay in the history, so what the streams leave
+    is the difference from a member that had the same writes and no streams."""
+    def write(to):
+        fill(to.ports[0], (f"/v2/keys/busy/{number % 100}" for number in range(STREAM_WRITES)), b"v" * 256)
+
+    before, work = settled_memory(cluster), f"{STREAMS:,} stalled streams"
+    with Crowd(cluster.ports[0], STREAMS, buffer=4096) as crowd:
         crowd.send(lambda _: get("/v2/keys/busy?wait=true&stream=true&recursive=true"))
         time.sleep(1)
-        fill(port, (f"/v2/keys/busy/{number % 100}" for number in range(20_000)), b"v" * 256)
-        stalled = memory(cluster) - before
-    time.sleep(15)
-    return {"1,000 stalled streams, MB": stalled / 1e6, "after their end, MB": (memory(cluster) - before) / 1e6}
+        write(cluster)
+        yield work, {"added memory, MB": (memory(cluster) - before) / 1e6}
+    with Cluster(cluster.kind, cluster.path, 1, cluster.base) as without:
+        write(without)
+        time.sleep(RELEASE_SECONDS)
+        yield work, {"left after their end, MB": (memory(cluster) - memory(without)) / 1e6}
 
 
-def idle(cluster):
+def idle(_, cluster):
     """Three members without requests."""
     time.sleep(3)
-    usage = Usage(cluster)
-    time.sleep(10)
-    return {"3 idle members, % of a core": usage.since()[0] * 10}
+    cpu, written = cpu_time(cluster), disk_writes(cluster)
+    time.sleep(IDLE_SECONDS)
+    yield "3 idle members", {"CPU, % of a core": (cpu_time(cluster) - cpu) / IDLE_SECONDS / 1e4,
+                             "disk writes, B": disk_writes(cluster) - written}
 
 
-def failover(cluster):
+def failover(_, cluster):
     """From a kill -9 of the leader to the first write that is acknowledged."""
-    times = []
-    for _ in range(KILLS):
-        leader = next(number for number in range(cluster.count) if cluster.leads(number))
+    for _ in range(KILLS[cluster.kind]):
+        leader = cluster.leader_first()[0]
         cluster.members[leader].kill()
         start, other = time.monotonic(), (leader + 1) % cluster.count
-        while not fetch(f"http://{cluster.address(other)}/v2/keys/failover", "PUT", b"value=1"):
-            time.sleep(0.005)
-        times.append((time.monotonic() - start) * 1e3)
+        url = f"http://{cluster.address(other)}/v2/keys/failover"
+        cluster.until(other, lambda: fetch(url, "PUT", b"value=1"), pause=0.005)
+        yield "failover", {"until a write succeeds, s": time.monotonic() - start}
         cluster.members[leader].wait()
         cluster.members[leader] = cluster.start(leader)
         cluster.wait_leader()
         time.sleep(0.3)
-    times.sort()
-    return {"failover, median, ms": times[KILLS // 2], "failover, worst, ms": times[-1]}
 
 
-CASES = [(1, watchers), (1, keys), (1, growth), (1, many), (1, streams), (3, idle), (3, failover)]
+# Each case, its number of members, and the sides that repeat it after the first round.
+CASES = [
+    (watchers, 1, ["oxetcd", "etcd"]),
+    (few_watchers, 1, []),
+    (growth, 1, ["oxetcd"]),
+    (streams, 1, ["oxetcd"]),
+    (idle, 3, ["oxetcd"]),
+    (failover, 3, ["oxetcd"]),
+    (many_keys, 1, ["oxetcd"]),
+]

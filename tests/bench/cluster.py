@@ -1,4 +1,5 @@
 """Clusters of oxetcd and of etcd 3.4, for the benchmarks."""
+import glob
 import json
 import os
 import random
@@ -6,7 +7,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
@@ -35,8 +35,10 @@ class StartError(Exception):
 class Cluster:
     """A cluster of one kind, which is stopped at the end of the `with` block."""
 
-    def __init__(self, kind, path, count, base):
-        self.kind, self.path, self.count, self.base = kind, path, count, base
+    ports_per_member = 2
+
+    def __init__(self, kind, path, count, base, options=()):
+        self.kind, self.path, self.count, self.base, self.options = kind, path, count, base, options
 
     def __enter__(self):
         for attempt in range(3):
@@ -44,10 +46,10 @@ class Cluster:
                 return self.enter()
             except StartError as error:
                 failure = error
-        sys.exit(str(failure))
+        raise failure
 
     def enter(self):
-        self.members, self.ports = [], free_ports(2 * self.count)
+        self.members, self.ports = [], free_ports(self.ports_per_member * self.count)
         self.dir = tempfile.mkdtemp(prefix="compare-", dir=self.base)
         try:
             for number in range(self.count):
@@ -62,6 +64,7 @@ class Cluster:
         except BaseException:
             self.__exit__()
             raise
+        self.ready_at = time.monotonic()
         return self
 
     def __exit__(self, *_):
@@ -74,8 +77,13 @@ class Cluster:
     def address(self, number, peer=False):
         return "127.0.0.1:%d" % self.ports[2 * number + peer]
 
+    def leader_first(self):
+        """The numbers of all members, beginning with the leader."""
+        return sorted(range(self.count), key=lambda number: not self.leads(number))
+
     def urls(self):
-        return ",".join("http://" + self.address(number) for number in range(self.count))
+        """The client URLs, beginning with the leader's: a single client uses the first."""
+        return ["http://" + self.address(number) for number in self.leader_first()]
 
     def start(self, number):
         name, dir_ = "m%d" % number, os.path.join(self.dir, "m%d" % number)
@@ -89,9 +97,13 @@ class Cluster:
             args = ["--enable-v2", "--name", name, "--data-dir", dir_, "--initial-cluster", all_,
                     "--listen-client-urls", "http://" + client, "--advertise-client-urls", "http://" + client,
                     "--listen-peer-urls", "http://" + peer, "--initial-advertise-peer-urls", "http://" + peer]
+        return self.spawn(number, args)
+
+    def spawn(self, number, args):
+        command = [self.path, *args, *self.options]
         env = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
-        with open(os.path.join(self.dir, name + ".log"), "wb") as log:
-            return subprocess.Popen([self.path] + args, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        with open(os.path.join(self.dir, "m%d.log" % number), "wb") as log:
+            return subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait(self, number):
         self.until(number, lambda: fetch("http://%s/version" % self.address(number)))
@@ -107,18 +119,21 @@ class Cluster:
         with urllib.request.urlopen("http://%s/v2/stats/self" % self.address(number), timeout=5) as answer:
             return json.load(answer)["state"] in ("leader", "StateLeader")
 
+    def list_snapshots(self):
+        return set(glob.glob("**/*.snap", root_dir=self.dir, recursive=True))
+
     def votes(self, number):
         """Whether this member of oxetcd has a vote; it joins without one."""
         with urllib.request.urlopen("http://%s/health" % self.address(number), timeout=5) as answer:
             return json.load(answer)["votes"]
 
-    def until(self, number, attempt):
+    def until(self, number, attempt, pause=0.05):
         end = time.monotonic() + START_TIMEOUT
         while not attempt():
             if self.members[number].poll() is not None or time.monotonic() > end:
                 with open(os.path.join(self.dir, "m%d.log" % number), errors="replace") as log:
                     raise StartError("%s did not start; it said:\n%s" % (self.path, log.read()[-2000:]))
-            time.sleep(0.05)
+            time.sleep(pause)
 
 
 class BareServer:
@@ -131,9 +146,9 @@ class BareServer:
         self.members = [subprocess.Popen([path, "127.0.0.1:%d" % self.port])]
 
     def __enter__(self):
-        while not fetch(self.urls()):
+        while not fetch(self.urls()[0]):
             if self.members[0].poll() is not None:
-                sys.exit("the bare server does not start")
+                raise StartError("the bare server does not start")
             time.sleep(0.05)
         return self
 
@@ -142,7 +157,7 @@ class BareServer:
         self.members[0].wait()
 
     def urls(self):
-        return "http://127.0.0.1:%d" % self.port
+        return ["http://127.0.0.1:%d" % self.port]
 
 
 def fetch(url, method="GET", body=None):
@@ -152,35 +167,3 @@ def fetch(url, method="GET", body=None):
             return answer.status in (200, 201)
     except OSError:
         return False
-
-
-class Usage:
-    """The processor time and the context switches of all members since it was made."""
-
-    def __init__(self, cluster):
-        self.cluster, self.before = cluster, self.read(cluster)
-
-    def since(self):
-        """Seconds, and switches."""
-        return [now - before for now, before in zip(self.read(self.cluster), self.before)]
-
-    @staticmethod
-    def read(cluster):
-        seconds = switches = 0
-        for member in cluster.members:
-            folder = "/proc/%d/task" % member.pid
-            for thread in os.listdir(folder):
-                try:
-                    with open("%s/%s/schedstat" % (folder, thread)) as file:
-                        seconds += int(file.read().split()[0]) / 1e9
-                    with open("%s/%s/status" % (folder, thread)) as file:
-                        switches += sum(int(line.split()[1]) for line in file if "ctxt_switches" in line)
-                except FileNotFoundError:
-                    continue
-        return seconds, switches
-
-
-def memory(cluster):
-    """The resident memory of the first member, in bytes."""
-    with open("/proc/%d/statm" % cluster.members[0].pid) as file:
-        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -34,16 +34,19 @@ class Crowd:
         for number, connection in enumerate(self.sockets.values()):
             connection.sendall(request(number))
 
-    def receive(self, take, timeout=60):
-        """Read until `take(text, connection)` returned None once for each connection. `text` is what a connection received,
-        with what the last call returned in front."""
-        left, kept = set(self.sockets), {}
+    def receive(self, take, files=None, timeout=60):
+        """Read until `take(text, connection)` returned None once for each connection, or for each of `files`. `text` is
+        what a connection received, with what the last call returned in front."""
+        left, kept = set(self.sockets if files is None else files), {}
         while left:
             ready = self.poll.poll(timeout)
             if not ready:
                 raise TimeoutError(f"{len(left)} connections receive nothing")
             for file, _ in ready:
-                text = take(kept.get(file, b"") + self.sockets[file].recv(1 << 16), file)
+                received = self.sockets[file].recv(1 << 16)
+                if not received and file in left:
+                    raise ConnectionError("the member closed a connection")
+                text = take(kept.get(file, b"") + received, file)
                 if text is None:
                     left.discard(file)
                 kept[file] = text or b""
@@ -75,8 +78,8 @@ def fill(port, paths, value, connections=128, ahead=16):
 
         def take(text, file):
             is_answered = text.count(b"HTTP/1.1 ") >= waiting[file] and text.rstrip().endswith(b"}")
+            if is_answered and text.count(b"HTTP/1.1 20") < waiting[file]:
+                raise RuntimeError(f"a write was refused: {text[-500:]}")
             return send(file) if is_answered else text
 
-        for file in waiting:
-            send(file)
-        crowd.receive(take)
+        crowd.receive(take, [file for file in waiting if send(file) is not None])

@@ -1,0 +1,90 @@
+"""The results as Markdown tables, aligned so that they can be read in a terminal."""
+import statistics
+
+from loads import LOADS
+from peers import WORKS
+from targets import LINES, REFERENCE_CPU
+
+SIDES = ("oxetcd", "etcd")
+LOAD_NAMES = [load.name for loads in LOADS.values() for load in loads]
+# What is measured for a load besides its rate.
+LOAD_COLUMNS = {"cpu": "CPU, µs", "syscalls": "system calls", "switches": "context switches", "p50": "p50, ms",
+                "p99": "p99, ms"}
+
+
+def format_targets(results):
+    bare, rows, lines = results.get("1 member, GET c=64", "cpu", "bare server"), [], {}
+    for line, targets in enumerate(LINES, 1):
+        verdicts = []
+        for target in targets:
+            values = target.select(results)
+            verdicts.append(target.judge(values))
+            value = number(target.summary(values)) if values else "–"
+            scaled = ""
+            if values and bare and target.is_cpu:
+                scaled = number(target.summary(values) * REFERENCE_CPU / statistics.median(bare))
+            if values or not results.about["only"]:
+                rows.append([f"{line}. {target.work}: {target.label or target.quantity}",
+                             f"{target.sign} {target.limit}", value, spread(values), str(len(values)), verdicts[-1],
+                             scaled])
+        verdict = "missed" if "missed" in verdicts else "met" if set(verdicts) == {"met"} else "not fully measured"
+        lines.setdefault(verdict, []).append(str(line))
+    summary = " ".join(f"Lines {verdict}: {', '.join(numbers)}." for verdict, numbers in sorted(lines.items()))
+    if bare:
+        summary += (f"\n\nThe targets were set on a host where the bare server took about {REFERENCE_CPU} µs of CPU "
+                    f"for a GET; here it takes {median(bare)} µs. The last column is scaled by that ratio. It is an "
+                    "estimate and does not count for the result.")
+    head = ["line", "target", "measured", "spread", "samples", "result", "scaled CPU"]
+    return table(head, rows) + "\n\n" + summary if rows else ""
+
+
+def format_loads(results):
+    rows = []
+    for work in filter(results.works.get, LOAD_NAMES):
+        sides = [side for side in (*SIDES, "bare server") if results.get(work, "rate", side)]
+        rate, *others = [" / ".join(median(results.get(work, quantity, side)) for side in sides)
+                         for quantity in ("rate", *LOAD_COLUMNS)]
+        rows.append([work, rate, median_with_spread(results.ratios(work, "rate", "etcd")), *others])
+    return table(["load", "requests/s", "× etcd", *LOAD_COLUMNS.values()], rows)
+
+
+def format_cases(results):
+    """The cases, without what only the plots show."""
+    works = dict.fromkeys([target.work for targets in LINES for target in targets] + ["100,000 keys"])
+    rows = [[f"{work}: {quantity}", *(median_with_spread(results.get(work, quantity, side)) for side in SIDES)]
+            for work in works for quantity in results.works.get(work, ())
+            if quantity not in ("rate", "failed", *LOAD_COLUMNS)]
+    return table(["case", *SIDES], rows)
+
+
+def format_peers(results):
+    def cell(work, side):
+        return f"{median(results.get(work, 'rate', side))}/s, {median(results.get(work, 'cpu', side))} µs"
+
+    sides = dict.fromkeys(side for work in WORKS if work in results.works for side in results.works[work]["rate"])
+    return table(["store", *WORKS], [[side, *(cell(work, side) for work in WORKS)] for side in sides])
+
+
+def table(head, rows):
+    """All columns but the first are aligned to the right. Empty if there are no rows."""
+    widths = [max(map(len, column)) for column in zip(head, *rows)]
+    rule = ["-" * widths[0]] + [":".rjust(width, "-") for width in widths[1:]]
+    lines = [[line[0].ljust(widths[0]), *map(str.rjust, line[1:], widths[1:])] for line in [head, rule, *rows]]
+    return "\n".join("| %s |" % " | ".join(line) for line in lines) if rows else ""
+
+
+def number(value):
+    """A number with three digits, or a whole one."""
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def median(values):
+    return number(statistics.median(values)) if values else "–"
+
+
+def spread(values):
+    return f"{number(min(values))} to {number(max(values))}" if len(values) > 1 else "–"
+
+
+def median_with_spread(values):
+    return f"{median(values)} ({spread(values)})" if len(values) > 1 else median(values)

@@ -146,6 +146,7 @@ impl Applier {
         stream: bool,
         since: Option<u64>,
     ) -> StartedWatch {
+        debug_assert!(self.events.is_empty(), "all applied events are delivered");
         let applied = self.applied.clone();
         let applied = applied
             .read()
@@ -278,7 +279,7 @@ impl Applier {
         self.answers.push((answer, written));
     }
 
-    /// Send the answers and the events of what was applied. No watch may start between the two calls.
+    /// Send the answers and the events of what was applied. No watch may start between [`Applier::apply`] and this.
     pub(super) fn deliver(&mut self) {
         if self.answers.is_empty() && self.events.is_empty() {
             return;

@@ -208,10 +208,18 @@ impl<O: Outbox> Driver<O> {
     }
 
     async fn do_work(&mut self, mut now: Duration) {
-        while let Some(work) = self.core.work(now) {
-            if work.applied > 0 {
-                now = self.measure_apply(work.applied, now);
+        let mut applying = None;
+        loop {
+            let work = self.core.work(now);
+            let started = now;
+            // The answers and events of one work are delivered with the next one, and are measured with their entries.
+            if let Some((entries, since)) = applying.take() {
+                now = self.measure_apply(entries, since);
             }
+            let Some(work) = work else {
+                return;
+            };
+            applying = (work.applied > 0).then_some((work.applied, started));
             let Work {
                 applied: _,
                 messages,

@@ -75,15 +75,21 @@ impl Subscriptions {
 
     /// Deliver events to the watches that they match.
     pub(super) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
-        wake_together(Waiter::Watcher, || {
-            events.for_each(|event| self.deliver_one(event))
+        let mut deliveries = Vec::new();
+        wake_together(Waiter::Stream, || {
+            deliveries.extend(events.filter_map(|event| self.send_to_streams(event)))
+        });
+        wake_together(Waiter::LongPoll, || {
+            deliveries
+                .into_iter()
+                .for_each(|delivery| self.send_slice(delivery))
         });
         self.publish_count();
     }
 
     /// Send an event to the next slice of its watchers.
     pub(super) fn continue_delivery(&self, delivery: Delivery) {
-        wake_together(Waiter::Watcher, || self.send_slice(delivery));
+        wake_together(Waiter::LongPoll, || self.send_slice(delivery));
     }
 
     /// End a watch.
@@ -98,7 +104,8 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    fn deliver_one(&mut self, event: Arc<Event>) {
+    /// Send an event to its streams. Returns its long polls, if it has any.
+    fn send_to_streams(&mut self, event: Arc<Event>) -> Option<Delivery> {
         let ended = self.index.extract_matches(&event, |subscriber| {
             if !subscriber.stream {
                 return true;
@@ -114,7 +121,7 @@ impl Subscriptions {
         let long_polls = ended.into_iter().filter(|subscriber| !subscriber.stream);
         let watchers: Vec<_> = long_polls.map(|subscriber| subscriber.events).collect();
         let watchers = watchers.into_iter();
-        self.send_slice(Delivery { event, watchers });
+        (watchers.len() > 0).then_some(Delivery { event, watchers })
     }
 
     fn send_slice(&self, mut delivery: Delivery) {

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// How many watchers are woken in a turn of a lane, for each millisecond that the last turn took: requests must not starve
+/// How many watchers of each kind are woken in a turn of a lane, for each millisecond that the last turn took: requests must not starve
 /// them.
 const SLICE: usize = 16;
 
-/// How many watchers are woken in a turn at most.
+/// How many of each kind are woken in a turn at most.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
@@ -32,8 +32,10 @@ thread_local! {
 pub(super) enum Waiter {
     /// It waits for an answer, and is woken at once.
     Request,
-    /// It waits for an event, and is woken with a slice of others.
-    Watcher,
+    /// It waits for one event, and is woken with a slice of other long polls.
+    LongPoll,
+    /// It waits for its next events, and is woken with a slice of other streams: behind many long polls its queue could overflow.
+    Stream,
 }
 
 /// The wakes for the tasks of one lane that are not passed on yet: at most one for each time that a task waits.
@@ -65,10 +67,10 @@ impl Wakes {
         HERE.with(|here| {
             here.get_or_init(|| self.clone());
         });
-        let (mut new, mut watchers) = (Vec::new(), VecDeque::new());
+        let (mut new, mut streams, mut long_polls) = (Vec::new(), VecDeque::new(), VecDeque::new());
         loop {
             let mut turn = Duration::ZERO;
-            if watchers.is_empty() {
+            if streams.is_empty() && long_polls.is_empty() {
                 self.first.notified().await;
             } else {
                 // The driver has the next turn of this processor, and other lanes.
@@ -81,11 +83,14 @@ impl Wakes {
             for (waiter, task) in new.drain(..) {
                 match waiter {
                     Waiter::Request => task.pass_on(),
-                    Waiter::Watcher => watchers.push_back(task),
+                    Waiter::LongPoll => long_polls.push_back(task),
+                    Waiter::Stream => streams.push_back(task),
                 }
             }
-            let next = watchers.len().min(slice_after(turn));
-            watchers.drain(..next).for_each(Collected::pass_on);
+            for watchers in [&mut streams, &mut long_polls] {
+                let next = watchers.len().min(slice_after(turn));
+                watchers.drain(..next).for_each(Collected::pass_on);
+            }
         }
     }
 
@@ -217,16 +222,21 @@ mod tests {
     }
 
     #[test]
-    fn requests_do_not_wait_for_thousands_of_watchers() {
+    fn requests_and_streams_do_not_wait_for_thousands_of_long_polls() {
         let (wakes, watchers, requests): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) =
             Default::default();
-        wake_together(Waiter::Watcher, || wake(&wakes, &watchers, 1_000));
+        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
         wake(&wakes, &requests, 500);
-        wake_together(Waiter::Watcher, || wake(&wakes, &watchers, 1_000));
+        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
+        let stream = Arc::default();
+        wake_together(Waiter::Stream, || wake(&wakes, &stream, 1));
         let mut passing = pin!(wakes.pass_on());
         let mut context = Context::from_waker(Waker::noop());
         assert!(passing.as_mut().poll(&mut context).is_pending());
-        assert_eq!((requests.get(), watchers.get()), (500, SLICE));
+        assert_eq!(
+            (requests.get(), stream.get(), watchers.get()),
+            (500, 1, SLICE)
+        );
         for _ in 0..2_000 / SLICE {
             assert!(passing.as_mut().poll(&mut context).is_pending());
         }

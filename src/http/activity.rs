@@ -227,7 +227,7 @@ impl Activity {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the client does not take what is sent to it.
+    /// Whether a write waits: the client does not take it, or it is deferred.
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked.load(Ordering::Relaxed) != 0
     }
@@ -305,7 +305,7 @@ impl Activity {
         *self.charged.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Note a write, and whether it would block.
+    /// Note a write, and whether it has to be repeated.
     pub(super) fn note_write(&self, blocked: bool) {
         let since = self.blocked.load(Ordering::Relaxed);
         if blocked && since == 0 {

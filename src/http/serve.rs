@@ -415,7 +415,7 @@ where
     match served.await {
         Served::Connection(Ok(())) => {}
         Served::Connection(Err(error)) => debug!("connection failed: {error}"),
-        // In these cases its buffers are empty: the socket gives it nothing before a whole head was received.
+        // In these cases its buffers have no further request: the socket gives it nothing before a whole head was received.
         Served::Head(events) => {
             return Some((connection.into_parts().io.into_inner(), Some(events)));
         }

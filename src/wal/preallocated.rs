@@ -154,7 +154,11 @@ impl<D: Disk> Preallocated<D> {
         let Some(stem) = segment.strip_suffix(".wal") else {
             return Ok(());
         };
-        if self.ready.len() >= PREALLOCATED_MAX || length != self.length {
+        if length != self.length {
+            // The next segment may need its space at once.
+            return self.disk.remove(segment);
+        }
+        if self.ready.len() >= PREALLOCATED_MAX {
             return self.disk.remove_large(segment);
         }
         let name = format!("{stem}.spare");

@@ -280,11 +280,14 @@ fn bind_first(addresses: impl IntoIterator<Item = SocketAddr>) -> io::Result<Tcp
             TcpSocket::new_v6()
         };
         let bound = socket.and_then(|socket| {
-            // Connections of the last process may still be closing. Without the option again, no other process can bind
-            // this port before it is opened.
-            socket.set_reuseaddr(true)?;
-            socket.bind(address)?;
-            socket.set_reuseaddr(false)?;
+            // First without SO_REUSEADDR, so that no other process can bind this port before it is opened. Some kernels
+            // remember the option of the bind, even if it is cleared afterwards.
+            if socket.bind(address).is_err() {
+                // Connections of the last process may still be closing.
+                socket.set_reuseaddr(true)?;
+                socket.bind(address)?;
+                socket.set_reuseaddr(false)?;
+            }
             Ok(socket)
         });
         match bound {

@@ -70,7 +70,7 @@ pub trait Disk: Clone + Send + 'static {
     ///
     /// # Errors
     ///
-    /// As [`Disk::remove`].
+    /// As [`Disk::remove`] and [`Disk::sync_folder`].
     fn remove_large(&self, name: &str) -> io::Result<()> {
         self.remove(name)
     }
@@ -114,6 +114,9 @@ pub trait DiskFile: Send {
     /// Those of the file system. After an error it is unknown what is durable, and the call must not be
     /// repeated: the system may have dropped the bytes, and a second call would report success.
     fn sync(&mut self) -> io::Result<()>;
+
+    /// Drop the synced bytes from the page cache, because they will not be read soon.
+    fn drop_cache(&self) {}
 }
 
 /// Whether an error says that there is no space left.

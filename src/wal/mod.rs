@@ -7,7 +7,7 @@
 //! [`credentials`] its key, `copies` how both are kept twice, [`notes`] are files with the members of the cluster;
 //! [`intact`] reads what is left of a damaged log, [`successor`] is the identity that replaces a damaged member,
 //! `replacement` does it; `aside` is a member that is set aside, `reserve` the space for these files on a full disk;
-//! `lock`, `access` and `foreign` protect the directory, and
+//! `reclaim` frees removed files; `lock`, `access` and `foreign` protect the directory, and
 //! [`data_dir`] is the directory around all of it. Everything is synchronous.
 
 mod access;
@@ -29,6 +29,7 @@ pub mod notes;
 mod owner;
 mod preallocated;
 mod real_disk;
+mod reclaim;
 mod record;
 pub mod recover;
 mod replace;

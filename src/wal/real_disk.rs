@@ -5,11 +5,12 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 
 use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::disk::{Disk, DiskFile};
+use super::reclaim;
 
 /// How many spare descriptors there are: a new file and its directory are open at the same time.
 const SPARE_FILES: usize = 4;
@@ -115,7 +116,9 @@ impl Disk for RealDisk {
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
-        open_with_spare(|| options.open(self.path(name)).map(RealFile))
+        let file = open_with_spare(|| options.open(self.path(name)))?;
+        reclaim::protect(&file);
+        Ok(RealFile(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -127,12 +130,13 @@ impl Disk for RealDisk {
     }
 
     fn remove_large(&self, name: &str) -> io::Result<()> {
-        // The kernel frees pages and blocks in the thread that closes the file last. Without a descriptor or another thread,
-        // that is this one.
-        let file = File::open(self.path(name));
+        // If no descriptor is left, the removal itself frees the space.
+        let file = OpenOptions::new().write(true).open(self.path(name));
         self.remove(name)?;
-        let thread = thread::Builder::new().name("remove".to_owned());
-        let _ = thread.spawn(move || drop(file));
+        if let Ok(file) = file {
+            self.sync_folder(name.rsplit_once('/').map_or("", |(folder, _)| folder))?;
+            reclaim::free(file);
+        }
         Ok(())
     }
 
@@ -156,5 +160,10 @@ impl DiskFile for RealFile {
 
     fn sync(&mut self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn drop_cache(&self) {
+        // It is only advice.
+        let _ = posix_fadvise(&self.0, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 }

@@ -33,7 +33,7 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// How many bytes are written between two syncs: a single large sync at the end would delay those of the log.
-const SYNC_BYTES: u64 = 4 << 20;
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// How many temporary files of one snapshot may be written at the same time; another one is refused.
 const WRITERS_MAX: u32 = 16;
@@ -148,6 +148,7 @@ impl<D: Disk> SnapshotWriter<D> {
         self.buffer.clear();
         if self.unsynced >= SYNC_BYTES {
             file.sync()?;
+            file.drop_cache();
             self.unsynced = 0;
         }
         Ok(())
@@ -278,18 +279,15 @@ pub fn remove_old_snapshots<D: Disk>(disk: &D, meta: &SnapshotMeta) -> Result<()
         .filter(|found| *found < named)
         .collect();
     older.pop();
-    older.into_iter().try_for_each(|(index, term)| {
-        let name = snapshot_name(index, term);
-        disk.remove_large(&name)
-            .map_err(StorageError::io(disk, "remove", &name))
-    })
+    let names = older.into_iter().map(|(i, t)| snapshot_name(i, t));
+    remove(disk, names, D::remove_large)
 }
 
 /// Remove all snapshots that are older than the one that the log begins with.
 pub(super) fn remove_older<D: Disk>(disk: &D, meta: &SnapshotMeta) -> Result<(), StorageError> {
     let older = snapshots(disk)?.into_iter();
     let older = older.filter(|found| *found < (meta.index, meta.term));
-    remove(disk, older.map(|(i, t)| snapshot_name(i, t)))
+    remove(disk, older.map(|(i, t)| snapshot_name(i, t)), D::remove)
 }
 
 /// Remove the snapshots that are newer than the one of the log, and temporary files.
@@ -305,7 +303,7 @@ pub(super) fn remove_unnamed<D: Disk>(
         .into_iter()
         .filter(|file| file.ends_with(".tmp"))
         .map(|file| format!("{FOLDER}/{file}"));
-    remove(disk, newer.chain(unfinished))
+    remove(disk, newer.chain(unfinished), D::remove)
 }
 
 /// The indices and terms of all snapshot files, oldest first.
@@ -329,10 +327,13 @@ fn files<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     }
 }
 
-fn remove<D: Disk>(disk: &D, names: impl Iterator<Item = String>) -> Result<(), StorageError> {
+fn remove<D: Disk>(
+    disk: &D,
+    names: impl Iterator<Item = String>,
+    operation: fn(&D, &str) -> io::Result<()>,
+) -> Result<(), StorageError> {
     for name in names {
-        disk.remove(&name)
-            .map_err(StorageError::io(disk, "remove", &name))?;
+        operation(disk, &name).map_err(StorageError::io(disk, "remove", &name))?;
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! The task of one peer: keeps a link to it, and sends the driver's messages.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use super::dial::{DialError, dial};
@@ -32,8 +33,11 @@ const STEADY_AFTER: Duration = Duration::from_secs(1);
 /// The timeout for writing a batch; after it the connection is closed.
 const WRITE_MAX: Duration = Duration::from_secs(5);
 
-/// The time between two pings.
+/// The longest time between two pings.
 const PING_EVERY: Duration = Duration::from_secs(1);
+
+/// How much earlier a ping is sent if it can go with a message, such as a heartbeat: then it wakes neither member.
+const PING_EARLY: Duration = Duration::from_millis(200);
 
 /// The timeout for the answer to a ping. A host that lost power does not close its connections.
 const PONG_WAIT: Duration = Duration::from_secs(3);
@@ -176,18 +180,11 @@ impl Peer {
         let started = Instant::now();
         let mut announced = false;
         let mut unanswered: Option<Instant> = None;
-        let mut ping = interval(PING_EVERY);
-        ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ping = pin!(sleep(Duration::ZERO));
         loop {
-            let step = tokio::select! {
+            let first = tokio::select! {
                 biased;
-                _ = ping.tick() => {
-                    if unanswered.is_some_and(|asked| asked.elapsed() >= PONG_WAIT) {
-                        return End::Lost("ping timed out".to_owned());
-                    }
-                    unanswered.get_or_insert_with(Instant::now);
-                    stream.send(Kind::Ping, &[]).await
-                }
+                () = &mut ping => None,
                 frame = stream.next(PONG_WAIT * 2) => {
                     unanswered = None;
                     // A peer that accepts connections and closes them at once is not logged each time.
@@ -196,29 +193,46 @@ impl Peer {
                         self.last_warning.clear();
                         info!(peer = %target.name, address = %target.address, "peer connected");
                     }
-                    frame.and_then(only_pong)
+                    match frame.and_then(only_pong) {
+                        Ok(()) => continue,
+                        Err(ended) => return ended.into(),
+                    }
                 }
                 moved = self.target.changed() => match moved {
                     Ok(()) => return End::Moved,
                     Err(_) => return self.send_rest(stream).await,
                 },
-                Some(first) = self.queue.next() => self.send(first, &mut stream).await,
+                Some(first) = self.queue.next() => Some(first),
                 else => return self.send_rest(stream).await,
             };
-            if let Err(ended) = step {
+            let now = Instant::now();
+            if now + PING_EARLY >= ping.deadline() {
+                if now >= *unanswered.get_or_insert(now) + PONG_WAIT {
+                    return End::Lost("ping timed out".to_owned());
+                }
+                // A frame without a body is never too large.
+                let _ = frame::put(Kind::Ping, stream.batch(), |_| {});
+                // A timer that is only reset still wakes the thread at its old time.
+                ping.set(sleep(PING_EVERY));
+            }
+            if let Err(ended) = self.send(first, &mut stream).await {
                 return ended.into();
             }
         }
     }
 
-    /// Send `first` and other queued messages, up to [`BATCH_BYTES_MAX`].
-    async fn send<Io>(&mut self, first: Body, stream: &mut FrameStream<Io>) -> Result<(), Ended>
+    /// Send the batch of `stream`, with `first` and the messages that are queued behind it, up to [`BATCH_BYTES_MAX`].
+    async fn send<Io>(
+        &mut self,
+        first: Option<Body>,
+        stream: &mut FrameStream<Io>,
+    ) -> Result<(), Ended>
     where
         Io: AsyncRead + AsyncWrite + Unpin,
     {
         let out = stream.batch();
         let mut counted = 0;
-        let mut next = Some(first);
+        let mut next = first;
         while let Some(body) = next {
             let before = out.len();
             match frame::put_message(&body, out) {
@@ -250,7 +264,7 @@ impl Peer {
         Io: AsyncRead + AsyncWrite + Unpin,
     {
         while let Some(body) = self.queue.try_next() {
-            if self.send(body, &mut stream).await.is_err() {
+            if self.send(Some(body), &mut stream).await.is_err() {
                 return End::Over;
             }
         }

@@ -208,26 +208,16 @@ impl<O: Outbox> Driver<O> {
     }
 
     async fn do_work(&mut self, mut now: Duration) {
-        let mut applying = None;
-        loop {
-            let work = self.core.work(now);
-            let started = now;
-            // The answers and events of one work are delivered with the next one, and are measured with their entries.
-            if let Some((entries, since)) = applying.take() {
-                now = self.measure_apply(entries, since);
-            }
-            let Some(work) = work else {
-                return;
-            };
-            applying = (work.applied > 0).then_some((work.applied, started));
+        while let Some(work) = self.core.work(now) {
             let Work {
-                applied: _,
+                applied,
                 messages,
                 write,
                 snapshot,
                 members,
                 removed_ids,
             } = work;
+            let applying = (applied > 0).then(|| self.now().saturating_sub(now));
             if let Some(members) = members {
                 self.outbox.set_members(&members);
             }
@@ -253,6 +243,9 @@ impl<O: Outbox> Driver<O> {
             if let Some(job) = snapshot {
                 self.spawn_snapshot(job);
             }
+            if let Some(applying) = applying {
+                now = self.deliver(applied, applying);
+            }
         }
     }
 
@@ -261,10 +254,13 @@ impl<O: Outbox> Driver<O> {
         self.metrics.set_unsynced_since(oldest);
     }
 
-    /// Measure the work since `started`, which applied this number of entries. Returns the time.
-    fn measure_apply(&mut self, entries: usize, started: Duration) -> Duration {
+    /// Deliver the answers and events of this number of entries, and measure that together with the time for `applying` them.
+    /// Returns the time.
+    fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
+        let started = self.now();
+        self.core.deliver();
         let now = self.now();
-        let took = now.saturating_sub(started);
+        let took = applying + now.saturating_sub(started);
         self.metrics.applies.add(took);
         if took < SLOW_APPLY {
             return now;

@@ -17,8 +17,7 @@ use crate::wal::{Batch, SnapshotMeta};
 impl Core {
     /// The next work to do; none until there is another input. Call it until it returns none before passing the next input.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
-        // Only now, when messages and writes are on their way: the lanes that this wakes compete for the processor.
-        self.applier.deliver();
+        self.deliver();
         self.follow_leader(now);
         self.forward_new(now);
         self.propose_change(now);
@@ -46,6 +45,12 @@ impl Core {
         work.removed_ids = self.removed_ids.take();
         self.add_outgoing(&mut work, now);
         Some(work)
+    }
+
+    /// Send the answers and events of the last work; the next [`Core::work`] does so at the latest. They wait until its messages
+    /// and writes are on their way, because the lanes that they wake compete for the processor.
+    pub fn deliver(&mut self) {
+        self.applier.deliver();
     }
 
     /// Turn the next `Ready` of the raft crate into work, and apply its committed entries.

@@ -13,7 +13,7 @@ use super::metrics::Metrics;
 use super::submissions::submit;
 use super::subscriptions::search_history;
 use crate::cluster::Refusal;
-use crate::store::{Command, Interest, SCAN_MAX};
+use crate::store::{Command, Interest, SCAN_MAX, codec};
 
 /// How many writes may be pending at one member; another one is refused with [`Refused::Busy`].
 pub const PENDING_WRITES_MAX: usize = 4096;
@@ -52,7 +52,7 @@ impl Handle {
             .map_err(|_| Refused::Busy)?;
         let (answer, answered) = oneshot::channel();
         let request = Request::Write {
-            command,
+            command: codec::encode_command(&command),
             answer,
             permit,
         };

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::answer::{Position, Refused, Written};
 use super::change::Change;
 use super::message::Message;
 use crate::cluster::{MemberId, Refusal};
-use crate::store::{self, Command, Event, Interest, Path, Store};
+use crate::store::{self, Event, Interest, Path, Store};
 use crate::wal::{SnapshotMeta, StorageError};
 
 /// The sending side of the driver's queue.
@@ -66,8 +67,8 @@ pub enum Input {
 pub enum Request {
     /// Commit and apply a command.
     Write {
-        /// The command.
-        command: Command,
+        /// The [encoded](crate::store::codec::encode_command) command.
+        command: Bytes,
         /// Receives the answer once the command is applied here.
         answer: oneshot::Sender<Result<Written, Refused>>,
         /// Held until the write is answered.

@@ -297,15 +297,18 @@ async fn read(body: &mut Incoming, value_max: usize, is_encoded: bool) -> Result
     } else {
         decoded_max(value_max)
     };
-    let announced = hyper::body::Body::size_hint(body).lower();
-    if announced > received_max as u64 {
+    let announced = hyper::body::Body::size_hint(body);
+    if announced.lower() > received_max as u64 {
         return Err(Rejection::TooLarge(value_max));
     }
+    let is_short = announced
+        .upper()
+        .is_some_and(|length| length <= value_max as u64);
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     let mut field = FieldLength::default();
     while let Some(data) = next(body).await? {
-        if is_encoded && field.longest_with(&data) > value_max + FIELD_NAME_BYTES_MAX
+        if is_encoded && !is_short && field.longest_with(&data) > value_max + FIELD_NAME_BYTES_MAX
             || all.len() + data.len() > received_max
         {
             return Err(Rejection::TooLarge(value_max));

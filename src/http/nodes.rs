@@ -10,7 +10,8 @@ use super::body::Body;
 use super::json;
 use crate::consensus::AppliedState;
 use crate::store::{
-    Action, ClusterTime, Event, FoundNode, NodeView, Place, Step, TransactionResult, Walk, WallTime,
+    Action, ClusterTime, Event, FoundNode, NodeView, Place, Step, TransactionResult, Value, Walk,
+    WallTime,
 };
 
 /// The length of a piece, in bytes; the last node in it may make it longer.
@@ -277,13 +278,14 @@ impl Document {
         }
     }
 
-    fn value(&mut self, value: &Bytes) {
+    fn value(&mut self, value: &Value) {
         if value.len() <= VALUE_BYTES_MAX {
             return json::string(&mut self.text, value);
         }
         self.text.put_u8(b'"');
         self.parts.push_back(Part::Text(self.text.split().freeze()));
-        self.parts.push_back(Part::Value(value.clone()));
+        self.parts
+            .push_back(Part::Value(Bytes::from_owner(value.clone())));
         self.text.put_u8(b'"');
     }
 
@@ -300,7 +302,7 @@ impl Document {
 
 /// The length of the value, unless it is sent in pieces.
 fn length(node: &NodeView) -> usize {
-    let length = node.value.as_ref().map_or(0, Bytes::len);
+    let length = node.value.as_ref().map_or(0, |value| value.len());
     if length > VALUE_BYTES_MAX { 0 } else { length }
 }
 

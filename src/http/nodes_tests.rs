@@ -15,7 +15,7 @@ fn node(key: &str, value: Option<Bytes>) -> NodeView {
     NodeView {
         path: path(key),
         directory: value.is_none(),
-        value,
+        value: value.as_deref().map(Value::from),
         deadline: None,
         ttl: 0,
         modified: 7,

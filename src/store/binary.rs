@@ -60,12 +60,25 @@ pub(super) fn put_member_id(out: &mut Vec<u8>, id: MemberId) {
 /// Reads what the `put_` functions wrote.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
+    /// The whole buffer, if values share it.
+    shared: Option<&'a Bytes>,
 }
 
 impl<'a> Reader<'a> {
     /// A reader of these bytes.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self {
+            rest: bytes,
+            shared: None,
+        }
+    }
+
+    /// A reader whose [values](Reader::value) share these bytes, and keep all of them in memory.
+    pub(super) fn sharing(bytes: &'a Bytes) -> Self {
+        Self {
+            rest: bytes,
+            shared: Some(bytes),
+        }
     }
 
     /// The number of bytes left.
@@ -145,9 +158,13 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// A copy of the next bytes: a value must not keep its whole buffer in memory.
+    /// Bytes with their length in front: a copy, unless the reader is [sharing](Reader::sharing).
     pub(super) fn value(&mut self) -> Result<Bytes, Malformed> {
-        self.bytes().map(Bytes::copy_from_slice)
+        let value = self.bytes()?;
+        Ok(match self.shared {
+            Some(all) => all.slice_ref(value),
+            None => Bytes::copy_from_slice(value),
+        })
     }
 
     /// A string with its length in front.

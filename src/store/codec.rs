@@ -81,13 +81,13 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
     Ok(command)
 }
 
-/// Decode an entry. Strings and values are copies.
+/// Decode an entry. Values share its bytes; the store copies those that it keeps.
 ///
 /// # Errors
 ///
 /// [`Malformed`]: the bytes are not the result of [`entry`] with a valid body.
-pub fn decode_stamped(bytes: &[u8]) -> Result<Stamped, Malformed> {
-    let mut reader = Reader::new(bytes);
+pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
+    let mut reader = Reader::sharing(bytes);
     let stamp = ClusterTime::from_nanos(reader.fixed()?);
     let id = if reader.flag()? {
         let (member, sequence) = (reader.member_id()?, reader.fixed()?);

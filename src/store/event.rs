@@ -1,8 +1,6 @@
 //! Events: the answers to commands, and what watchers receive.
 
-use bytes::Bytes;
-
-use super::{ClusterTime, Path};
+use super::{ClusterTime, Path, Value};
 
 /// The action of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +29,7 @@ pub struct NodeView {
     /// Its key.
     pub path: Path,
     /// Its value; none for a directory, and for a removed node.
-    pub value: Option<Bytes>,
+    pub value: Option<Value>,
     /// Whether it is, or was, a directory.
     pub directory: bool,
     /// The time at which it expires, on the cluster's clock.

@@ -51,7 +51,7 @@ pub use alarms::{Alarm, AlarmChange};
 pub use apply::EXPIRE_MAX;
 pub use binary::Malformed;
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
-pub use content::Content;
+pub use content::{Content, Value};
 pub use counters::Counts;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
@@ -206,7 +206,7 @@ impl Store {
     /// The cluster's settings; none if they were never written.
     pub fn settings(&self) -> Option<Bytes> {
         let path = Path::parse(reserved::CONFIG).ok()?;
-        self.tree.get(&path)?.value.clone()
+        self.tree.get(&path)?.value.clone().map(Bytes::from_owner)
     }
 
     /// The counters: of writes since the cluster was founded, of reads since this member started.

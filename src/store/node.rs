@@ -1,14 +1,12 @@
 //! A node of the tree: a file or a directory.
 
-use bytes::Bytes;
-
-use super::{ClusterTime, Content, NodeView, Path, hash};
+use super::{ClusterTime, Content, NodeView, Path, Value, hash};
 
 /// A file or a directory. It is small, because it is copied when a shared part of the tree changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
     /// A file's value; none for a directory.
-    pub(super) value: Option<Bytes>,
+    pub(super) value: Option<Value>,
     /// The index of its creation.
     pub(super) created: u64,
     /// The index of its last change; that of a directory does not change.
@@ -21,7 +19,7 @@ impl Node {
     /// A node that is created at index `index`.
     pub(super) fn new(content: &Content, index: u64, deadline: Option<ClusterTime>) -> Self {
         let value = match content {
-            Content::Value(value) => Some(value.clone()),
+            Content::Value(value) => Some(Value::from(&value[..])),
             Content::Directory => None,
         };
         Self {

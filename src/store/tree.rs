@@ -98,7 +98,8 @@ impl Tree {
         self.account_for_replaced(&path, before.as_ref(), deadline);
     }
 
-    /// Replace the node at `path`, if there is one, by what `change` makes of it. Returns the node before.
+    /// Replace the node at `path`, if there is one, by what `change` makes of it. Returns the key as the tree has it,
+    /// for events to share, and the node before.
     ///
     /// # Errors
     ///
@@ -107,16 +108,16 @@ impl Tree {
         &mut self,
         path: &Path,
         change: impl FnOnce(&Node) -> Result<Node, E>,
-    ) -> Result<Option<Node>, E> {
-        let Some(node) = self.nodes.get_mut(path) else {
+    ) -> Result<Option<(Path, Node)>, E> {
+        let Some((key, node)) = self.nodes.get_key_value_mut(path) else {
             return Ok(None);
         };
         let new = change(node)?;
         let deadline = new.deadline;
         self.totals.add(path, &new);
-        let before = std::mem::replace(node, new);
+        let (key, before) = (key.clone(), std::mem::replace(node, new));
         self.account_for_replaced(path, Some(&before), deadline);
-        Ok(Some(before))
+        Ok(Some((key, before)))
     }
 
     /// Account for the node `before`, which was replaced by one with this deadline.

@@ -205,7 +205,7 @@ pub fn command(bytes: &[u8]) {
         let sent = codec::encode_command(&command);
         assert_eq!(codec::decode_command(&sent), Ok(command));
     }
-    if let Ok(stamped) = codec::decode_stamped(bytes) {
+    if let Ok(stamped) = codec::decode_stamped(&bytes.to_vec().into()) {
         let sent = codec::encode_stamped(&stamped);
         assert_eq!(codec::decode_stamped(&sent), Ok(stamped));
     }

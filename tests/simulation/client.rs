@@ -338,7 +338,10 @@ impl Known {
     fn note(&mut self, event: &Event) {
         for (number, known) in self.0.iter_mut().enumerate() {
             if event.action != Action::Get && key(number as u64) == event.node.path {
-                *known = (event.index(), event.node.value.clone());
+                *known = (
+                    event.index(),
+                    event.node.value.clone().map(Bytes::from_owner),
+                );
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::RwLockReadGuard;
 use oxetcd::cluster::Refusal;
 use oxetcd::consensus::input::Request;
 use oxetcd::consensus::{AppliedState, Change, Input, Refused, StartedWatch, Written};
-use oxetcd::store::{Command, Interest, Listing, Path};
+use oxetcd::store::{Command, Interest, Listing, Path, codec};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::host::{Host, Running};
@@ -17,7 +17,7 @@ impl Host {
         command: Command,
     ) -> Option<oneshot::Receiver<Result<Written, Refused>>> {
         self.send_request(|answer, permit| Request::Write {
-            command,
+            command: codec::encode_command(&command),
             answer,
             permit,
         })

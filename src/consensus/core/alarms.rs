@@ -157,8 +157,9 @@ impl Core {
     }
 
     /// Why this member does not accept a write of a client, if it does not.
-    pub(super) fn refusal_of(&self, command: &Command) -> Option<Refused> {
-        let is_refused = self.is_disk_full() && (command.needs_space() || !self.has_log_space(0));
+    pub(super) fn refusal_of(&self, command: &[u8]) -> Option<Refused> {
+        let is_refused =
+            self.is_disk_full() && (codec::needs_space(command) || !self.has_log_space(0));
         is_refused.then_some(Refused::DiskFull)
     }
 

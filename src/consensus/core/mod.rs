@@ -45,7 +45,7 @@ use super::settings::Settings;
 use super::snapshot_schedule::SnapshotSchedule;
 use super::subscriptions::Subscriptions;
 use crate::cluster::MemberId;
-use crate::store::{ClusterTime, CommandId, Store, WallTime, codec};
+use crate::store::{ClusterTime, CommandId, Store, WallTime};
 use crate::wal::{HardState, SnapshotMeta};
 
 pub use work::{Recovered, WalWrite, Work};
@@ -194,8 +194,7 @@ impl Core {
                     let _ = answer.send(Err(refused));
                     return;
                 }
-                self.writes
-                    .add(codec::encode_command(&command), answer, permit, now);
+                self.writes.add(command, answer, permit, now);
             }
             Request::Barrier(answer) => self.reads.add(answer, now),
             Request::Watch {

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::*;
 use crate::cluster::ClusterId;
 use crate::consensus::{Input, LiveWatch, Refused, WatchRest, Written};
-use crate::store::{Command, Content, HistoryLimits, Interest, Path};
+use crate::store::{Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
 
 const NOW: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ fn write(core: &mut Core) -> oneshot::Receiver<Result<Written, Refused>> {
         .expect("a permit");
     core.request(
         Request::Write {
-            command,
+            command: codec::encode_command(&command),
             answer,
             permit,
         },

@@ -32,7 +32,15 @@ impl Store {
             Counter::CompareAndSwapSuccess,
             Counter::CompareAndSwapFail,
         );
-        matching.map(|node| self.change(Action::CompareAndSwap, path, node, Some(value), ttl))
+        matching.map(|node| {
+            self.change(
+                Action::CompareAndSwap,
+                path,
+                node,
+                Some(value[..].into()),
+                ttl,
+            )
+        })
     }
 
     /// Remove a file if the condition matches.
@@ -84,7 +92,7 @@ impl Condition {
 }
 
 /// The cause of a mismatch, in the words of etcd 0.4; none if the condition matches.
-fn mismatch(condition: &Condition, value: &Bytes, modified: u64) -> Option<String> {
+fn mismatch(condition: &Condition, value: &[u8], modified: u64) -> Option<String> {
     let values = condition.wanted_value().filter(|wanted| *wanted != value);
     let values = values.map(|wanted| format!("[{} != {}]", lossy(wanted), lossy(value)));
     let indices = condition

@@ -70,10 +70,13 @@ impl Store {
             self.tree.put(path.clone(), node.clone());
         }
         self.index += 1;
+        let path = before.as_ref().map_or(path, |(key, _)| key);
         Ok(Event {
             action,
             node: node.view(path, self.clock),
-            prev_node: before.map(|before| Box::new(before.view(path, self.clock))),
+            prev_node: before
+                .as_ref()
+                .map(|(_, before)| Box::new(before.view(path, self.clock))),
             removed: Box::default(),
         })
     }

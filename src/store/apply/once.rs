@@ -32,7 +32,8 @@ impl Store {
         let result = self.execute(command, events);
         if let Some(result) = result.clone().transpose() {
             let request = AnsweredRequest {
-                key: key.clone(),
+                // A clone would keep the whole entry in memory.
+                key: Bytes::copy_from_slice(key),
                 time: self.clock,
                 fingerprint,
                 result,

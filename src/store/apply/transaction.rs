@@ -60,7 +60,7 @@ impl Store {
     fn holds(&self, comparison: &Comparison) -> bool {
         let node = self.tree.get(&comparison.path);
         match &comparison.test {
-            Test::Value(value) => node.and_then(|node| node.value.as_ref()) == Some(value),
+            Test::Value(value) => node.and_then(|node| node.value.as_deref()) == Some(value),
             Test::Index(index) => node.is_some_and(|node| node.modified == *index),
             Test::Exists(exists) => node.is_some() == *exists,
         }

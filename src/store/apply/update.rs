@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::super::command::Condition;
 use super::super::counters::Counter;
 use super::super::node::Node;
-use super::super::{Action, Code, Error, Event, Path, Store};
+use super::super::{Action, Code, Error, Event, Path, Store, Value};
 
 impl Store {
     /// Set the value of a file (empty if there is none), and the time to live of a file or directory.
@@ -22,9 +22,10 @@ impl Store {
             // etcd 0.4 does not count these.
             return Err(self.error(Code::RootReadOnly, path));
         }
+        let stored = value.map(|value| Value::from(&value[..]));
         let updated = self
             .updatable(path, value, directory)
-            .map(|node| self.change(Action::Update, path, node, value, ttl));
+            .map(|node| self.change(Action::Update, path, node, stored, ttl));
         self.counters
             .count_result(&updated, Counter::UpdateSuccess, Counter::UpdateFail);
         updated
@@ -84,7 +85,7 @@ impl Store {
         ttl: Option<Duration>,
     ) -> Event {
         let value = node.value.clone();
-        self.change(action, path, node, value.as_ref(), ttl)
+        self.change(action, path, node, value, ttl)
     }
 
     /// Put the changed `node` back at `path`. The modifiedIndex of a directory does not change, that of its event
@@ -94,14 +95,14 @@ impl Store {
         action: Action,
         path: &Path,
         mut node: Node,
-        value: Option<&Bytes>,
+        value: Option<Value>,
         ttl: Option<Duration>,
     ) -> Event {
         let prev_node = Box::new(node.view(path, self.clock));
         self.index += 1;
         node.deadline = self.deadline(ttl);
         if !node.is_directory() {
-            node.value = Some(value.cloned().unwrap_or_default());
+            node.value = Some(value.unwrap_or_default());
             node.modified = self.index;
         }
         let mut view = node.view(path, self.clock);

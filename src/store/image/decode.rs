@@ -259,7 +259,7 @@ impl Decoder {
         let path = reader.path()?;
         let (value, deadline) = content(reader)?;
         let node = Node {
-            value: value.map(bytes::Bytes::copy_from_slice),
+            value: value.map(Into::into),
             deadline,
             created: reader.number()?,
             modified: reader.number()?,

@@ -84,7 +84,7 @@ fn view(reader: &mut Reader<'_>, path: &Path) -> Result<NodeView, Malformed> {
     let (value, deadline) = content(reader)?;
     Ok(NodeView {
         path: path.clone(),
-        value: value.map(bytes::Bytes::copy_from_slice),
+        value: value.map(Into::into),
         deadline,
         directory: reader.flag()?,
         ttl: reader.number()?.cast_signed(),

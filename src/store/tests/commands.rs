@@ -14,8 +14,8 @@ proptest! {
         let body = encode_command(&stamped.command);
         prop_assert_eq!(decode_command(&body), Ok(stamped.command.clone()));
         prop_assert_eq!(&wrap(stamped.stamp, stamped.id, &body), &bytes);
-        prop_assert!(decode_stamped(&bytes[..cut.index(bytes.len())]).is_err());
-        prop_assert!(decode_stamped(&[&bytes[..], b"x"].concat()).is_err());
+        prop_assert!(decode_stamped(&bytes.slice(..cut.index(bytes.len()))).is_err());
+        prop_assert!(decode_stamped(&[&bytes[..], b"x"].concat().into()).is_err());
     }
 
     #[test]
@@ -29,7 +29,7 @@ proptest! {
         let mut bytes = encode_stamped(&stamped).to_vec();
         let place = place.index(bytes.len());
         bytes[place] = byte;
-        if let Ok(stamped) = decode_stamped(&bytes) {
+        if let Ok(stamped) = decode_stamped(&bytes.clone().into()) {
             prop_assert_eq!(encode_stamped(&stamped), bytes, "one command, one form");
         }
     }
@@ -46,15 +46,18 @@ fn the_longest_time_to_live_returns() {
 }
 
 #[test]
-fn values_do_not_keep_the_buffer() {
-    let bytes = encode_command(&set("/a", "value"));
-    let Ok(Command::Set {
-        content: Content::Value(value),
-        ..
-    }) = decode_command(&bytes)
-    else {
-        panic!("it is a set");
+fn the_store_keeps_no_part_of_an_entry() {
+    let command = Command::Once {
+        key: "key".into(),
+        command: Box::new(set("/a", "value")),
     };
-    let buffer = bytes.as_ptr_range();
-    assert!(!buffer.contains(&value.as_ptr()));
+    let bytes = wrap(ClusterTime::ZERO, None, &encode_command(&command));
+    let stamped = decode_stamped(&bytes).expect("a valid entry");
+    assert!(!bytes.is_unique(), "the command shares it");
+    let mut store = Store::new(HistoryLimits::default());
+    store
+        .apply(&stamped, &mut Vec::new())
+        .expect("a valid command");
+    drop(stamped);
+    assert!(bytes.is_unique());
 }

@@ -391,7 +391,7 @@ proptest! {
         ),
     ) {
         let mut run = Run::new();
-        let mut told: BTreeMap<String, (Option<Bytes>, u64)> = BTreeMap::new();
+        let mut told: BTreeMap<String, (Option<Value>, u64)> = BTreeMap::new();
         for (half_seconds, command) in commands {
             run.wait(Duration::from_millis(500 * half_seconds));
             run.events.clear();

@@ -222,13 +222,13 @@ def failover(_, cluster):
         time.sleep(0.3)
 
 
-# Each case, its number of members, and the sides that repeat it after the first round.
+# Each case, its number of members, and the sides that run it in every round. oxetcd and etcd run all in the first.
 CASES = [
-    (watchers, 1, ["oxetcd", "etcd"]),
+    (watchers, 1, ["oxetcd", "etcd", "baseline"]),
     (few_watchers, 1, []),
     (growth, 1, ["oxetcd"]),
     (streams, 1, ["oxetcd"]),
-    (idle, 3, ["oxetcd"]),
+    (idle, 3, ["oxetcd", "baseline"]),
     (failover, 3, ["oxetcd"]),
     (many_keys, 1, ["oxetcd"]),
 ]

@@ -12,6 +12,8 @@ import time
 import urllib.request
 
 START_TIMEOUT = 30
+# The kinds that are builds of oxetcd.
+OURS = ("oxetcd", "baseline")
 
 
 def free_ports(count):
@@ -54,12 +56,12 @@ class Cluster:
         try:
             for number in range(self.count):
                 self.members.append(self.start(number))
-                if self.kind == "oxetcd":     # the others join the first one
+                if self.kind in OURS:     # the others join the first one
                     self.wait(number)
             for number in range(self.count):
                 self.wait(number)
             self.wait_leader()
-            for number in range(self.count if self.kind == "oxetcd" else 0):
+            for number in range(self.count if self.kind in OURS else 0):
                 self.until(number, lambda: self.votes(number))
         except BaseException:
             self.__exit__()
@@ -88,7 +90,7 @@ class Cluster:
     def start(self, number):
         name, dir_ = "m%d" % number, os.path.join(self.dir, "m%d" % number)
         client, peer = self.address(number), self.address(number, True)
-        if self.kind == "oxetcd":
+        if self.kind in OURS:
             args = ["-name", name, "-data-dir", dir_, "-addr", client, "-peer-addr", peer]
             if number:
                 args += ["-peers", ",".join(self.address(other, True) for other in range(number))]

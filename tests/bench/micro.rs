@@ -13,7 +13,10 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use oxetcd::http::json;
-use oxetcd::store::{ClusterTime, Command, Content, HistoryLimits, Path, Stamped, Store, codec};
+use oxetcd::store::{
+    ClusterTime, Command, Content, HistoryLimits, Interest, Path, Stamped, Store, WatcherIndex,
+    codec,
+};
 use oxetcd::wal::{Batch, Entry, EntryKind, HardState, LogOptions, RealDisk, Wal};
 
 #[global_allocator]
@@ -32,12 +35,14 @@ type Step = Box<dyn FnMut()>;
 /// Prepares a step.
 type Setup = fn() -> Step;
 
-const STEPS: [(&str, Setup); 5] = [
+const STEPS: [(&str, Setup); 7] = [
     ("apply", apply),
     ("path-walk", walk_path),
     ("json", escape_json),
     ("codec", encode_and_decode),
     ("wal-append", append),
+    ("watchers-100", match_watchers::<100>),
+    ("watchers-100000", match_watchers::<100_000>),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -48,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 let mut times: [_; SAMPLES] = std::array::from_fn(|_| time(&mut step));
                 times.sort();
                 let (median, [low, .., high]) = (times[SAMPLES / 2], times);
-                println!("{name:12} {median:>9.1?}  ({low:.1?} to {high:.1?})");
+                println!("{name:16} {median:>9.1?}  ({low:.1?} to {high:.1?})");
             }
         }
         [name, count] => {
@@ -79,6 +84,32 @@ fn apply() -> Step {
     cycle(entries, move |entry| {
         events.clear();
         store.apply(entry, &mut events).expect("a valid command");
+    })
+}
+
+/// Look for the watchers of an event, while this many watch other keys of the same directories.
+fn match_watchers<const COUNT: u64>() -> Step {
+    let mut watchers = WatcherIndex::default();
+    for id in 0..COUNT {
+        let path = Path::parse(&format!("{}-other", key(id))).expect("a valid key");
+        watchers.add(
+            id,
+            &Interest {
+                path,
+                recursive: false,
+            },
+            0,
+            (),
+        );
+    }
+    let (mut store, mut events) = (Store::new(HistoryLimits::default()), Vec::new());
+    for key in keys() {
+        store
+            .apply(&set(&key), &mut events)
+            .expect("a valid command");
+    }
+    cycle(events, move |event| {
+        assert!(watchers.extract_matches(event, |()| true).is_empty())
     })
 }
 
@@ -145,9 +176,13 @@ fn cycle<T: 'static>(inputs: Vec<T>, mut step: impl FnMut(&T) + 'static) -> Step
     })
 }
 
-/// Keys in 100 directories; consecutive ones are far apart in the tree.
 fn keys() -> impl Iterator<Item = String> {
-    (0..KEYS).map(|number| format!("/services/{}/{number:08}", number % 100))
+    (0..).take(KEYS).map(key)
+}
+
+/// A key in one of 100 directories; consecutive ones are far apart in the tree.
+fn key(number: u64) -> String {
+    format!("/services/{}/{number:08}", number % 100)
 }
 
 fn set(key: &str) -> Stamped {

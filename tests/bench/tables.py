@@ -3,7 +3,7 @@ import statistics
 
 from loads import LOADS
 from peers import WORKS
-from targets import LINES, REFERENCE_CPU
+from targets import BASELINE_COMMIT, LINES
 
 SIDES = ("oxetcd", "etcd")
 LOAD_NAMES = [load.name for loads in LOADS.values() for load in loads]
@@ -13,29 +13,33 @@ LOAD_COLUMNS = {"cpu": "CPU, µs", "syscalls": "system calls", "switches": "cont
 
 
 def format_targets(results):
-    bare, rows, lines = results.get("1 member, GET c=64", "cpu", "bare server"), [], {}
+    rows, lines = [], {}
     for line, targets in enumerate(LINES, 1):
         verdicts = []
         for target in targets:
             values = target.select(results)
             verdicts.append(target.judge(values))
             value = number(target.summary(values)) if values else "–"
-            scaled = ""
-            if values and bare and target.is_cpu:
-                scaled = number(target.summary(values) * REFERENCE_CPU / statistics.median(bare))
             if values or not results.about["only"]:
                 rows.append([f"{line}. {target.work}: {target.label or target.quantity}",
-                             f"{target.sign} {target.limit}", value, spread(values), str(len(values)), verdicts[-1],
-                             scaled])
+                             f"{target.sign} {target.limit}", value, spread(values), str(len(values)), verdicts[-1]])
         verdict = "missed" if "missed" in verdicts else "met" if set(verdicts) == {"met"} else "not fully measured"
         lines.setdefault(verdict, []).append(str(line))
     summary = " ".join(f"Lines {verdict}: {', '.join(numbers)}." for verdict, numbers in sorted(lines.items()))
-    if bare:
-        summary += (f"\n\nThe targets were set on a host where the bare server took about {REFERENCE_CPU} µs of CPU "
-                    f"for a GET; here it takes {median(bare)} µs. The last column is scaled by that ratio. It is an "
-                    "estimate and does not count for the result.")
-    head = ["line", "target", "measured", "spread", "samples", "result", "scaled CPU"]
-    return table(head, rows) + "\n\n" + summary if rows else ""
+    head = ["line", "target", "measured", "spread", "samples", "result"]
+    return table(head, rows) + "\n\n" + summary + format_baseline(results) if rows else ""
+
+
+def format_baseline(results):
+    """The targets for absolute processor times as ratios, if a baseline was measured."""
+    rows = [[f"{line}. {target.work}", number(target.baseline), number(target.limit / target.baseline),
+             median(results.get(target.work, target.quantity, "baseline")), median_with_spread(ratios)]
+            for line, targets in enumerate(LINES, 1) for target in targets
+            if target.baseline and (ratios := results.ratios(target.work, target.quantity, "baseline"))]
+    text = (f"The targets for CPU were set on another host, against commit `{BASELINE_COMMIT}`. Below they are ratios "
+            "to the baseline of this run, which does not count for the results above.")
+    head = ["CPU, in the units above", "baseline there", "target, × baseline", "baseline here", "measured, × baseline"]
+    return f"\n\n{text}\n\n{table(head, rows)}" if rows else ""
 
 
 def format_loads(results):

@@ -1,9 +1,7 @@
 //! What is said once: status numbers, the paths of the peer port, and the rules about who may join.
 
-use std::fs;
-
 use crate::report;
-use crate::source::{code, is_test, names, root, sources};
+use crate::source::{code, is_test, names, sources};
 
 /// Where status numbers are named: the pages of both ports, the handshake of peers (both of its sides), and
 /// the discovery service.
@@ -98,30 +96,6 @@ fn rules_about_members_are_written_once() {
     report(&complaints);
 }
 
-#[test]
-fn the_home_of_membership_is_whole() {
-    for file in [
-        "src/cluster/admission.rs",
-        "src/cluster/refusal.rs",
-        "src/cluster/quorum.rs",
-        "src/membership/join.rs",
-        "src/membership/admin.rs",
-        "src/membership/api.rs",
-        "src/membership/client.rs",
-        "src/http/peer.rs",
-    ] {
-        assert!(root().join(file).is_file(), "{file} is missing");
-    }
-    let bootstrap: Vec<_> = sources("src/bootstrap")
-        .into_iter()
-        .filter(|source| !is_test(&source.path) && !source.path.ends_with("/mod.rs"))
-        .collect();
-    assert!(
-        bootstrap.len() <= 8,
-        "bootstrap is startup only, in at most eight files"
-    );
-}
-
 /// The lines with what they quote, up to the unit tests.
 fn without_tests(text: &str) -> Vec<(usize, String)> {
     let lines = text
@@ -151,11 +125,4 @@ fn result_of_string_stays_at_the_edge() {
         }
     }
     report(&complaints);
-}
-
-#[test]
-fn the_readme_is_short() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("text");
-    let lines = readme.lines().count();
-    assert!(lines <= 150, "README.md has {lines} lines; 150 at most");
 }

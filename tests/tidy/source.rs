@@ -97,36 +97,3 @@ pub(crate) fn names(line: &str, word: &str) -> bool {
         !(first_is_part && part(before) || last_is_part && part(after))
     })
 }
-
-/// The name and the number of lines of each function, as rustfmt lays them out.
-pub(crate) fn functions(text: &str) -> Vec<(String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (place, line) in lines.iter().enumerate() {
-        let bare = strip(line);
-        let Some(name) = bare.trim_start().split("fn ").nth(1) else {
-            continue;
-        };
-        let before = bare.trim_start().split("fn ").next().unwrap_or_default();
-        let declares = before.split_whitespace().all(|word| {
-            matches!(word, "pub" | "async" | "const" | "unsafe" | "extern")
-                || word.starts_with("pub(")
-                || word.ends_with(')')
-        });
-        if !declares {
-            continue;
-        }
-        let indent = &line[..line.len() - line.trim_start().len()];
-        // Its last line, or that of a declaration without a body.
-        let end = lines[place..].iter().position(|later| {
-            let inside = later.strip_prefix(indent).unwrap_or_default();
-            inside == "}" || !inside.starts_with(' ') && inside.ends_with(';')
-        });
-        let one_line = bare.trim_end().ends_with(['}', ';']);
-        if let (Some(length), false) = (end, one_line) {
-            let name = name.split(['(', '<']).next().unwrap_or_default();
-            found.push((String::from(name), length + 1));
-        }
-    }
-    found
-}

@@ -10,7 +10,8 @@ use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
 use crate::host::Failure;
 use crate::store::image::{self, ImageError};
-use crate::store::{HistoryLimits, Listing, Path as Key, Store, lossy};
+use crate::store::lossy;
+use crate::store::{HistoryLimits, Listing, Path as Key, Store};
 use crate::wal::{InvalidSnapshot, SnapshotMeta, decode_snapshot};
 
 /// A backup that was read and checked as a whole.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::answer::Position;
-use super::clock::Clock;
+use super::core::clock::Clock;
 use super::metrics::Metrics;
 use crate::cluster::MemberId;
 use crate::store::{ClusterTime, Store};

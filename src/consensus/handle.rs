@@ -8,10 +8,10 @@ use super::answer::{Refused, Written};
 use super::applied_state::AppliedState;
 use super::backup::Backup;
 use super::change::Change;
+use super::driver::submissions::submit;
 use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
 use super::metrics::Metrics;
-use super::submissions::submit;
-use super::subscriptions::search_history;
+use super::pending::subscriptions::search_history;
 use crate::cluster::Refusal;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
 

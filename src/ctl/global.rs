@@ -7,7 +7,8 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 
-use super::{Exit, Output, args, password};
+use super::terminal::password;
+use super::{Exit, Output, args};
 use crate::cluster::Address;
 use crate::config::TlsFiles;
 use crate::net::tls::Connector;

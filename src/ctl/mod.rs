@@ -1,70 +1,26 @@
 //! `etcdctl`: one file or folder per command.
 //!
 //! [`VERBS`] is the table of commands; help, man pages and completions come from it too. The arguments are
-//! normalized by `config::argv` and parsed by clap, and the flags of every command are read into [`Global`]. A
+//! normalized by `cluster::config::argv` and parsed by clap, and the flags of every command are read into [`Global`]. A
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 
-mod alarm;
 mod args;
-mod auth;
+mod backup;
 pub mod bench;
-mod certificates;
-mod cluster_health;
-mod completion;
-mod config;
-mod data_dir;
-mod debug;
-mod diagnosis;
-mod directory;
-mod discovery;
-mod doctor;
-mod dump;
-mod exec_watch;
+mod cluster;
 mod exit_code;
-mod export;
-mod get;
 mod global;
+mod health;
 mod hook;
-mod hook_check;
-mod hook_convert;
-mod hook_metrics;
-mod hook_new;
-mod hook_service;
-mod hook_status;
-mod import;
+mod keys;
 mod lock;
-mod ls;
-mod man;
-mod man_files;
-mod member;
-mod members;
-mod metrics;
-mod mk;
-mod mkdir;
+mod manual;
 mod number;
 mod other_names;
-mod output;
-mod password;
-mod progress;
-mod recover;
 mod replaced;
-mod rm;
-mod rmdir;
-mod role;
-mod secret;
+mod security;
 mod session;
-mod set;
-mod setdir;
-mod snapshot;
-mod status;
-mod table;
-mod tls;
-mod txn;
-mod unreachable;
-mod update;
-mod updatedir;
-mod user;
-mod watch;
+mod terminal;
 
 #[cfg(test)]
 mod tests;
@@ -78,7 +34,7 @@ use clap::{ArgMatches, Command};
 
 pub use exit_code::Exit;
 pub use global::{Global, PORT};
-pub use output::Output;
+pub use terminal::output::Output;
 
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
@@ -96,41 +52,41 @@ const fn verb(command: fn() -> Command, run: fn(&Global, &ArgMatches) -> Result<
 
 /// All commands, in the order the help shows them.
 const VERBS: &[Verb] = &[
-    verb(ls::command, ls::run),
-    verb(get::command, get::run),
-    verb(set::command, set::run),
-    verb(mk::command, mk::run),
-    verb(update::command, update::run),
-    verb(rm::command, rm::run),
-    verb(mkdir::command, mkdir::run),
-    verb(setdir::command, setdir::run),
-    verb(updatedir::command, updatedir::run),
-    verb(rmdir::command, rmdir::run),
-    verb(txn::command, txn::run),
+    verb(keys::ls::command, keys::ls::run),
+    verb(keys::get::command, keys::get::run),
+    verb(keys::set::command, keys::set::run),
+    verb(keys::mk::command, keys::mk::run),
+    verb(keys::update::command, keys::update::run),
+    verb(keys::rm::command, keys::rm::run),
+    verb(keys::mkdir::command, keys::mkdir::run),
+    verb(keys::setdir::command, keys::setdir::run),
+    verb(keys::updatedir::command, keys::updatedir::run),
+    verb(keys::rmdir::command, keys::rmdir::run),
+    verb(keys::txn::command, keys::txn::run),
     verb(lock::command, lock::run),
-    verb(watch::command, watch::run),
-    verb(exec_watch::command, exec_watch::run),
+    verb(keys::watch::command, keys::watch::run),
+    verb(hook::exec_watch::command, hook::exec_watch::run),
     verb(hook::command, hook::run),
-    verb(export::command, export::run),
-    verb(import::command, import::run),
-    verb(snapshot::command, snapshot::run),
-    verb(cluster_health::command, cluster_health::run),
-    verb(status::command, status::run),
-    verb(doctor::command, doctor::run),
-    verb(debug::command, debug::run),
-    verb(member::command, member::run),
-    verb(config::command, config::run),
-    verb(alarm::command, alarm::run),
-    verb(recover::command, recover::run),
-    verb(auth::command, auth::run),
-    verb(user::command, user::run),
-    verb(role::command, role::run),
-    verb(discovery::command, discovery::run),
-    verb(secret::command, secret::run),
-    verb(tls::command, tls::run),
+    verb(backup::export::command, backup::export::run),
+    verb(backup::import::command, backup::import::run),
+    verb(backup::snapshot::command, backup::snapshot::run),
+    verb(health::cluster_health::command, health::cluster_health::run),
+    verb(health::status::command, health::status::run),
+    verb(health::doctor::command, health::doctor::run),
+    verb(health::debug::command, health::debug::run),
+    verb(cluster::member::command, cluster::member::run),
+    verb(cluster::config::command, cluster::config::run),
+    verb(cluster::alarm::command, cluster::alarm::run),
+    verb(cluster::recover::command, cluster::recover::run),
+    verb(security::auth::command, security::auth::run),
+    verb(security::user::command, security::user::run),
+    verb(security::role::command, security::role::run),
+    verb(cluster::discovery::command, cluster::discovery::run),
+    verb(security::secret::command, security::secret::run),
+    verb(security::tls::command, security::tls::run),
     verb(bench::command, bench::run),
-    verb(completion::command, completion::run),
-    verb(man::command, man::run),
+    verb(manual::completion::command, manual::completion::run),
+    verb(manual::man::command, manual::man::run),
 ];
 
 /// Run `etcdctl` with these arguments, the program's name first.
@@ -143,7 +99,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         let is_json = wants_json(arguments);
         match std::io::stderr().is_terminal() {
             _ if is_json => stderr::line(exit.to_json()),
-            true => stderr::line(output::escape_controls(&exit.message)),
+            true => stderr::line(terminal::output::escape_controls(&exit.message)),
             false => stderr::line(exit.message),
         }
     }
@@ -168,7 +124,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
         .try_get_matches_from_mut(words)
         .map_err(|error| to_exit(&error))?;
     let Some((name, inner)) = matches.subcommand() else {
-        output::print(&command.render_help().to_string())?;
+        terminal::output::print(&command.render_help().to_string())?;
         return Ok(());
     };
     let global = Global::read(innermost(inner))?;
@@ -222,7 +178,7 @@ fn to_exit(error: &clap::Error) -> Exit {
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
     ) {
-        return output::print(&text).map_or_else(Exit::from, |()| Exit::success());
+        return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
     }
     let message = unsupported_format(error).or_else(|| foreign_name(error));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Exit, Global, Output, unreachable};
+use super::terminal::unreachable;
+use super::{Exit, Global, Output};
 use crate::client::{Answer, Body, Client, Error, Event, Request, Step};
 use crate::cluster::Address;
 use crate::host::stderr;

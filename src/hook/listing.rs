@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ledger::KnownKeys;
-use super::relist::{Listing, Selection};
-use super::state::Subject;
+use super::event::ledger::KnownKeys;
+use super::event::relist::{Listing, Selection};
+use super::event::state::Subject;
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 

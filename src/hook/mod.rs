@@ -12,41 +12,33 @@
 
 mod command;
 pub(crate) mod confd;
-mod directory;
 mod environment;
-mod field;
-mod file;
-mod ledger;
+mod event;
 mod listing;
 mod notify;
 mod plan;
-mod queue;
 mod reconcile;
-mod relist;
-mod run;
-mod saver;
+mod schema;
 mod service;
 mod shutdown;
-mod state;
 pub(crate) mod status;
-mod template;
 mod user;
 
 #[cfg(test)]
 mod tests;
 
-pub use file::{Hook, HookKind, KEYS, KeyDoc, Problem, ProblemKind, TEMPLATE_KEYS, parse};
+pub use schema::file::{Hook, HookKind, KEYS, KeyDoc, Problem, ProblemKind, TEMPLATE_KEYS, parse};
 
 pub(crate) use command::CommandSpec;
-pub(crate) use directory::HookDirectory;
+pub(crate) use event::queue::Rules;
+pub(crate) use event::run::RunError;
+pub(crate) use event::state::Subject;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
-pub(crate) use queue::Rules;
 pub(crate) use reconcile::preview;
-pub(crate) use run::RunError;
+pub(crate) use schema::directory::HookDirectory;
 pub(crate) use service::{HookSet, run_hooks, run_watch};
 pub(crate) use shutdown::Shutdown;
-pub(crate) use state::Subject;
 
 /// Prints one line for people, with the name of the hook it is about.
 pub(crate) type PrintLine = fn(hook: Option<&str>, text: &str);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::command::CommandSpec;
-use super::directory::{HookDirectory, HookError};
-use super::file::Hook;
-use super::queue::Rules;
+use super::event::queue::Rules;
+use super::event::state::Subject;
 use super::reconcile::StatePlan;
-use super::state::Subject;
+use super::schema::directory::{HookDirectory, HookError};
+use super::schema::file::Hook;
 use super::user::{User, UserError};
 
 /// The timeout of a hook's command without a `timeout` of its own.

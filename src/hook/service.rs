@@ -14,12 +14,12 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Interval, interval};
 
 use super::PrintLine;
-use super::directory::HookDirectory;
-use super::file::Hook;
+use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
 use super::reconcile;
-use super::run::{RunError, run};
+use super::schema::directory::HookDirectory;
+use super::schema::file::Hook;
 use super::shutdown::{Shutdown, Stage};
 use super::status;
 use crate::client::Client;

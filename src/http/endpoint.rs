@@ -7,8 +7,8 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 
-use super::body::Body;
-use super::policy::ConnectionPolicy;
+use super::conn::policy::ConnectionPolicy;
+use super::http1::body::Body;
 use super::port::Port;
 use super::reply::{self, Reply};
 use super::{Pages, Source, StandbyPages};

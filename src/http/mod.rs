@@ -6,61 +6,20 @@
 //! `backup`, `console`; a standby has the pages in `standby` instead. `reply` makes the response, and is the only file
 //! that names status numbers. hyper sends it, and `events` what follows the head of a watch.
 
-mod about;
-mod accept;
-mod activity;
 mod admin;
-mod alarms;
 mod auth;
-pub mod auth_requests;
-mod backup;
-mod balance;
-mod body;
-mod browser;
-mod caller;
-mod chunks;
-mod console;
-mod cors;
-mod denied;
+mod conn;
 mod endpoint;
-mod events;
-mod head;
-mod health;
-mod hosts;
-mod idempotency;
-mod input;
-pub mod json;
-mod keys;
-mod lanes;
-mod linger;
-mod long_responses;
-mod members;
-mod metrics;
-mod monitoring;
-pub mod multipart;
-mod nodes;
-mod observed;
-pub mod params;
+mod http1;
+mod ops;
 mod passwords;
-pub mod peer;
-mod policy;
 pub mod port;
-mod protocols;
 mod reply;
-mod requests;
 mod rights;
 mod route;
-mod serve;
-mod server_metrics;
-mod socket;
-mod source;
 mod standby;
 mod starting;
-mod stats;
-mod status;
-mod transaction;
-mod unix;
-mod watching;
+mod v2;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -71,24 +30,29 @@ use hyper::body::Incoming;
 use hyper::{Method, Request};
 use jiff::Timestamp;
 
-pub use activity::{HEAD_TIME_MAX, STREAM_STALL_MAX};
-pub use body::{Body, has_long_query};
-pub use cors::Cors;
+pub use self::admin::peer;
+pub use self::v2::auth_requests;
+pub use self::v2::json;
+pub use self::v2::multipart;
+pub use self::v2::params;
+pub use admin::peer::PeerPages;
+pub use auth::cors::Cors;
+pub use auth::hosts::AllowedHosts;
+pub use conn::activity::{HEAD_TIME_MAX, STREAM_STALL_MAX};
+pub use conn::policy::{ConnectionPolicy, PeerNames};
+pub use conn::protocols::Protocols;
+pub use conn::serve::{GRACE, serve, serve_connection};
+pub use conn::source::Source;
+pub use conn::unix::serve_unix;
+pub use conn::workers::Lanes;
 pub use endpoint::{Endpoint, ServicePages};
-pub use head::{HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
-pub use hosts::AllowedHosts;
-pub use lanes::Lanes;
-pub use peer::PeerPages;
-pub use policy::{ConnectionPolicy, PeerNames};
+pub use http1::body::{Body, has_long_query};
+pub use http1::head::{HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
+pub use ops::server_metrics::ServerMetrics;
 pub use port::Port;
-pub use protocols::Protocols;
 pub use route::clean;
-pub use serve::{GRACE, serve, serve_connection};
-pub use server_metrics::ServerMetrics;
-pub use source::Source;
 pub use standby::StandbyPages;
 pub use starting::starting;
-pub use unix::serve_unix;
 
 use crate::access::{Caller, Need, Rules};
 use crate::cluster::{ClusterId, MemberId};
@@ -96,8 +60,8 @@ use crate::consensus::Handle;
 use crate::membership::admin::Administration;
 use crate::net::tls::Connector;
 use crate::transport::Stats;
-use caller::Unidentified;
-use denied::Denied;
+use auth::caller::Unidentified;
+use auth::denied::Denied;
 use passwords::Passwords;
 use reply::Reply;
 use route::Page;
@@ -144,8 +108,8 @@ pub struct Pages {
     policy: ConnectionPolicy,
     passwords: Passwords,
     watchers: Arc<AtomicU64>,
-    last_event: nodes::LastEvent,
-    survey: status::Survey,
+    last_event: v2::nodes::LastEvent,
+    survey: ops::status::Survey,
 }
 
 impl Default for Limits {
@@ -174,8 +138,8 @@ impl Pages {
             policy,
             passwords: Passwords::default(),
             watchers: Arc::default(),
-            last_event: nodes::LastEvent::default(),
-            survey: status::Survey::default(),
+            last_event: v2::nodes::LastEvent::default(),
+            survey: ops::status::Survey::default(),
         })
     }
 
@@ -208,7 +172,7 @@ impl Pages {
         if let Page::Keys(key) = page
             && self.is_open(page, request.method())
         {
-            return keys::answer(self, Caller::Anonymous, key, request).await;
+            return v2::keys::answer(self, Caller::Anonymous, key, request).await;
         }
         // Large futures are boxed: that of each request would have room for them, and is moved several times.
         Box::pin(self.answer_admitted(port, source, page, request)).await
@@ -227,26 +191,28 @@ impl Pages {
             Err(reply) => return reply,
         };
         match page {
-            Page::Keys(key) => keys::answer(self, caller, key, request).await,
-            Page::Transaction => Box::pin(transaction::answer(self, caller, request)).await,
-            Page::Auth(page) => Box::pin(auth::answer(self, page, request.method(), &body)).await,
-            Page::Version => about::version(),
-            Page::Monitoring(page) => monitoring::member(self, page, request).await,
-            Page::Backup => backup::answer(self),
-            Page::Alarms => alarms::answer(self, request.method()).await,
-            Page::Leader => about::leader(self),
-            Page::Machines => about::machines(self),
-            Page::SelfStats => stats::own(self),
-            Page::StoreStats => stats::store(self),
-            Page::LeaderStats => stats::leader(self, request),
-            Page::MemberList if request.method() == Method::POST => members::refuse_addition(),
-            Page::MemberList => members::list(self),
-            Page::MemberLeader => members::leader(self),
-            Page::Member(id) => members::change(self, request.method(), id).await,
-            Page::Root => console::root(request.headers()),
-            Page::Console(file) => console::answer(file, request.headers()),
+            Page::Keys(key) => v2::keys::answer(self, caller, key, request).await,
+            Page::Transaction => Box::pin(v2::transaction::answer(self, caller, request)).await,
+            Page::Auth(page) => {
+                Box::pin(v2::auth::answer(self, page, request.method(), &body)).await
+            }
+            Page::Version => v2::about::version(),
+            Page::Monitoring(page) => ops::monitoring::member(self, page, request).await,
+            Page::Backup => v2::backup::answer(self),
+            Page::Alarms => v2::alarms::answer(self, request.method()).await,
+            Page::Leader => v2::about::leader(self),
+            Page::Machines => v2::about::machines(self),
+            Page::SelfStats => v2::stats::own(self),
+            Page::StoreStats => v2::stats::store(self),
+            Page::LeaderStats => v2::stats::leader(self, request),
+            Page::MemberList if request.method() == Method::POST => v2::members::refuse_addition(),
+            Page::MemberList => v2::members::list(self),
+            Page::MemberLeader => v2::members::leader(self),
+            Page::Member(id) => v2::members::change(self, request.method(), id).await,
+            Page::Root => ops::console::root(request.headers()),
+            Page::Console(file) => ops::console::answer(file, request.headers()),
             Page::ConsoleStatus => {
-                Box::pin(status::console(self, &caller, request.headers())).await
+                Box::pin(ops::status::console(self, &caller, request.headers())).await
             }
             Page::Peer(page) => {
                 Box::pin(admin::answer(self, port, page, request.method(), body)).await
@@ -267,7 +233,7 @@ impl Pages {
         if !matches!(page, Page::Auth(_) | Page::Peer(_)) || *request.method() != Method::PUT {
             return Ok((caller, Bytes::new()));
         }
-        let body = Box::pin(body::whole(request, &self.policy.limits)).await;
+        let body = Box::pin(http1::body::whole(request, &self.policy.limits)).await;
         let body = body.map_err(|rejection| reply::rejected(rejection, self.index()))?;
         // A client can take minutes to send the body, and lose its rights meanwhile.
         self.apply_latest_rules(page, request).await?;
@@ -284,7 +250,7 @@ impl Pages {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         let changes_cluster = page.need(request.method()) == Some(Need::ChangeCluster) && !reads;
         let needs_latest = matches!(page, Page::Auth(_))
-            || matches!(page, Page::Backup) && !backup::is_local(request.uri().query())
+            || matches!(page, Page::Backup) && !v2::backup::is_local(request.uri().query())
             || changes_cluster;
         if !needs_latest {
             return Ok(());
@@ -312,7 +278,7 @@ impl Pages {
         let rules = self.rules();
         let listener = (port, &self.policy.peer_names);
         let headers = request.headers();
-        let identify = caller::identify(listener, source, headers, &rules, &self.passwords);
+        let identify = auth::caller::identify(listener, source, headers, &rules, &self.passwords);
         let caller = Box::pin(identify).await;
         let has_message = matches!(page, Page::Member(_) | Page::Auth(_));
         let denied = match caller {

@@ -1,6 +1,6 @@
 //! The ports of a member.
 
-use super::peer::PeerPages;
+use super::admin::peer::PeerPages;
 
 /// Which port a listener serves.
 #[derive(Clone)]

@@ -4,11 +4,11 @@ use bytes::{Bytes, BytesMut};
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
-use super::body::Body;
-use super::denied::Denied;
-use super::json;
-use super::nodes::{self, Clock};
-use super::params::Rejection;
+use super::auth::denied::Denied;
+use super::http1::body::Body;
+use super::v2::json;
+use super::v2::nodes::{self, Clock};
+use super::v2::params::Rejection;
 use crate::access;
 use crate::cluster::{ClusterId, Refusal, RefusalKind};
 use crate::consensus::{Position, Refused};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Pages;
-use super::params::Operation;
+use super::v2::params::Operation;
 use crate::access::{Caller, Need};
 use crate::consensus::AppliedState;
 use crate::store::transaction::Operation as Step;

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use hyper::Method;
 
-use super::auth::AuthPage;
-use super::monitoring::MonitoringPage;
-use super::params::{Rejection, percent_decode};
+use super::ops::monitoring::MonitoringPage;
+use super::v2::auth::AuthPage;
+use super::v2::params::{Rejection, percent_decode};
 use crate::access::Need;
 use crate::membership::api::PeerPage;
 use crate::store::count_names;

@@ -7,11 +7,12 @@ use hyper::Request;
 use hyper::body::Incoming;
 use tokio::sync::watch;
 
-use super::about::with_target;
-use super::health::Check;
-use super::monitoring::{self, MonitoringPage};
+use super::ops::health::Check;
+use super::ops::monitoring::{self, MonitoringPage};
 use super::reply::{self, Reply};
-use super::{ConnectionPolicy, Port, json, route};
+use super::v2::about::with_target;
+use super::v2::json;
+use super::{ConnectionPolicy, Port, route};
 use crate::cluster::{ClusterId, Member};
 use crate::membership::api::PeerPage;
 

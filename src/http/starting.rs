@@ -5,8 +5,8 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 
-use super::health::Check;
-use super::monitoring::{self, MonitoringPage};
+use super::ops::health::Check;
+use super::ops::monitoring::{self, MonitoringPage};
 use super::reply::{self, Reply};
 use super::{ConnectionPolicy, Endpoint, route};
 

@@ -12,70 +12,54 @@
 //! - `image`: the encoding of the whole store. `hash`: its hash. `codec`: the encoding of a command, with `access_codec`,
 //!   `transaction_codec` and `field_codec`.
 
-mod access_codec;
-mod alarms;
-mod applied;
 mod apply;
-mod binary;
 pub mod codec;
 pub mod command;
-mod content;
-mod counters;
 pub mod error;
 pub mod event;
-mod event_filter;
-mod field_codec;
-mod hash;
-pub mod history;
 pub mod image;
-mod interest;
-mod listing;
-mod lossy;
-mod members;
-mod node;
-pub mod path;
-mod remembered;
-pub mod reserved;
+mod state;
 #[cfg(test)]
 mod tests;
 pub mod time;
 pub mod transaction;
-mod transaction_codec;
 mod tree;
-mod walk;
-mod watcher_index;
+mod watch;
 
 use std::sync::Arc;
 
-pub use alarms::{Alarm, AlarmChange};
+pub use self::tree::path;
+pub use self::tree::reserved;
+pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
-pub use binary::Malformed;
+pub use codec::binary::Malformed;
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
-pub use content::{Content, Value};
-pub use counters::Counts;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
-pub use history::{HistoryLimits, PastEvents, SCAN_MAX};
-pub use interest::Interest;
-pub use listing::{FoundNode, Listing};
-pub use lossy::lossy;
-pub use path::{Path, PathError, count_names};
+pub use state::alarms::{Alarm, AlarmChange};
+pub use state::counters::Counts;
 pub use time::{ClusterTime, WallTime};
 pub use transaction::{Outcome, Transaction, TransactionResult};
-pub use walk::{Place, Step, Walk};
-pub use watcher_index::WatcherIndex;
+pub use tree::content::{Content, Value};
+pub use tree::listing::{FoundNode, Listing};
+pub use tree::lossy::lossy;
+pub use tree::path::{Path, PathError, count_names};
+pub use tree::walk::{Place, Step, Walk};
+pub use watch::history::{HistoryLimits, PastEvents, SCAN_MAX};
+pub use watch::interest::Interest;
+pub use watch::watcher_index::WatcherIndex;
 
 use bytes::Bytes;
 
 use crate::access::Rules;
 use crate::cluster::{Member, MemberId};
-use alarms::Alarms;
-use applied::Applied;
-use counters::Counters;
-use history::History;
-use members::Members;
-use remembered::Remembered;
+use state::alarms::Alarms;
+use state::applied::Applied;
+use state::counters::Counters;
+use state::idempotency::Remembered;
+use state::members::Members;
 use tree::Tree;
+use watch::history::History;
 
 /// How many indices are skipped when an older state is continued: a month of 400 writes a second.
 const INDICES_SKIPPED: u64 = 1_000_000_000;
@@ -127,7 +111,7 @@ impl Store {
             applied: Applied::default(),
             remembered: Remembered::default(),
             access: Arc::default(),
-            access_hash: access_codec::hash_rules(&Rules::default()),
+            access_hash: codec::access_codec::hash_rules(&Rules::default()),
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),
@@ -250,7 +234,9 @@ impl Store {
 
     /// Whether there is a directory at `path`.
     pub fn is_directory(&self, path: &Path) -> bool {
-        self.tree.get(path).is_some_and(node::Node::is_directory)
+        self.tree
+            .get(path)
+            .is_some_and(tree::node::Node::is_directory)
     }
 
     /// The past events that match `interest`, from index `since`. If there are more than `limit`, or more than

@@ -16,8 +16,8 @@ use super::queue::{self, Sender};
 use super::snapshot::{self, Delivery, OpenSnapshot};
 use super::{Identity, Inbox, Local, Report, Stats, stats};
 use crate::cluster::{Member, MemberId, PublicKey, peer_address};
+use crate::consensus::driver::outbox::Outbox;
 use crate::consensus::message::{Body, Message, RaftKind};
-use crate::consensus::outbox::Outbox;
 
 /// The pause after a snapshot whose file is damaged, before the failure is reported, which leads to the next attempt.
 const REWRITE_PAUSE: Duration = Duration::from_millis(500);

@@ -1,6 +1,6 @@
 //! The fields of the file formats. All numbers are little endian.
 
-use super::entry::{Configuration, HardState, SnapshotMeta};
+use super::log::entry::{Configuration, HardState, SnapshotMeta};
 
 /// Reads fields in sequence; none if there are too few bytes, or they are not a valid value.
 pub(super) struct Fields<'a> {

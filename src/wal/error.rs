@@ -4,8 +4,8 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+use super::data_dir::owner::{current_user, owner_name};
 use super::disk::Disk;
-use super::owner::{current_user, owner_name};
 
 /// Why storage cannot be opened or used. `Display` also says what to do about it.
 #[derive(Debug)]

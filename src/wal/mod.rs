@@ -10,36 +10,13 @@
 //! `reclaim` frees removed files; `lock`, `access` and `foreign` protect the directory, and
 //! [`data_dir`] is the directory around all of it. Everything is synchronous.
 
-mod access;
-mod aside;
-pub mod batch;
 mod codec;
-mod copies;
-pub mod credentials;
 pub mod data_dir;
 pub mod disk;
-pub mod entry;
 pub mod error;
-mod foreign;
 pub mod identity;
-pub mod intact;
-mod lock;
 pub mod log;
-pub mod notes;
-mod owner;
-mod preallocated;
-mod real_disk;
-mod reclaim;
-mod record;
-pub mod recover;
-mod replace;
-mod replacement;
-mod reserve;
-mod segment;
 pub mod snapshot;
-mod snapshot_file;
-mod state;
-pub mod successor;
 
 #[cfg(test)]
 #[path = "../../tests/simulation/disk.rs"]
@@ -47,22 +24,29 @@ pub mod simulated;
 #[cfg(test)]
 mod tests;
 
-pub use batch::{Batch, ENTRY_BYTES_MAX};
-pub use credentials::{Credentials, KEY_VERSION};
+pub use self::data_dir::notes;
+pub use self::identity::credentials;
+pub use self::identity::successor;
+pub use self::log::batch;
+pub use self::log::entry;
+pub use self::log::intact;
+pub use self::log::recover;
+pub use data_dir::notes::Note;
 pub use data_dir::{DataDir, Destroyed, draw_member, random_bytes, random_number};
+pub use disk::real_disk::{RealDisk, RealFile};
 pub use disk::{Disk, DiskFile};
-pub use entry::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 pub use error::StorageError;
+pub use identity::credentials::{Credentials, KEY_VERSION};
+pub use identity::successor::Successor;
 pub use identity::{Founding, Identity, MEMBER_VERSION};
-pub use intact::{Intact, read_intact};
+pub use log::batch::{Batch, ENTRY_BYTES_MAX};
+pub use log::entry::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
+pub use log::intact::{Intact, read_intact};
+pub use log::preallocated::PREALLOCATED_MAX;
+pub use log::recover::{Dropped, Recovered};
+pub use log::segment::LOG_VERSION;
 pub use log::{LogOptions, SEGMENT_BYTES, Wal};
-pub use notes::Note;
-pub use preallocated::PREALLOCATED_MAX;
-pub use real_disk::{RealDisk, RealFile};
-pub use recover::{Dropped, Recovered};
-pub use segment::LOG_VERSION;
+pub use snapshot::snapshot_file::{InvalidSnapshot, decode_snapshot, encode_snapshot};
 pub use snapshot::{
     SNAPSHOT_VERSION, Snapshot, SnapshotWriter, remove_old_snapshots, write_snapshot,
 };
-pub use snapshot_file::{InvalidSnapshot, decode_snapshot, encode_snapshot};
-pub use successor::Successor;

@@ -11,7 +11,7 @@ use super::Core;
 use crate::cluster::quorum::is_removal_confirmed;
 use crate::cluster::{Liveness, Member, MemberId, Refusal, Settings};
 use crate::consensus::change::{self, Change};
-use crate::consensus::member_changes::{self, Next};
+use crate::consensus::pending::member_changes::{self, Next};
 use crate::store::codec;
 
 /// The time between two checks whether a member is to be removed; each check removes one member at most.

@@ -4,13 +4,17 @@
 //! runs the core on real disks and sockets, the simulation on simulated ones.
 
 mod alarms;
+pub(super) mod apply;
+pub mod clock;
 mod disk;
 mod elections;
+pub(super) mod hashes;
 mod lost_entries;
 mod members;
 mod propose;
 mod reads;
 mod ready;
+pub mod snapshot_schedule;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -26,27 +30,27 @@ use raft::eraftpb;
 use raft::{Progress, RawNode, SnapshotStatus, StateRole};
 use tracing::{debug, error, info, warn};
 
+use super::adapter::convert;
+use super::adapter::message_check::{self, Held, Impossible};
+use super::adapter::raft_log::RaftLog;
 use super::applied_state::{AppliedState, RaftStatus, Role};
-use super::apply::Applier;
-use super::clock::Clock;
-use super::convert;
 use super::error::StartError;
-use super::hashes::{Agreement, Hashes};
 use super::input::{Inputs, Request};
-use super::member_changes::{Changes, not_leader};
 use super::message::{Body, Message, RaftKind};
-use super::message_check::{self, Held, Impossible};
 use super::metrics::Metrics;
-use super::pending_reads::PendingReads;
-use super::pending_ready::PendingReadies;
-use super::pending_writes::PendingWrites;
-use super::raft_log::RaftLog;
+use super::pending::member_changes::{Changes, not_leader};
+use super::pending::reads::PendingReads;
+use super::pending::ready::PendingReadies;
+use super::pending::subscriptions::Subscriptions;
+use super::pending::writes::PendingWrites;
 use super::settings::Settings;
-use super::snapshot_schedule::SnapshotSchedule;
-use super::subscriptions::Subscriptions;
 use crate::cluster::MemberId;
 use crate::store::{ClusterTime, CommandId, Store, WallTime};
 use crate::wal::{HardState, SnapshotMeta};
+use apply::Applier;
+use clock::Clock;
+use hashes::{Agreement, Hashes};
+use snapshot_schedule::SnapshotSchedule;
 
 pub use work::{Recovered, WalWrite, Work};
 
@@ -127,7 +131,7 @@ impl Core {
         let applied_index = snapshot.index;
         let configuration = snapshot.configuration.clone();
         let log = RaftLog::new(hard_state, snapshot, entries, settings.trailing_entries);
-        let logger = super::raft_logger::logger();
+        let logger = super::adapter::raft_logger::logger();
         let raft = RawNode::new(&settings.to_raft_config(applied_index), log, &logger)
             .map_err(StartError::Raft)?;
         let removed_ids = read(&applied).store.removed_ids().collect();
@@ -398,7 +402,7 @@ impl Core {
         self.raft.report_snapshot(member.get(), status);
     }
 
-    /// Note that a [`SnapshotJob`](super::snapshot_schedule::SnapshotJob) is done: the snapshot is durable and
+    /// Note that a [`SnapshotJob`](snapshot_schedule::SnapshotJob) is done: the snapshot is durable and
     /// has this size in bytes, or it failed.
     pub fn snapshot_written(&mut self, meta: SnapshotMeta, bytes: Option<u64>) {
         let Some(bytes) = bytes else {

@@ -7,10 +7,10 @@ use tracing::info;
 
 use super::{Core, WalWrite, Work};
 use crate::cluster::MemberId;
-use crate::consensus::convert;
+use crate::consensus::adapter::convert;
+use crate::consensus::core::snapshot_schedule::SnapshotJob;
 use crate::consensus::message::{Body, Message, RaftKind};
-use crate::consensus::pending_ready::PendingReady;
-use crate::consensus::snapshot_schedule::SnapshotJob;
+use crate::consensus::pending::ready::PendingReady;
 use crate::store::Store;
 use crate::wal::{Batch, SnapshotMeta};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Core;
 use crate::cluster::MemberId;
-use crate::consensus::clock::Clock;
+use crate::consensus::core::clock::Clock;
 use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::store::{ClusterTime, codec};
 use crate::wal::{Entry, EntryKind, SnapshotMeta};

@@ -1,8 +1,8 @@
 //! What goes into a core at the start, and the work that comes out of it.
 
 use crate::cluster::{Member, MemberId};
+use crate::consensus::core::snapshot_schedule::SnapshotJob;
 use crate::consensus::message::Message;
-use crate::consensus::snapshot_schedule::SnapshotJob;
 use crate::wal::{Batch, Entry, HardState, SnapshotMeta};
 
 /// The state that a member recovered from its disk.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
-use crate::hook::file::Hook;
-use crate::hook::state::Subject;
-use crate::hook::template::{Check, Template, TemplateText};
+use crate::hook::event::state::Subject;
+use crate::hook::schema::file::Hook;
+use crate::hook::schema::template::{Check, Template, TemplateText};
 use crate::hook::user::{self, Owner, UserError};
 
 /// One hook by state.

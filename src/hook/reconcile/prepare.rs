@@ -9,9 +9,9 @@ use super::plan::{FilePlan, StatePlan};
 use super::render::{RenderError, Renderer};
 use super::tree::Tree;
 use crate::client::{Client, Error};
-use crate::hook::directory::{HookError, read_safe_text};
 use crate::hook::listing;
-use crate::hook::template::TemplateText;
+use crate::hook::schema::directory::{HookError, read_safe_text};
+use crate::hook::schema::template::TemplateText;
 
 /// What a hook is to do.
 #[derive(Debug)]

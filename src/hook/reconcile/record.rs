@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::hook::state::{Lock, StateError, replace_file};
+use crate::hook::event::state::{Lock, StateError, replace_file};
 
 /// What a hook has done last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

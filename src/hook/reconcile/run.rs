@@ -17,8 +17,8 @@ use crate::client::watch::{Watch, WatchEvent, WatchSubject};
 use crate::client::{Client, Error};
 use crate::hook::PrintLine;
 use crate::hook::environment::hook_variables;
+use crate::hook::event::run::RunError;
 use crate::hook::notify::Notify;
-use crate::hook::run::RunError;
 use crate::hook::shutdown::Stage;
 use crate::hook::status;
 

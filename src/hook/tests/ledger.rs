@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
-use super::super::ledger::{KeyUpdate, KnownKeys, Ledger};
 use super::{removed_directory, set};
+use crate::hook::event::ledger::{KeyUpdate, KnownKeys, Ledger};
 
 fn above(ledger: &Ledger) -> Vec<u64> {
     ledger.above().collect()

@@ -9,7 +9,7 @@ mod state;
 
 use std::sync::Arc;
 
-use super::queue::Item;
+use super::event::queue::Item;
 use crate::client::watch::Change;
 
 /// A change from the JSON of a server.

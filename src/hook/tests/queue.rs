@@ -1,7 +1,7 @@
 use std::time::{Duration, Instant};
 
-use super::super::queue::{CHANGES_MAX, Completion, Queue, Rules};
 use super::{removed_directory, set};
+use crate::hook::event::queue::{CHANGES_MAX, Completion, Queue, Rules};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,6 @@
-use super::super::ledger::KnownKeys;
-use super::super::relist::{Listing, Selection};
 use crate::client::Node;
+use crate::hook::event::ledger::KnownKeys;
+use crate::hook::event::relist::{Listing, Selection};
 
 fn tree() -> Node {
     serde_json::from_str(
@@ -16,7 +16,7 @@ fn tree() -> Node {
 
 fn shown(listing: &Listing, known: &KnownKeys, selection: Selection) -> Vec<String> {
     let items = listing.changes(known, selection);
-    let show = |item: &super::super::queue::Item| {
+    let show = |item: &crate::hook::event::queue::Item| {
         let event = &item.change.event;
         format!(
             "{} {} {}",

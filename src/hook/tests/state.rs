@@ -1,7 +1,7 @@
 use std::fs;
 
-use super::super::ledger::{KeyUpdate, KnownKeys, Ledger};
-use super::super::state::{
+use crate::hook::event::ledger::{KeyUpdate, KnownKeys, Ledger};
+use crate::hook::event::state::{
     Loaded, State, StateError, Subject, format_all, format_change, format_handled,
 };
 

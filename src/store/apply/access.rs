@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::super::access_codec::hash_rules;
 use super::super::{Action, Code, Error, Event, Store};
 use crate::access::Change;
+use crate::store::codec::access_codec::hash_rules;
 
 impl Store {
     /// Change users and roles. The event is only the answer: watchers and history do not show it, and the index stays.

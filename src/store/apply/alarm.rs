@@ -1,7 +1,7 @@
 //! Alarms of members.
 
-use super::super::node::Node;
 use super::super::{Action, AlarmChange, Event, Path, Store};
+use crate::store::tree::node::Node;
 
 impl Store {
     /// Raise an alarm of a member, or end it. The alarm of a member that was removed is ignored.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::command::Condition;
-use super::super::counters::Counter;
-use super::super::lossy;
-use super::super::node::Node;
 use super::super::{Action, Code, Content, Error, Event, Path, Store};
+use crate::store::lossy;
+use crate::store::state::counters::Counter;
+use crate::store::tree::node::Node;
 
 impl Store {
     /// Replace the value of a file if the condition matches. An empty condition also matches a missing file.

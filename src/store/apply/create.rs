@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::counters::Counter;
-use super::super::node::Node;
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
+use crate::store::state::counters::Counter;
+use crate::store::tree::node::Node;
 
 /// How many names of a queue are tried one by one, so that nobody can make a creation slow.
 const NAMES_TRIED: usize = 100;

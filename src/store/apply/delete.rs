@@ -1,8 +1,8 @@
 //! `DELETE`.
 
-use super::super::counters::Counter;
-use super::super::node::Node;
 use super::super::{Action, Code, Error, Event, Path, Store};
+use crate::store::state::counters::Counter;
+use crate::store::tree::node::Node;
 
 impl Store {
     /// Remove a file, or a directory if that is allowed.

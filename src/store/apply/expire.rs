@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::super::counters::Counter;
 use super::super::{Action, Event, Store};
+use crate::store::state::counters::Counter;
 
 /// How many nodes one entry removes at most; the leader proposes another entry while more are due.
 pub const EXPIRE_MAX: usize = 1000;

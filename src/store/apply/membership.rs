@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::super::counters::Counter;
-use super::super::members::Entry;
-use super::super::reserved::{CONFIG, MACHINES};
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
 use super::create::Existing;
 use crate::cluster::{Member, MemberId};
+use crate::store::state::counters::Counter;
+use crate::store::state::members::Entry;
+use crate::store::tree::reserved::{CONFIG, MACHINES};
 
 /// The bytes of a URL that are escaped in a member's key, as clients of etcd 0.4 expect.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC

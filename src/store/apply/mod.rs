@@ -17,10 +17,10 @@ use std::time::Duration;
 
 pub use expire::EXPIRE_MAX;
 
-use super::node::Node;
+use super::tree::node::Node;
+use super::tree::reserved;
 use super::{
     Absent, Check, ClusterTime, Code, Command, Error, Event, Outcome, Path, Stamped, Store,
-    reserved,
 };
 
 impl Store {

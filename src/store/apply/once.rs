@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::remembered::AnsweredRequest;
-use super::super::{Code, Command, Error, Event, Outcome, Store, codec, hash, image};
+use super::super::{Code, Command, Error, Event, Outcome, Store, codec, image};
+use crate::store::codec::hash;
+use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {
     /// Apply a command, unless a request with this key was answered before: then the answer is the same, and nothing is

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::counters::Counter;
 use super::super::{Action, Content, Error, Event, Path, Store};
 use super::create::Existing;
+use crate::store::state::counters::Counter;
 
 impl Store {
     /// Create a node, or replace a file.

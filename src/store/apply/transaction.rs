@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::super::history;
 use super::super::transaction::{Comparison, Operation, Test, Transaction, TransactionResult};
 use super::super::{Action, Code, Error, Event, Store};
+use crate::store::watch::history;
 
 /// The largest size of the results of a transaction, in bytes; more is refused, and nothing is changed.
 const RESULTS_BYTES_MAX: usize = 32 << 20;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::command::Condition;
-use super::super::counters::Counter;
-use super::super::node::Node;
 use super::super::{Action, Code, Error, Event, Path, Store, Value};
+use crate::store::state::counters::Counter;
+use crate::store::tree::node::Node;
 
 impl Store {
     /// Set the value of a file (empty if there is none), and the time to live of a file or directory.

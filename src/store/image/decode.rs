@@ -3,18 +3,18 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::super::access_codec::{hash_rules, rules};
-use super::super::applied::{Applied, Runs};
-use super::super::binary::{Malformed, Reader, SHORT};
 use super::super::codec::{alarm, member};
-use super::super::counters::COUNTERS;
-use super::super::history::{History, HistoryLimits};
-use super::super::node::Node;
 use super::super::{AlarmChange, ClusterTime, Store, WallTime};
 use super::event::{content, event};
 use super::hash::hash_request;
 use super::remembered::request;
 use super::{MAGIC, VERSION};
+use crate::store::codec::access_codec::{hash_rules, rules};
+use crate::store::codec::binary::{Malformed, Reader, SHORT};
+use crate::store::state::applied::{Applied, Runs};
+use crate::store::state::counters::COUNTERS;
+use crate::store::tree::node::Node;
+use crate::store::watch::history::{History, HistoryLimits};
 
 /// The largest record, in bytes: a recursive delete of about ten million keys. A longer one is not valid.
 const RECORD_BYTES_MAX: usize = 1 << 30;

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 
-use super::super::access_codec::put_rules;
-use super::super::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use super::super::codec::put_member;
-use super::super::node::Node;
-use super::super::remembered::AnsweredRequest;
 use super::super::{Event, Path, Store};
 use super::event::{put_content, put_event};
 use super::remembered::put_request;
 use super::{MAGIC, VERSION};
+use crate::store::codec::access_codec::put_rules;
+use crate::store::codec::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
+use crate::store::state::idempotency::AnsweredRequest;
+use crate::store::tree::node::Node;
 
 /// The approximate size of a chunk, in bytes; a large value at its end makes it larger.
 pub const CHUNK_BYTES: usize = 64 << 10;

@@ -1,8 +1,9 @@
 //! The hash of a store, of what an image has of it.
 
-use super::super::remembered::AnsweredRequest;
-use super::super::{Store, hash};
+use super::super::Store;
 use super::encode::{encode_head, encode_request};
+use crate::store::codec::hash;
+use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {
     /// A hash of the replicated state: tree, index, clock, command ids, members, answered requests, access control and

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::super::binary::{Malformed, Reader, put_bytes, put_length, put_number};
-use super::super::remembered::AnsweredRequest;
 use super::super::transaction::{OPERATIONS_MAX, TransactionResult};
 use super::super::{ClusterTime, Code, Error, Outcome};
 use super::event::{event, put_event};
+use crate::store::codec::binary::{Malformed, Reader, put_bytes, put_length, put_number};
+use crate::store::state::idempotency::AnsweredRequest;
 
 /// The first byte of an answer.
 const ERROR: u8 = 0;

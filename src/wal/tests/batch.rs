@@ -1,6 +1,6 @@
 //! The encoding of batches, and their parts.
 
-use crate::wal::batch::Part;
+use crate::wal::log::batch::Part;
 use crate::wal::{Batch, Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 
 fn entry(index: u64, length: usize) -> Entry {

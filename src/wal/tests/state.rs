@@ -1,7 +1,7 @@
 //! Which batches are valid.
 
-use crate::wal::batch::Part;
-use crate::wal::state::State;
+use crate::wal::log::batch::Part;
+use crate::wal::log::state::State;
 use crate::wal::{Entry, EntryKind, HardState, SnapshotMeta};
 
 fn entries(terms: &[u64], first: u64) -> Vec<Entry> {

@@ -1,0 +1,288 @@
+//! Checks a message of another member against what this member holds. The raft crate stops the process when a message
+//! is impossible; here it is dropped instead, and the reason is logged.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::cluster::MemberId;
+use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
+use crate::store::codec;
+use crate::wal::Configuration;
+
+/// How far a term may be above this member's: with ten elections a second it takes 19 days. Terms never go back, so that one
+/// message with the highest would end all elections.
+const TERMS_MAX: u64 = 1 << 24;
+
+/// What this member holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Held {
+    /// Its term.
+    pub(crate) term: u64,
+    /// The index of its last entry.
+    pub(crate) last_index: u64,
+    /// Term and index of its last committed entry.
+    pub(crate) committed: (u64, u64),
+}
+
+/// Why no member sends such a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Impossible {
+    /// Its term is more than [`TERMS_MAX`] above this member's.
+    Term,
+    /// The leader replaces an entry that is committed here.
+    ReplacesCommitted,
+    /// A follower confirms entries that its leader does not have.
+    ConfirmedAboveLast,
+    /// The configuration of a snapshot is not one that Raft can have.
+    Configuration,
+    /// A forwarded command cannot be decoded, is of a kind that no client sends, or has the id of another member.
+    Command,
+}
+
+impl fmt::Display for Impossible {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Term => "its term is impossibly far above that of this member",
+            Self::ReplacesCommitted => {
+                "the leader lacks an entry that is committed here: the other members lost acknowledged writes, or this \
+                 data directory belongs to another history. Keep a copy of it, then restart this member with an empty \
+                 data directory"
+            }
+            Self::ConfirmedAboveLast => "it confirms entries that this leader does not have",
+            Self::Configuration => "the configuration of its snapshot is not valid",
+            Self::Command => "a forwarded command is not that of a client of the sender",
+        })
+    }
+}
+
+/// Check a message of the Raft protocol.
+///
+/// # Errors
+///
+/// [`Impossible`]: the raft crate must not see it.
+pub(crate) fn check(message: &RaftMessage, held: Held) -> Result<(), Impossible> {
+    // A member that joins has no term yet.
+    if held.term > 0 && message.term > held.term.saturating_add(TERMS_MAX) {
+        return Err(Impossible::Term);
+    }
+    match message.kind {
+        // In a message of an earlier term it does not count.
+        RaftKind::Append if message.term >= held.term && replaces_committed(message, held) => {
+            Err(Impossible::ReplacesCommitted)
+        }
+        RaftKind::AppendResponse
+            if message.term == held.term && !message.reject && message.index > held.last_index =>
+        {
+            Err(Impossible::ConfirmedAboveLast)
+        }
+        RaftKind::Snapshot => {
+            let configuration = message.snapshot.as_ref().map(|meta| &meta.configuration);
+            match configuration.is_some_and(is_valid) {
+                true => Ok(()),
+                false => Err(Impossible::Configuration),
+            }
+        }
+        RaftKind::Append
+        | RaftKind::AppendResponse
+        | RaftKind::Vote
+        | RaftKind::VoteResponse
+        | RaftKind::Heartbeat
+        | RaftKind::HeartbeatResponse
+        | RaftKind::TransferLeader
+        | RaftKind::TimeoutNow
+        | RaftKind::ReadIndex
+        | RaftKind::ReadIndexResponse
+        | RaftKind::PreVote
+        | RaftKind::PreVoteResponse => Ok(()),
+    }
+}
+
+/// Whether entries, or the one before them, differ from the last one that is committed here.
+fn replaces_committed(message: &RaftMessage, held: Held) -> bool {
+    let (term, index) = held.committed;
+    let sent = match index.checked_sub(message.index) {
+        Some(0) => Some(message.log_term),
+        Some(distance) => usize::try_from(distance - 1)
+            .ok()
+            .and_then(|offset| message.entries.get(offset))
+            .map(|entry| entry.term),
+        None => None,
+    };
+    sent.is_some_and(|sent| sent != term)
+}
+
+/// Whether the raft crate can take over a configuration: there are voters, and each member has one role.
+fn is_valid(configuration: &Configuration) -> bool {
+    let Configuration {
+        voters,
+        learners,
+        voters_outgoing,
+        learners_next,
+        auto_leave,
+    } = configuration;
+    let sets = [voters, learners, voters_outgoing, learners_next];
+    let [incoming, learning, outgoing, next] =
+        sets.map(|ids| ids.iter().copied().collect::<BTreeSet<u64>>());
+    let counts = [&incoming, &learning, &outgoing, &next].map(BTreeSet::len);
+    let is_in_transition = !outgoing.is_empty();
+    !incoming.is_empty()
+        && counts == sets.map(Vec::len)
+        && sets.into_iter().flatten().all(|id| *id != 0)
+        && learning.is_disjoint(&incoming)
+        && learning.is_disjoint(&outgoing)
+        && next.is_subset(&outgoing)
+        && (is_in_transition || !auto_leave)
+}
+
+/// Check the commands that `from` forwards: what is in the log can be decoded by all members.
+///
+/// # Errors
+///
+/// [`Impossible::Command`]: none of them is proposed.
+pub(crate) fn check_commands(
+    from: MemberId,
+    commands: Vec<Forwarded>,
+) -> Result<Vec<Forwarded>, Impossible> {
+    let is_valid = |Forwarded { id, command }: &Forwarded| {
+        id.member == from
+            && codec::decode_command(command).is_ok_and(|command| command.is_from_client())
+    };
+    match commands.iter().all(is_valid) {
+        true => Ok(commands),
+        false => Err(Impossible::Command),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::store::{Command, CommandId, Content, Path};
+    use crate::wal::SnapshotMeta;
+
+    const HELD: Held = Held {
+        term: 5,
+        last_index: 10,
+        committed: (4, 8),
+    };
+
+    fn message(kind: RaftKind) -> RaftMessage {
+        RaftMessage {
+            log_term: 5,
+            commit: 10,
+            ..RaftMessage::new(kind, 5, 10)
+        }
+    }
+
+    #[test]
+    fn what_a_message_says_of_the_log_must_fit_it() {
+        let good = message(RaftKind::AppendResponse);
+        assert_eq!(check(&good, HELD), Ok(()));
+        let beyond = RaftMessage { index: 11, ..good };
+        assert_eq!(check(&beyond, HELD), Err(Impossible::ConfirmedAboveLast));
+        let earlier = RaftMessage { term: 4, ..beyond };
+        assert_eq!(check(&earlier, HELD), Ok(()), "raft ignores it");
+        let far = RaftMessage {
+            term: HELD.term + TERMS_MAX,
+            ..message(RaftKind::Heartbeat)
+        };
+        assert_eq!(check(&far, HELD), Ok(()), "a later term is followed");
+        let too_far = RaftMessage {
+            term: far.term + 1,
+            ..far
+        };
+        assert_eq!(check(&too_far, HELD), Err(Impossible::Term));
+        let joining = Held { term: 0, ..HELD };
+        assert_eq!(check(&too_far, joining), Ok(()));
+    }
+
+    #[test]
+    fn a_committed_entry_is_never_replaced() {
+        let entry = |index, term| crate::wal::Entry {
+            index,
+            term,
+            kind: crate::wal::EntryKind::Command,
+            data: Bytes::new(),
+        };
+        let append = |index, log_term, entries| {
+            let message = RaftMessage {
+                index,
+                log_term,
+                entries,
+                ..message(RaftKind::Append)
+            };
+            check(&message, HELD)
+        };
+        let replaces = Err(Impossible::ReplacesCommitted);
+        assert_eq!(append(8, 4, vec![entry(9, 5)]), Ok(()));
+        assert_eq!(append(8, 5, Vec::new()), replaces);
+        assert_eq!(append(6, 4, vec![entry(7, 4), entry(8, 4)]), Ok(()));
+        assert_eq!(append(6, 4, vec![entry(7, 4), entry(8, 5)]), replaces);
+        assert_eq!(append(6, 4, vec![entry(7, 4)]), Ok(()), "not said");
+        assert_eq!(append(9, 5, vec![entry(10, 5)]), Ok(()));
+    }
+
+    #[test]
+    fn a_member_has_one_role_in_a_snapshot() {
+        let configuration = |voters: &[u64], learners: &[u64], outgoing: &[u64], next: &[u64]| {
+            let snapshot = SnapshotMeta {
+                configuration: Configuration {
+                    voters: voters.to_vec(),
+                    learners: learners.to_vec(),
+                    voters_outgoing: outgoing.to_vec(),
+                    learners_next: next.to_vec(),
+                    auto_leave: false,
+                },
+                ..SnapshotMeta::default()
+            };
+            let message = RaftMessage {
+                snapshot: Some(snapshot),
+                ..message(RaftKind::Snapshot)
+            };
+            check(&message, HELD).is_ok()
+        };
+        assert!(configuration(&[1, 2], &[3], &[], &[]));
+        assert!(configuration(&[1, 2], &[3], &[1, 4], &[4]));
+        assert!(!configuration(&[], &[], &[], &[]));
+        assert!(!configuration(&[1, 1], &[], &[], &[]));
+        assert!(!configuration(&[0], &[], &[], &[]));
+        assert!(!configuration(&[1], &[1], &[], &[]));
+        assert!(!configuration(&[1], &[2], &[2], &[]));
+        assert!(!configuration(&[1], &[], &[2], &[3]));
+    }
+
+    #[test]
+    fn only_commands_of_clients_are_forwarded() {
+        let [from, other] = [1, 2].map(|id| MemberId::new(id).expect("not zero"));
+        let forwarded = |member, command: Bytes| Forwarded {
+            id: CommandId {
+                member,
+                sequence: 1 << 40,
+            },
+            command,
+        };
+        let set = codec::encode_command(&Command::Set {
+            path: Path::parse("/a").expect("clean"),
+            content: Content::Value(Bytes::from_static(b"1")),
+            ttl: None,
+        });
+        let good = vec![forwarded(from, set.clone())];
+        assert_eq!(check_commands(from, good.clone()), Ok(good));
+        let remove = Command::RemoveMember {
+            id: other,
+            name: "m2".to_owned(),
+        };
+        for bad in [
+            forwarded(other, set.clone()),
+            forwarded(from, codec::encode_command(&remove)),
+            forwarded(from, codec::encode_command(&Command::Expire)),
+            forwarded(from, codec::encode_command(&Command::Tick)),
+            forwarded(from, Bytes::from_static(b"\xff\xff")),
+            forwarded(from, Bytes::new()),
+        ] {
+            let list = vec![forwarded(from, set.clone()), bad];
+            assert_eq!(check_commands(from, list), Err(Impossible::Command));
+        }
+    }
+}

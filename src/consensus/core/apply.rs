@@ -1,0 +1,328 @@
+//! Applies committed entries to the store, then delivers answers to pending writes and events to watches.
+
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use raft::eraftpb::{self, EntryType};
+use raft::{RawNode, StateRole};
+use tokio::sync::oneshot;
+use tracing::{error, info};
+
+use crate::cluster::{Member, MemberId};
+use crate::consensus::adapter::raft_log::RaftLog;
+use crate::consensus::answer::{Position, Refused, Written};
+use crate::consensus::applied_state::{AppliedState, RaftStatus};
+use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
+use crate::consensus::pending::member_changes::{self, Changes};
+use crate::consensus::pending::subscriptions::Subscriptions;
+use crate::consensus::pending::writes::PendingWrites;
+use crate::store::{Command, CommandId, Event, Interest, Stamped, Store, codec};
+use crate::wal::{Configuration, SnapshotMeta};
+
+/// The answer to a pending write.
+type Answer = Result<Written, Refused>;
+
+/// The writing side of the applied state: nothing else locks it for writing.
+pub(crate) struct Applier {
+    applied: Arc<RwLock<AppliedState>>,
+    subscriptions: Subscriptions,
+    configuration: Configuration,
+    applied_index: u64,
+    hash_every: u64,
+    events: Vec<Arc<Event>>,
+    answers: Vec<(oneshot::Sender<Answer>, Answer)>,
+}
+
+/// The outcome of applying a batch of entries.
+#[derive(Default)]
+pub(crate) struct ApplyOutcome {
+    /// Bytes of the entries' payloads.
+    pub(crate) bytes: u64,
+    /// Whether the members or the configuration changed.
+    pub(crate) members_changed: bool,
+    /// An index at which members compare their stores, and the store's hash there.
+    pub(crate) hash: Option<(u64, u64)>,
+}
+
+impl Applier {
+    /// An applier for `applied`, whose store is as of entry `applied_index`.
+    pub(crate) fn new(
+        applied: Arc<RwLock<AppliedState>>,
+        subscriptions: Subscriptions,
+        applied_index: u64,
+        configuration: Configuration,
+        hash_every: u64,
+    ) -> Self {
+        let (events, answers) = (Vec::new(), Vec::new());
+        Self {
+            applied,
+            subscriptions,
+            configuration,
+            applied_index,
+            hash_every,
+            events,
+            answers,
+        }
+    }
+
+    /// Apply `committed` while holding the lock once. Answers and events wait for [`Applier::deliver`].
+    pub(crate) fn apply(
+        &mut self,
+        committed: Vec<eraftpb::Entry>,
+        raft: &mut RawNode<RaftLog>,
+        writes: &mut PendingWrites,
+        changes: &mut Changes,
+        raft_status: RaftStatus,
+    ) -> ApplyOutcome {
+        let mut outcome = ApplyOutcome::default();
+        let applied = self.applied.clone();
+        let mut applied = lock(&applied);
+        for entry in committed {
+            self.applied_index = entry.index;
+            outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
+            let (stamped, id) = match entry.get_entry_type() {
+                EntryType::EntryNormal => (self.command(&entry), None),
+                EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
+                    outcome.members_changed = true;
+                    self.membership(&entry, raft)
+                }
+            };
+            if let Some(stamped) = stamped {
+                outcome.members_changed |= matches!(
+                    stamped.command,
+                    Command::PutMember(_)
+                        | Command::RemoveMember { .. }
+                        | Command::ReplaceMember { .. }
+                );
+                self.apply_command(
+                    &mut applied.store,
+                    &stamped,
+                    entry.index,
+                    raft_status.term,
+                    writes,
+                );
+                changes.set_applied(entry.index, id.or(stamped.id));
+            } else {
+                changes.set_applied(entry.index, None);
+            }
+            if entry.index % self.hash_every == 0 {
+                outcome.hash = Some((entry.index, applied.store.hash()));
+            }
+        }
+        applied.raft_index = self.applied_index;
+        applied.raft_status = raft_status;
+        if outcome.members_changed {
+            applied.configuration.clone_from(&self.configuration);
+        }
+        drop(applied);
+        outcome
+    }
+
+    /// Publish a status that changed without an entry to apply.
+    pub(crate) fn publish(&mut self, raft_status: RaftStatus) {
+        if self.read().raft_status != raft_status {
+            lock(&self.applied).raft_status = raft_status;
+        }
+    }
+
+    /// Replace the store by that of the leader's snapshot.
+    pub(crate) fn install(&mut self, meta: &SnapshotMeta, store: Store) {
+        self.applied_index = meta.index;
+        self.configuration = meta.configuration.clone();
+        let mut applied = lock(&self.applied);
+        let mut store = store;
+        store.keep_counting(&applied.store);
+        applied.store = store;
+        applied.raft_index = meta.index;
+        applied.configuration = meta.configuration.clone();
+        drop(applied);
+        self.subscriptions.remove_all();
+    }
+
+    /// Start a watch.
+    pub(crate) fn watch(
+        &mut self,
+        interest: Interest,
+        stream: bool,
+        since: Option<u64>,
+    ) -> StartedWatch {
+        debug_assert!(self.events.is_empty(), "all applied events are delivered");
+        let applied = self.applied.clone();
+        let applied = applied
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.subscriptions
+            .subscribe(&applied.store, applied.position(), interest, stream, since)
+    }
+
+    /// End a watch.
+    pub(crate) fn unwatch(&mut self, id: &WatcherId) {
+        self.subscriptions.remove(id);
+    }
+
+    /// Send an event to the next slice of its watchers.
+    pub(crate) fn continue_delivery(&self, delivery: Delivery) {
+        self.subscriptions.continue_delivery(delivery);
+    }
+
+    /// The index of the last applied entry.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.applied_index
+    }
+
+    /// The configuration as of that entry.
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    /// The members as of that entry.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.with_store(|store| store.members().cloned().collect())
+    }
+
+    /// The member with this id.
+    pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
+        self.with_store(|store| store.members().find(|member| member.id == id).cloned())
+    }
+
+    /// Read the store.
+    pub(crate) fn with_store<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
+        read(&self.read().store)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.applied
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Decode the command of a normal entry; none for the empty entry of a new leader.
+    fn command(&self, entry: &eraftpb::Entry) -> Option<Stamped> {
+        if entry.data.is_empty() {
+            return None;
+        }
+        Some(expect_valid(
+            codec::decode_stamped(&entry.data),
+            entry.index,
+        ))
+    }
+
+    /// Apply a membership entry to Raft's configuration, and return its command for the tree.
+    fn membership(
+        &mut self,
+        entry: &eraftpb::Entry,
+        raft: &mut RawNode<RaftLog>,
+    ) -> (Option<Stamped>, Option<CommandId>) {
+        let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
+            return expect_valid(Err("not a membership entry"), entry.index);
+        };
+        // One by one, though in one entry: at most one of them concerns the voters, so Raft needs no joint configuration.
+        for step in steps {
+            match raft.apply_conf_change(&member_changes::to_conf_change(&[step])) {
+                Ok(configuration) => {
+                    self.configuration =
+                        crate::consensus::adapter::convert::from_raft_configuration(&configuration);
+                }
+                // The result depends on the configuration alone, so all members refuse the same entry.
+                Err(error) => {
+                    error!(index = entry.index, %error, "membership change refused by raft")
+                }
+            }
+        }
+        info!(
+            voters = self.configuration.voters.len(),
+            learners = self.configuration.learners.len(),
+            "raft configuration changed"
+        );
+        if !self.configuration.contains(raft.raft.id) {
+            step_down(raft);
+        }
+        let stamped: Stamped = expect_valid(codec::decode_stamped(&stamped), entry.index);
+        let id = stamped.id;
+        (Some(stamped), id)
+    }
+
+    /// Apply a command to the store, and keep the answer if the write is pending at this member.
+    fn apply_command(
+        &mut self,
+        store: &mut Store,
+        stamped: &Stamped,
+        index: u64,
+        term: u64,
+        writes: &mut PendingWrites,
+    ) {
+        let result = store.apply(stamped, &mut self.events);
+        let Some(answer) = stamped.id.and_then(|id| writes.take(id)) else {
+            return;
+        };
+        let store_index = match &result {
+            Ok(Some(outcome)) => outcome.index(),
+            Err(error) => error.index,
+            Ok(None) => store.index(),
+        };
+        let position = Position {
+            index: store_index,
+            raft_index: index,
+            raft_term: term,
+        };
+        let written = match result {
+            Ok(Some(outcome)) => Ok(Written {
+                result: Ok(outcome),
+                position,
+            }),
+            Err(error) => Ok(Written {
+                result: Err(error),
+                position,
+            }),
+            // The store took it for a command that was applied long ago, and no longer has its result.
+            Ok(None) => Err(Refused::Unanswered),
+        };
+        self.answers.push((answer, written));
+    }
+
+    /// Send the answers and the events of what was applied. No watch may start between [`Applier::apply`] and this.
+    pub(crate) fn deliver(&mut self) {
+        if self.answers.is_empty() && self.events.is_empty() {
+            return;
+        }
+        // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
+        // thread, so after these events.
+        wake_together(Waiter::Request, || {
+            for (answer, written) in self.answers.drain(..) {
+                // The client may have disconnected.
+                let _ = answer.send(written);
+            }
+        });
+        self.subscriptions.deliver(self.events.drain(..));
+    }
+}
+
+/// This member was removed. The raft crate does not support a leader that is not in its configuration, so
+/// one of the remaining voters is asked to campaign. This member still votes: the others may not have
+/// applied its removal yet.
+fn step_down(raft: &mut RawNode<RaftLog>) {
+    let raft = &mut raft.raft;
+    if raft.state != StateRole::Leader {
+        return;
+    }
+    let voters = raft.prs().iter().filter(|(id, progress)| {
+        progress.recent_active && raft.prs().conf().voters().contains(**id)
+    });
+    let best = voters.max_by_key(|(_, progress)| progress.matched);
+    if let Some(best) = best.map(|(id, _)| *id) {
+        raft.send_timeout_now(best);
+    }
+    raft.become_follower(raft.term, raft::INVALID_ID);
+}
+
+fn lock(applied: &RwLock<AppliedState>) -> RwLockWriteGuard<'_, AppliedState> {
+    applied
+        .write()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// Panics if a committed entry cannot be decoded. A member of this cluster encoded it, so this member's
+/// version is too old or its memory is faulty; if it went on, its store would differ from the others.
+fn expect_valid<T, E: std::fmt::Display>(result: Result<T, E>, index: u64) -> T {
+    result.unwrap_or_else(|error| panic!("cannot decode the committed entry {index}: {error}"))
+}

@@ -1,0 +1,313 @@
+//! When this member takes a snapshot.
+
+use std::time::Duration;
+
+use super::apply::Applier;
+use crate::consensus::settings::Settings;
+use crate::store::Store;
+use crate::wal::SnapshotMeta;
+
+/// How many bytes of entries make a snapshot due, however few the entries are: until it is taken the
+/// write-ahead log cannot be shortened.
+const LOG_BYTES_MAX: u64 = 64 << 20;
+
+/// How many times as many bytes as the last snapshot the entries since then take before the next one, up to [`LOG_BYTES_MAX`]: a
+/// restart applies them again, and each snapshot encodes the whole store.
+const LOG_SHARE: u64 = 4;
+
+/// The time between two attempts to shorten the log by a snapshot while the disk is full; doubled after each, up to
+/// [`SPACE_PAUSE_MAX`]. New entries, such as deletes, start again with the shortest.
+const SPACE_PAUSE_MIN: Duration = Duration::from_secs(5);
+
+/// The longest time between two such attempts.
+const SPACE_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The pause after a snapshot that could not be written; longer after each further one, up to [`RETRY_PAUSE_MAX`].
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The longest of these pauses.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A snapshot to encode and write on another thread than the driver's.
+pub struct SnapshotJob {
+    /// Its index, term and configuration.
+    pub meta: SnapshotMeta,
+    /// The store as of that index; a clone that shares its structure.
+    pub store: Store,
+}
+
+/// When a snapshot is due: after a number of entries or [`LOG_BYTES_MAX`], and once the entries since the last one take
+/// [more bytes](LOG_SHARE) than that one, so that the cost of snapshots stays in proportion to the writes.
+pub(crate) struct SnapshotSchedule {
+    every: Option<u64>,
+    /// The index of the last snapshot that was started.
+    last_index: u64,
+    /// The index of the last snapshot that is on disk.
+    durable_index: u64,
+    last_bytes: u64,
+    log_bytes: u64,
+    running: bool,
+    /// When the last one was started, and how many have failed since one succeeded.
+    started: Duration,
+    failures: u32,
+    /// Whether that one was for a follower.
+    is_needed: bool,
+    /// A follower needs a newer one, however recent the last is.
+    wanted: bool,
+    /// The file of the last one is damaged.
+    is_damaged: bool,
+    /// The next attempt to make space.
+    for_space: ForSpace,
+    /// Durable, and not yet noted in the write-ahead log.
+    to_note: Option<SnapshotMeta>,
+}
+
+/// When a snapshot is tried next because the disk is full.
+#[derive(Default)]
+struct ForSpace {
+    /// The time of the last attempt, and the pause after it.
+    last: Option<(Duration, Duration)>,
+    /// The applied index at that time.
+    index: u64,
+}
+
+impl SnapshotSchedule {
+    /// The schedule of a member whose last snapshot is at index `last`.
+    pub(crate) fn new(settings: &Settings, last: u64) -> Self {
+        let every = settings.snapshot_every;
+        Self {
+            every,
+            last_index: last,
+            durable_index: last,
+            last_bytes: 0,
+            log_bytes: 0,
+            running: false,
+            started: Duration::ZERO,
+            failures: 0,
+            is_needed: false,
+            wanted: false,
+            is_damaged: false,
+            for_space: ForSpace::default(),
+            to_note: None,
+        }
+    }
+
+    /// Count the bytes of applied entries.
+    pub(crate) fn add_applied(&mut self, bytes: u64) {
+        self.log_bytes += bytes;
+    }
+
+    /// Note that a follower needs a newer snapshot.
+    pub(crate) fn request(&mut self) {
+        self.wanted = true;
+    }
+
+    /// Note that a follower needs the last snapshot, and its file is damaged.
+    pub(crate) fn request_again(&mut self) {
+        self.is_damaged = true;
+    }
+
+    /// Note that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
+    pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
+        let ForSpace {
+            last,
+            index: before,
+        } = self.for_space;
+        let pause = match last {
+            Some((_, pause)) if before == index => SPACE_PAUSE_MAX.min(pause * 2),
+            Some(_) | None => SPACE_PAUSE_MIN,
+        };
+        let is_early = last.is_some_and(|(at, _)| now.saturating_sub(at) < pause);
+        if !is_early && !self.running && index > self.durable_index {
+            self.wanted = true;
+            let last = Some((now, pause));
+            self.for_space = ForSpace { last, index };
+        }
+    }
+
+    /// The snapshot to take now, if one is due; `term` is that of the last applied entry.
+    pub(crate) fn take_due(
+        &mut self,
+        applier: &Applier,
+        term: u64,
+        now: Duration,
+    ) -> Option<SnapshotJob> {
+        let index = applier.applied_index();
+        if !self.is_due(index, now) {
+            return None;
+        }
+        self.running = true;
+        self.started = now;
+        self.is_needed = self.wanted || self.is_damaged;
+        self.wanted = false;
+        self.is_damaged = false;
+        self.last_index = index;
+        self.log_bytes = 0;
+        let configuration = applier.configuration().clone();
+        let store = applier.with_store(Store::clone);
+        Some(SnapshotJob {
+            meta: SnapshotMeta {
+                index,
+                term,
+                configuration,
+            },
+            store,
+        })
+    }
+
+    /// Whether a snapshot is due at this index. If the last one failed, a follower that needs it does not
+    /// have to wait for the next write, only for a pause.
+    pub(crate) fn is_due(&self, index: u64, now: Duration) -> bool {
+        let wanted = self.wanted && index > self.durable_index;
+        let pause = match self.failures {
+            0 => Duration::ZERO,
+            failures => RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * failures),
+        };
+        let is_early = now.saturating_sub(self.started) < pause;
+        !self.running
+            && !is_early
+            && (wanted || self.is_damaged || self.is_enough(index - self.last_index))
+    }
+
+    /// Whether this number of entries since the last snapshot is enough for another.
+    fn is_enough(&self, entries: u64) -> bool {
+        let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
+        let share = self.last_bytes.saturating_mul(LOG_SHARE);
+        let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
+        entries > 0 && self.every.is_some_and(is_long) && self.log_bytes >= bytes
+    }
+
+    /// The snapshot is durable and has this size in bytes.
+    pub(crate) fn record_written(&mut self, meta: SnapshotMeta, bytes: u64) {
+        self.running = false;
+        self.failures = 0;
+        self.last_bytes = bytes;
+        self.durable_index = meta.index;
+        self.to_note = Some(meta);
+    }
+
+    /// The damaged file of the last snapshot was written again, with this size in bytes.
+    pub(crate) fn record_rewritten(&mut self, bytes: u64) {
+        self.running = false;
+        self.failures = 0;
+        self.last_bytes = bytes;
+    }
+
+    /// The snapshot failed; another is taken after a pause when one is due, or a follower needs one.
+    pub(crate) fn record_failed(&mut self) {
+        self.running = false;
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// The snapshot was not needed any more.
+    pub(crate) fn record_outdated(&mut self) {
+        self.running = false;
+    }
+
+    /// Whether a follower needs a snapshot that this member could not write twice in a row.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.failures >= 2 && self.is_needed
+    }
+
+    /// A snapshot from the leader replaced the store.
+    pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta) {
+        self.last_index = meta.index;
+        self.durable_index = meta.index;
+        self.log_bytes = 0;
+        self.to_note = None;
+    }
+
+    /// Whether there is such a snapshot.
+    pub(crate) fn has_note(&self) -> bool {
+        self.to_note.is_some()
+    }
+
+    /// A durable snapshot that the write-ahead log does not begin with yet.
+    pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
+        self.to_note.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::ClusterId;
+    use crate::cluster::MemberId;
+
+    #[test]
+    fn due_by_number_and_by_size() {
+        let member = MemberId::new(1).expect("not zero");
+        let cluster = ClusterId::new(9).expect("not zero");
+        let mut settings = Settings::new(cluster, member, 1);
+        settings.snapshot_every = Some(100);
+        let mut snapshots = SnapshotSchedule::new(&settings, 0);
+        snapshots.add_applied(LOG_BYTES_MAX - 1);
+        assert!(snapshots.is_enough(100));
+        assert!(!snapshots.is_enough(99));
+        snapshots.add_applied(1);
+        assert!(snapshots.is_enough(1), "few entries, but large ones");
+        snapshots.last_bytes = LOG_BYTES_MAX * 2;
+        assert!(
+            !snapshots.is_enough(100),
+            "the image is larger than the log"
+        );
+        (snapshots.last_bytes, snapshots.log_bytes) = (1000, 1000 * LOG_SHARE - 1);
+        assert!(!snapshots.is_enough(100), "the log is short");
+        snapshots.add_applied(1);
+        assert!(snapshots.is_enough(100));
+
+        settings.snapshot_every = None;
+        let mut never = SnapshotSchedule::new(&settings, 0);
+        never.add_applied(LOG_BYTES_MAX);
+        assert!(!never.is_enough(100));
+    }
+
+    #[test]
+    fn on_a_full_disk_a_snapshot_is_tried_again_and_sooner_after_deletes() {
+        let member = MemberId::new(1).expect("not zero");
+        let cluster = ClusterId::new(9).expect("not zero");
+        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5);
+        let mut attempts = Vec::new();
+        for second in 0..60 {
+            // A delete is applied after 40 seconds.
+            let index = if second < 40 { 6 } else { 7 };
+            snapshots.request_for_space(index, Duration::from_secs(second));
+            if std::mem::take(&mut snapshots.wanted) {
+                attempts.push(second);
+            }
+        }
+        assert_eq!(attempts, [0, 10, 30, 40, 50]);
+        snapshots.durable_index = 7;
+        snapshots.request_for_space(7, Duration::from_secs(1000));
+        assert!(!snapshots.wanted, "there is none newer");
+    }
+
+    #[test]
+    fn a_failed_snapshot_is_retried_for_a_follower_that_needs_it() {
+        let member = MemberId::new(1).expect("not zero");
+        let cluster = ClusterId::new(9).expect("not zero");
+        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5);
+        let now = Duration::from_secs(5);
+        snapshots.request();
+        assert!(!snapshots.is_due(5, Duration::ZERO), "there is none newer");
+        assert!(snapshots.is_due(6, now));
+        // It is started, and fails; nothing is written meanwhile.
+        (snapshots.running, snapshots.wanted, snapshots.last_index) = (true, false, 6);
+        snapshots.record_failed();
+        assert!(!snapshots.is_due(6, now));
+        snapshots.request();
+        assert!(snapshots.is_due(6, now));
+        // Not at once: the disk may have no room.
+        snapshots.started = now;
+        assert!(!snapshots.is_due(6, now + RETRY_PAUSE_MIN / 2));
+        snapshots.failures = 1000;
+        assert!(!snapshots.is_due(6, now + RETRY_PAUSE_MIN));
+        assert!(snapshots.is_due(6, now + RETRY_PAUSE_MAX));
+        let meta = SnapshotMeta {
+            index: 6,
+            ..SnapshotMeta::default()
+        };
+        snapshots.record_written(meta, 1);
+        assert!(!snapshots.is_due(6, now));
+    }
+}

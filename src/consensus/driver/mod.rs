@@ -1,0 +1,381 @@
+//! The one task that runs a member's core: it receives inputs and carries out the work that results.
+
+pub mod outbox;
+pub mod start;
+pub(super) mod submissions;
+pub(super) mod timer;
+pub(super) mod wakes;
+pub(super) mod wal_thread;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::sync::{mpsc::UnboundedReceiver, watch};
+use tracing::{error, info, warn};
+
+use super::core::snapshot_schedule::SnapshotJob;
+use super::core::{Core, Work};
+use super::error::DriverError;
+use super::input::{DriverHealth, Input, Inputs};
+use super::metrics::{LineLimit, Metrics, SLOW_APPLY};
+use crate::cluster::MemberId;
+use crate::store::{WallTime, image};
+use crate::wal::{SnapshotMeta, StorageError};
+use outbox::Outbox;
+use timer::Timer;
+use wal_thread::WalQueue;
+
+/// How many inputs are handled before the work they cause is done: many proposals share one sync.
+const BATCH_MAX: usize = 512;
+
+/// Why a member's part in the cluster ended without an error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// It received [`Input::Stop`].
+    Stopped,
+    /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
+    Removed,
+    /// Its data directory is a copy of that of a member that runs; both, in a sentence.
+    IsCopy(String),
+}
+
+/// The driver: owns the core, and passes its work on to the WAL thread and the transport.
+pub(super) struct Driver<O> {
+    pub(super) core: Core,
+    pub(super) inputs: UnboundedReceiver<Input>,
+    /// Receives the results of the jobs the driver starts.
+    pub(super) reports: Inputs,
+    pub(super) wal: WalQueue,
+    pub(super) outbox: O,
+    /// The ids of removed members, as far as the removal is on this disk.
+    pub(super) removed_ids: watch::Sender<BTreeSet<MemberId>>,
+    pub(super) save: SaveSnapshot,
+    /// The time between two ticks of the core.
+    pub(super) tick: Duration,
+    pub(super) origin: Instant,
+    /// The WAL writes that are not on disk yet: number, and when it was queued. Bounded like [`WalQueue`].
+    pub(super) unsynced: VecDeque<(u64, Duration)>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) slow_applies: LineLimit,
+}
+
+/// Writes a snapshot's image durably and returns its size in bytes: `wal`'s snapshot files, provided by the
+/// server, which opened the data directory.
+pub type SaveSnapshot = std::sync::Arc<
+    dyn Fn(&SnapshotMeta, &mut dyn Iterator<Item = bytes::Bytes>) -> Result<u64, StorageError>
+        + Send
+        + Sync,
+>;
+
+/// What the wall clock of this host shows.
+pub fn wall_clock() -> WallTime {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let nanos = since_epoch.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+    WallTime::from_nanos(nanos)
+}
+
+impl<O: Outbox> Driver<O> {
+    /// Run until an input ends it.
+    ///
+    /// # Errors
+    ///
+    /// - [`DriverError::Disk`]: the disk failed.
+    /// - [`DriverError::Timer`]: the operating system refused a timer.
+    pub(super) async fn run(mut self) -> Result<End, DriverError> {
+        let now = self.now();
+        let mut next_tick = now + self.tick;
+        let mut timer = Timer::new(self.origin).map_err(DriverError::Timer)?;
+        self.core.campaign_if_alone();
+        self.do_work(now).await;
+        let mut is_busy = false;
+        loop {
+            let first = self.wait(&mut next_tick, &mut timer).await;
+            let first = first.map_err(DriverError::Timer)?;
+            if is_busy && matches!(first, Input::Message(..)) {
+                // Messages of the other members may have arrived as well: they are read before this one is handled.
+                tokio::task::yield_now().await;
+            }
+            let origin = self.origin;
+            let (batch, now) = take_batch(first, &mut self.inputs, || origin.elapsed());
+            is_busy = batch.len() > 1;
+            for input in batch {
+                if let Some(end) = self.accept(input, now) {
+                    return end;
+                }
+            }
+            self.do_work(now).await;
+            if !self.inputs.is_empty() {
+                // A driver that never waits would keep the links from reading.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Wait for the next input, and run the ticks that are due before it.
+    ///
+    /// A leader ticks on time. The others may tick half a period early or late, so that they tick when the
+    /// leader's heartbeat, which arrives once per period, wakes them anyway. Later would look like a pause of the process.
+    async fn wait(&mut self, next_tick: &mut Duration, timer: &mut Timer) -> io::Result<Input> {
+        loop {
+            let slack = if self.core.leads() {
+                Duration::ZERO
+            } else {
+                self.tick / 2
+            };
+            let now = self.now();
+            let latest = *next_tick + slack;
+            if now >= latest {
+                self.tick(next_tick, now).await;
+                continue;
+            }
+            let until = self.core.due_at().map_or(latest, |at| at.min(latest));
+            if now >= until {
+                self.core.pass_time(now);
+                self.do_work(now).await;
+                continue;
+            }
+            let input = tokio::select! {
+                biased;
+                input = self.inputs.recv() => input,
+                slept = timer.sleep_until(until) => {
+                    slept?;
+                    continue;
+                }
+            };
+            let now = self.now();
+            if now + slack >= *next_tick {
+                self.tick(next_tick, now).await;
+            }
+            // There is always one: the driver holds a sender itself.
+            return Ok(input.unwrap_or(Input::Stop));
+        }
+    }
+
+    async fn tick(&mut self, next_tick: &mut Duration, now: Duration) {
+        let since_origin = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+        let at_origin = wall_clock().as_nanos().saturating_sub(since_origin);
+        self.core.set_wall_clock(WallTime::from_nanos(at_origin));
+        self.core.tick(now);
+        self.do_work(now).await;
+        // A process that was paused does not catch up on ticks: time passed for its peers as well.
+        *next_tick = (*next_tick + self.tick).max(now);
+    }
+
+    /// Handle an input. Returns the result of [`Driver::run`] if the input ends it.
+    fn accept(&mut self, input: Input, now: Duration) -> Option<Result<End, DriverError>> {
+        match input {
+            Input::Requests(requests) => {
+                for request in requests {
+                    self.core.request(request, now);
+                }
+            }
+            Input::Message(message, _permit) => self.core.step(message, now),
+            Input::Snapshot(message, store) => self.core.snapshot_received(message, *store, now),
+            Input::Persisted(number) => {
+                while self
+                    .unsynced
+                    .pop_front_if(|(write, _)| *write <= number)
+                    .is_some()
+                {}
+                self.publish_unsynced();
+                self.core.persisted(number);
+            }
+            Input::DiskStuck(is_stuck) => self.core.disk_stuck(is_stuck),
+            Input::LogSpace(left) => self.core.log_space(left),
+            Input::Health(answer) => {
+                let since = self.unsynced.front().map_or(now, |(_, since)| *since);
+                let unsynced = now.saturating_sub(since);
+                // The caller may have stopped waiting.
+                let _ = answer.send(DriverHealth { unsynced });
+            }
+            Input::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
+            Input::Unreachable(member) => self.core.unreachable(member),
+            Input::SnapshotSent(member, ok) => self.core.snapshot_sent(member, ok),
+            Input::SnapshotDamaged(index) => self.core.snapshot_damaged(index),
+            Input::TransferLeadership => self.core.transfer_leadership(),
+            Input::AddressChanged(member, peer_url) => self.core.address_changed(member, peer_url),
+            Input::Removed(by) => {
+                if self.core.removed(by) {
+                    return Some(Ok(End::Removed));
+                }
+            }
+            Input::IsCopy(by, sentence) => {
+                if self.core.is_copy(by, now) {
+                    return Some(Ok(End::IsCopy(sentence)));
+                }
+            }
+            Input::Stop => return Some(Ok(End::Stopped)),
+            Input::DiskFailed(error) => return Some(Err(DriverError::Disk(error))),
+        }
+        None
+    }
+
+    async fn do_work(&mut self, mut now: Duration) {
+        while let Some(work) = self.core.work(now) {
+            let Work {
+                applied,
+                messages,
+                write,
+                snapshot,
+                members,
+                removed_ids,
+            } = work;
+            let applying = (applied > 0).then(|| self.now().saturating_sub(now));
+            if let Some(members) = members {
+                self.outbox.set_members(&members);
+            }
+            if let Some(removed_ids) = removed_ids {
+                self.removed_ids
+                    .send_replace(removed_ids.into_iter().collect());
+            }
+            let has_messages = !messages.is_empty();
+            for message in messages {
+                self.outbox.send(message);
+            }
+            if has_messages {
+                // The links send them now: the threads that are woken next may take the processor.
+                run_others().await;
+                now = self.now();
+            }
+            if let Some(write) = write {
+                self.unsynced.push_back((write.number, now));
+                self.publish_unsynced();
+                // The WAL thread ends only after it sent `Input::DiskFailed`.
+                let _ = self.wal.send(write);
+            }
+            if let Some(job) = snapshot {
+                self.spawn_snapshot(job);
+            }
+            if let Some(applying) = applying {
+                now = self.deliver(applied, applying);
+            }
+        }
+    }
+
+    fn publish_unsynced(&self) {
+        let oldest = self.unsynced.front().map(|(_, since)| *since);
+        self.metrics.set_unsynced_since(oldest);
+    }
+
+    /// Deliver the answers and events of this number of entries, and measure that together with the time for `applying` them.
+    /// Returns the time.
+    fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
+        let started = self.now();
+        self.core.deliver();
+        let now = self.now();
+        let took = applying + now.saturating_sub(started);
+        self.metrics.applies.add(took);
+        if took < SLOW_APPLY {
+            return now;
+        }
+        self.metrics.slow_applies.add(1);
+        if let Some(suppressed) = self.slow_applies.allow(now) {
+            let took_ms = took.as_millis();
+            warn!(took_ms, entries, suppressed, "entries applied slowly");
+        }
+        now
+    }
+
+    /// Encode and write a snapshot on a thread of its own. At most one is under way at a time.
+    fn spawn_snapshot(&self, job: SnapshotJob) {
+        let (save, metrics, reports) = (
+            self.save.clone(),
+            self.metrics.clone(),
+            self.reports.clone(),
+        );
+        let meta = job.meta.clone();
+        let write = move || {
+            let SnapshotJob { meta, store } = job;
+            let started = Instant::now();
+            // Threads that serve requests wait for one chunk at most, not for a whole time slice.
+            let mut chunks = image::encode(&store).inspect(|_| thread::yield_now());
+            let saved = save(&meta, &mut chunks);
+            match &saved {
+                Ok(bytes) => {
+                    let took = started.elapsed();
+                    metrics.snapshots.add(took);
+                    metrics.snapshot_bytes.set(*bytes);
+                    let took_ms = took.as_millis();
+                    info!(index = meta.index, bytes, took_ms, "snapshot written");
+                }
+                Err(error) => {
+                    metrics.failed_snapshots.add(1);
+                    error!(index = meta.index, %error, "snapshot not written");
+                }
+            }
+            // After the driver has stopped nobody waits for the report.
+            let _ = reports.send(Input::SnapshotWritten(meta, saved.ok()));
+        };
+        if let Err(error) = thread::Builder::new()
+            .name("snapshot".to_owned())
+            .spawn(write)
+        {
+            warn!(%error, "cannot start the thread that writes a snapshot; trying again later");
+            // Another one is tried later.
+            let _ = self.reports.send(Input::SnapshotWritten(meta, None));
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+}
+
+/// Let the tasks run that are ready on this thread: the links to the peers send what the driver gave them. Unlike
+/// [`yield_now`](tokio::task::yield_now) it does not ask the kernel for news first.
+async fn run_others() {
+    let mut is_first = true;
+    std::future::poll_fn(|context| {
+        if !std::mem::take(&mut is_first) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Take `first` and the inputs behind it, up to [`BATCH_MAX`], and then read the clock.
+///
+/// In this order: the TTL of a key must not begin before its write arrived, and a message may say what time it is. Time that
+/// was read earlier would let keys expire early if the host interrupts this thread.
+fn take_batch(
+    first: Input,
+    inputs: &mut UnboundedReceiver<Input>,
+    clock: impl FnOnce() -> Duration,
+) -> (Vec<Input>, Duration) {
+    let all = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
+    let batch = all.take(BATCH_MAX).collect();
+    (batch, clock())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc::unbounded_channel;
+
+    use super::*;
+
+    #[test]
+    fn the_clock_is_read_after_the_inputs_were_taken() {
+        let (sender, mut inputs) = unbounded_channel();
+        for _ in 0..BATCH_MAX {
+            sender.send(Input::Stop).expect("the receiver lives");
+        }
+        let read = Duration::from_secs(7);
+        for taken in [BATCH_MAX, 3] {
+            let before = sender.clone();
+            // What arrives while the clock is read is for the next batch.
+            let clock = || {
+                before.send(Input::Stop).expect("the receiver lives");
+                read
+            };
+            let (batch, now) = take_batch(Input::Stop, &mut inputs, clock);
+            assert_eq!(now, read);
+            assert_eq!(batch.len(), taken);
+        }
+    }
+}

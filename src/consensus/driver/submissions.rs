@@ -1,0 +1,101 @@
+//! Sending the requests of a thread to the driver together.
+//!
+//! The driver sleeps until it receives something, and to wake it costs a system call. A thread that serves many
+//! connections parses several requests in a row; with [`submit_together`] they reach the driver as one input.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use crate::consensus::input::{Input, Inputs, Request};
+
+thread_local! {
+    /// The requests of this thread that are not sent yet; none if each is sent at once.
+    static GATHERED: RefCell<Option<Gathered>> = const { RefCell::new(None) };
+}
+
+struct Gathered {
+    /// The queue of the driver that they are for, if there are any.
+    inputs: Option<Arc<Inputs>>,
+    requests: Vec<Request>,
+    first: Arc<Notify>,
+}
+
+impl Gathered {
+    fn send(&mut self) {
+        if let Some(inputs) = self.inputs.take() {
+            // After the driver has stopped, dropping the requests answers them.
+            let _ = inputs.send(Input::Requests(std::mem::take(&mut self.requests)));
+        }
+    }
+}
+
+/// Send the requests of this thread together from now on, whenever the tasks that are ready have run. Does not end; it
+/// must run on this thread only.
+pub async fn submit_together() {
+    let first = Arc::new(Notify::new());
+    GATHERED.set(Some(Gathered {
+        inputs: None,
+        requests: Vec::new(),
+        first: first.clone(),
+    }));
+    loop {
+        first.notified().await;
+        GATHERED.with_borrow_mut(|gathered| gathered.as_mut().map(Gathered::send));
+    }
+}
+
+/// Send a request to a driver. It is dropped without an answer if the driver has stopped.
+pub(crate) fn submit(inputs: &Arc<Inputs>, request: Request) {
+    GATHERED.with_borrow_mut(|gathered| match gathered {
+        Some(gathered) => {
+            // A member that was removed may have been followed by another one in this process.
+            if let Some(other) = &gathered.inputs
+                && !Arc::ptr_eq(inputs, other)
+            {
+                gathered.send();
+            }
+            if gathered.inputs.is_none() {
+                gathered.inputs = Some(inputs.clone());
+                gathered.first.notify_one();
+            }
+            gathered.requests.push(request);
+        }
+        None => {
+            let _ = inputs.send(Input::Requests(vec![request]));
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc::unbounded_channel;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_requests_of_a_turn_arrive_together_at_their_driver() {
+        let [(first, at_first), (second, at_second)] = [unbounded_channel(), unbounded_channel()];
+        let [first, second] = [first, second].map(Arc::new);
+        let request = || Request::Barrier(oneshot::channel().0);
+        submit(&first, request());
+        tokio::spawn(submit_together());
+        tokio::task::yield_now().await;
+        for inputs in [&first, &first, &second, &second, &second, &first] {
+            submit(inputs, request());
+        }
+        tokio::task::yield_now().await;
+        for (mut inputs, expected) in [(at_first, vec![1, 2, 1]), (at_second, vec![3])] {
+            let requests = std::iter::from_fn(|| inputs.try_recv().ok()).map(|input| {
+                if let Input::Requests(requests) = input {
+                    requests.len()
+                } else {
+                    0
+                }
+            });
+            assert_eq!(requests.collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The driver's timer.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+/// How often the timer is put off at most. A later time costs a system call, or a wake-up in vain.
+const PUT_OFF_EVERY: Duration = Duration::from_millis(10);
+
+/// Wakes the driver at a time that changes with almost every input.
+///
+/// It is one of the kernel's. Those of tokio are a millisecond late, wake an idle thread several times for a time that is far
+/// away, and cost another wake-up whenever they are set.
+pub(crate) struct Timer {
+    /// What the times count from.
+    origin: Instant,
+    file: AsyncFd<OwnedFd>,
+    /// What it is set to, unless that is over.
+    until: Option<Duration>,
+    /// When it was set.
+    set: Duration,
+}
+
+impl Timer {
+    /// A timer for times since `origin`. Must be made on a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// The operating system refuses another open file.
+    pub(crate) fn new(origin: Instant) -> io::Result<Self> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let file = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        #[expect(
+            deprecated,
+            reason = "unsound for what may not own its file, and an OwnedFd does"
+        )]
+        let file = AsyncFd::with_interest(file, Interest::READABLE)?;
+        Ok(Self {
+            origin,
+            file,
+            until: None,
+            set: Duration::ZERO,
+        })
+    }
+
+    /// Wait until the time `at`, or a shorter time.
+    ///
+    /// # Errors
+    ///
+    /// Those of the operating system; there are none for a timer that exists.
+    pub(crate) async fn sleep_until(&mut self, at: Duration) -> io::Result<()> {
+        let now = self.origin.elapsed();
+        let is_set = self.until.is_some_and(|until| {
+            until == at || until < at && now.saturating_sub(self.set) < PUT_OFF_EVERY
+        });
+        if !is_set {
+            self.set(at.saturating_sub(now))?;
+            (self.until, self.set) = (Some(at), now);
+        }
+        // What the file has to say is not read: to set the timer again clears it.
+        self.file.readable().await?.clear_ready();
+        self.until = None;
+        Ok(())
+    }
+
+    fn set(&self, pause: Duration) -> io::Result<()> {
+        // Zero would stop it.
+        let pause = pause.max(Duration::from_nanos(1));
+        let zero = Timespec::default();
+        let value = Itimerspec {
+            it_interval: zero,
+            it_value: pause.try_into().unwrap_or(zero),
+        };
+        timerfd_settime(&self.file, TimerfdTimerFlags::empty(), &value)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn it_wakes_in_time_whatever_it_was_set_to_before() {
+        let origin = Instant::now();
+        let mut timer = Timer::new(origin).expect("a timer");
+        let [early, late] = [20, 3_600_000].map(Duration::from_millis);
+        let is_waiting = timeout(early / 4, timer.sleep_until(late)).await.is_err();
+        assert!(is_waiting);
+        for _ in 0..2 {
+            timer.sleep_until(early).await.expect("it is set");
+            assert!(origin.elapsed() >= early, "a time that is over is no error");
+        }
+        // Set to a later time at once, it may wake in vain, but only once.
+        let soon = origin.elapsed() + PUT_OFF_EVERY / 2;
+        let _ = timeout(Duration::ZERO, timer.sleep_until(soon)).await;
+        let _ = timeout(early, timer.sleep_until(late)).await;
+        let is_waiting = timeout(early, timer.sleep_until(late)).await.is_err();
+        assert!(is_waiting);
+    }
+}

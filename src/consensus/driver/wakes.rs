@@ -1,0 +1,279 @@
+//! Waking the tasks of a lane (a thread that serves clients) together, and requests before watchers.
+//!
+//! To wake a task of a single-threaded runtime costs another thread a system call each time, and a commit answers many
+//! requests at once. So wakes from other threads are collected, and one task of the lane passes all of them on. An event may
+//! have thousands of watchers: they are woken in slices, between which the lane serves requests.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+/// How many watchers of each kind are woken in a turn of a lane, for each millisecond that the last turn took: requests must not starve
+/// them.
+const SLICE: usize = 16;
+
+/// How many of each kind are woken in a turn at most.
+const SLICE_MAX: usize = 256;
+
+thread_local! {
+    /// The wakes for the tasks of this thread, if it is a lane.
+    static HERE: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
+    /// During [`wake_together`]: the kind of the tasks, and the lanes to wake at its end.
+    static TOGETHER: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
+}
+
+/// The kind of a task that waits.
+#[derive(Clone, Copy)]
+pub(crate) enum Waiter {
+    /// It waits for an answer, and is woken at once.
+    Request,
+    /// It waits for one event, and is woken with a slice of other long polls.
+    LongPoll,
+    /// It waits for its next events, and is woken with a slice of other streams: behind many long polls its queue could overflow.
+    Stream,
+}
+
+/// The wakes for the tasks of one lane that are not passed on yet: at most one for each time that a task waits.
+#[derive(Default)]
+pub struct Wakes {
+    collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,
+    first: Notify,
+}
+
+/// Wakes one task.
+struct Collected {
+    task: Waker,
+    wakes: Arc<Wakes>,
+}
+
+/// Call `send`, and wake the lanes of the tasks that it wakes only when it has returned. A lane that is woken by the first
+/// answer often takes the processor from the thread that has the other answers. Calls must not be nested.
+pub(crate) fn wake_together(waiter: Waiter, send: impl FnOnce()) {
+    TOGETHER.set(Some((waiter, Vec::new())));
+    send();
+    for lane in TOGETHER.take().into_iter().flat_map(|(_, lanes)| lanes) {
+        lane.first.notify_one();
+    }
+}
+
+impl Wakes {
+    /// Pass on the wakes for the tasks of this thread. Does not end.
+    pub async fn pass_on(self: Arc<Self>) {
+        HERE.with(|here| {
+            here.get_or_init(|| self.clone());
+        });
+        let (mut new, mut streams, mut long_polls) = (Vec::new(), VecDeque::new(), VecDeque::new());
+        loop {
+            let mut turn = Duration::ZERO;
+            if streams.is_empty() && long_polls.is_empty() {
+                self.first.notified().await;
+            } else {
+                // The driver has the next turn of this processor, and other lanes.
+                std::thread::yield_now();
+                let started = Instant::now();
+                tokio::task::yield_now().await;
+                turn = started.elapsed();
+            }
+            std::mem::swap(&mut *self.lock(), &mut new);
+            for (waiter, task) in new.drain(..) {
+                match waiter {
+                    Waiter::Request => task.pass_on(),
+                    Waiter::LongPoll => long_polls.push_back(task),
+                    Waiter::Stream => streams.push_back(task),
+                }
+            }
+            for watchers in [&mut streams, &mut long_polls] {
+                let next = watchers.len().min(slice_after(turn));
+                watchers.drain(..next).for_each(Collected::pass_on);
+            }
+        }
+    }
+
+    /// Run a task of the lane, woken together with others.
+    pub async fn collect<F: Future + ?Sized>(self: Arc<Self>, mut task: Pin<&mut F>) -> F::Output {
+        let mut waker: Option<(Waker, Waker)> = None;
+        std::future::poll_fn(|context| {
+            let own = context.waker();
+            if waker
+                .as_ref()
+                .is_none_or(|(known, _)| !known.will_wake(own))
+            {
+                let collected = Collected {
+                    task: own.clone(),
+                    wakes: self.clone(),
+                };
+                waker = Some((own.clone(), Waker::from(Arc::new(collected))));
+            }
+            let waker = waker.as_ref().map_or(own, |(_, waker)| waker);
+            task.as_mut().poll(&mut Context::from_waker(waker))
+        })
+        .await
+    }
+
+    /// Collect a wake. Returns whether it is the first one, for which the lane has to be woken.
+    ///
+    /// The task itself is left alone here: another thread would take its memory away from the processor that runs it.
+    fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
+        let mut collected = self.lock();
+        collected.push((waiter, task.clone()));
+        collected.len() == 1
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(Waiter, Arc<Collected>)>> {
+        self.collected
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How many watchers are woken after a turn of this length.
+fn slice_after(turn: Duration) -> usize {
+    let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
+    SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)
+}
+
+impl Collected {
+    fn pass_on(self: Arc<Self>) {
+        self.task.wake_by_ref();
+    }
+}
+
+impl Wake for Collected {
+    fn wake(self: Arc<Self>) {
+        let is_here = |here: &OnceCell<Arc<Wakes>>| {
+            here.get()
+                .is_some_and(|here| Arc::ptr_eq(here, &self.wakes))
+        };
+        // While a thread ends it has no such variables any more.
+        if HERE.try_with(is_here).unwrap_or(false) {
+            return self.pass_on();
+        }
+        let is_added = TOGETHER.try_with(|together| {
+            let mut together = together.borrow_mut();
+            if let Some((waiter, lanes)) = &mut *together
+                && self.wakes.add(*waiter, &self)
+            {
+                lanes.push(self.wakes.clone());
+            }
+            together.is_some()
+        });
+        if is_added != Ok(true) && self.wakes.add(Waiter::Request, &self) {
+            self.wakes.first.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::sync::oneshot::{self, error::RecvError};
+
+    use super::*;
+    use crate::net::RuntimeThread;
+
+    #[derive(Default)]
+    struct Counter(AtomicUsize);
+
+    impl Wake for Counter {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    impl Counter {
+        fn get(&self) -> usize {
+            self.0.load(Ordering::Relaxed)
+        }
+    }
+
+    /// Wake this many tasks of a lane, which are counted together.
+    fn wake(wakes: &Arc<Wakes>, counter: &Arc<Counter>, count: usize) {
+        for _ in 0..count {
+            let (task, wakes) = (Waker::from(counter.clone()), wakes.clone());
+            Arc::new(Collected { task, wakes }).wake();
+        }
+    }
+
+    #[test]
+    fn a_lane_is_woken_once_after_the_last_answer() {
+        let (wakes, lane, tasks): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) = Default::default();
+        let waker = Waker::from(lane.clone());
+        let mut passing = pin!(wakes.clone().pass_on());
+        let mut turn = || passing.as_mut().poll(&mut Context::from_waker(&waker));
+        assert!(turn().is_pending());
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                wake_together(Waiter::Request, || {
+                    wake(&wakes, &tasks, 3);
+                    assert_eq!(lane.get(), 0);
+                });
+            });
+        });
+        assert_eq!((lane.get(), tasks.get()), (1, 0));
+        assert!(turn().is_pending());
+        assert_eq!(tasks.get(), 3);
+    }
+
+    #[test]
+    fn requests_and_streams_do_not_wait_for_thousands_of_long_polls() {
+        let (wakes, watchers, requests): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) =
+            Default::default();
+        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
+        wake(&wakes, &requests, 500);
+        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
+        let stream = Arc::default();
+        wake_together(Waiter::Stream, || wake(&wakes, &stream, 1));
+        let mut passing = pin!(wakes.pass_on());
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(passing.as_mut().poll(&mut context).is_pending());
+        assert_eq!(
+            (requests.get(), stream.get(), watchers.get()),
+            (500, 1, SLICE)
+        );
+        for _ in 0..2_000 / SLICE {
+            assert!(passing.as_mut().poll(&mut context).is_pending());
+        }
+        assert_eq!(watchers.get(), 2_000);
+    }
+
+    #[test]
+    fn a_lane_with_long_turns_wakes_more_watchers_in_each() {
+        let slices = [0, 1, 4, 60_000].map(|millis| slice_after(Duration::from_millis(millis)));
+        assert_eq!(slices, [SLICE, SLICE, 4 * SLICE, SLICE_MAX]);
+    }
+
+    async fn wait<T>(wakes: Arc<Wakes>, answered: oneshot::Receiver<T>) -> Result<T, RecvError> {
+        wakes.collect(pin!(answered)).await
+    }
+
+    #[test]
+    fn a_task_continues_when_another_thread_answers() {
+        let thread = RuntimeThread::start("lane").expect("a thread");
+        let wakes = Arc::new(Wakes::default());
+        thread.runtime().spawn(wakes.clone().pass_on());
+        let (answers, tasks): (Vec<_>, Vec<_>) = (0..100)
+            .map(|number| {
+                let (answer, answered) = oneshot::channel::<usize>();
+                let task = thread.runtime().spawn(wait(wakes.clone(), answered));
+                ((number, answer), task)
+            })
+            .unzip();
+        for (number, answer) in answers {
+            answer.send(number).expect("it waits");
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .expect("a runtime");
+        for (number, task) in tasks.into_iter().enumerate() {
+            let answered = runtime.block_on(task).expect("it ended");
+            assert_eq!(answered, Ok(number));
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The thread that owns the write-ahead log.
+//!
+//! While a sync is under way the driver continues; the writes it queues meanwhile become one record and one
+//! sync. On a full disk a write waits until there is space; the core sees to it that this is rare. Any other failed write
+//! or sync ends the process: pages that the page cache dropped cannot be written again.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use crate::consensus::core::WalWrite;
+use crate::consensus::input::{Input, Inputs};
+use crate::consensus::metrics::{LineLimit, Metrics, SLOW_WRITE};
+use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
+
+/// How many bytes of entries are gathered into one record.
+const RECORD_BYTES_MAX: usize = 4 << 20;
+
+/// The time between two looks for space on a full disk.
+const SPACE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The queue of WAL writes, from the driver to the thread.
+///
+/// The channel is unbounded; its content is not: proposals are bounded by their permits, messages of peers
+/// by those of their connections, and the raft crate by the size of what is uncommitted.
+pub(crate) type WalQueue = Sender<WalWrite>;
+
+/// Start the thread. It ends when the driver drops the queue, or with [`Input::DiskFailed`]. It measures its writes in
+/// `metrics`, in time since `origin`.
+///
+/// # Errors
+///
+/// When the operating system refuses to start a thread.
+pub(crate) fn spawn<D: Disk>(
+    mut wal: Wal<D>,
+    inputs: Inputs,
+    metrics: Arc<Metrics>,
+    origin: Instant,
+) -> std::io::Result<WalQueue>
+where
+    Wal<D>: Send,
+{
+    let (sender, receiver) = channel();
+    metrics.log_bytes.set(wal.size());
+    let mut meter = Meter {
+        metrics,
+        origin,
+        slow_writes: LineLimit::default(),
+    };
+    thread::Builder::new()
+        .name("wal".to_owned())
+        .spawn(move || {
+            if let Err(error) = run(&mut wal, &receiver, &inputs, &mut meter) {
+                // After the driver has stopped nobody waits for the report.
+                let _ = inputs.send(Input::DiskFailed(error));
+            }
+        })?;
+    Ok(sender)
+}
+
+fn run<D: Disk>(
+    wal: &mut Wal<D>,
+    queue: &Receiver<WalWrite>,
+    inputs: &Inputs,
+    meter: &mut Meter,
+) -> Result<(), StorageError> {
+    let mut has_maintenance = true;
+    let mut reported = None;
+    loop {
+        let first = match queue.try_recv() {
+            Ok(first) => first,
+            Err(TryRecvError::Empty) if has_maintenance => {
+                has_maintenance = wal.maintain()?;
+                let left = wal.bytes_left();
+                if std::mem::replace(&mut reported, left) != left {
+                    // After the driver has stopped the queue ends too.
+                    let _ = inputs.send(Input::LogSpace(left));
+                }
+                continue;
+            }
+            Err(TryRecvError::Empty) => match wait(wal, queue) {
+                Ok(first) => first,
+                Err(RecvTimeoutError::Timeout) => {
+                    wal.look_for_space();
+                    has_maintenance = true;
+                    continue;
+                }
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            },
+            Err(TryRecvError::Disconnected) => return Ok(()),
+        };
+        let (number, batch) = gather(first, || queue.try_recv().ok());
+        let started = Instant::now();
+        while let Err(error) = commit(wal, &batch) {
+            let is_full = matches!(error, StorageError::Full { .. });
+            if !is_full {
+                return Err(error);
+            }
+            if inputs.send(Input::LogSpace(Some(0))).is_err() {
+                return Ok(());
+            }
+            reported = Some(0);
+            thread::sleep(SPACE_INTERVAL);
+            wal.look_for_space();
+        }
+        meter.add(&batch, wal.size(), started.elapsed());
+        if inputs.send(Input::Persisted(number)).is_err() {
+            return Ok(());
+        }
+        has_maintenance = true;
+    }
+}
+
+/// Wait for a write; on a full disk only until it is time to look for space.
+fn wait<D: Disk>(wal: &Wal<D>, queue: &Receiver<WalWrite>) -> Result<WalWrite, RecvTimeoutError> {
+    match wal.bytes_left() {
+        Some(_) => queue.recv_timeout(SPACE_INTERVAL),
+        None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
+    }
+}
+
+/// Measures the writes to the log.
+struct Meter {
+    metrics: Arc<Metrics>,
+    origin: Instant,
+    slow_writes: LineLimit,
+}
+
+impl Meter {
+    /// Measure a batch that is on disk; the log has `size` bytes.
+    fn add(&mut self, batch: &Batch, size: u64, took: Duration) {
+        let now = self.origin.elapsed();
+        let bytes = batch.entry_bytes();
+        self.metrics.log_writes.add(took);
+        self.metrics.longest_log_write.add(took, now);
+        self.metrics.log_written_bytes.add(bytes as u64);
+        self.metrics.log_bytes.set(size);
+        if took >= SLOW_WRITE
+            && let Some(suppressed) = self.slow_writes.allow(now)
+        {
+            let (took_ms, entries) = (took.as_millis(), batch.entries.len());
+            warn!(
+                took_ms,
+                entries, bytes, suppressed, "slow disk: the log was written and synced slowly"
+            );
+        }
+    }
+}
+
+/// Merge a write with those queued behind it, up to [`RECORD_BYTES_MAX`]. Returns the number of the last
+/// write that is included, and the merged batch.
+pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u64, Batch) {
+    let WalWrite {
+        mut number,
+        mut batch,
+    } = first;
+    while batch.entry_bytes() < RECORD_BYTES_MAX
+        && let Some(next) = next()
+    {
+        number = next.number;
+        batch.absorb(next.batch);
+    }
+    (number, batch)
+}
+
+/// Make a batch durable. Once the log begins with a newer snapshot, older snapshot files are removed.
+///
+/// # Errors
+///
+/// The batch could not be written or synced, see [`Wal::write`]; unless the disk is only full, the log must not be used
+/// afterwards.
+pub fn commit<D: Disk>(wal: &mut Wal<D>, batch: &Batch) -> Result<(), StorageError> {
+    wal.write(batch, true)?;
+    if let Some(meta) = batch.compact.as_ref().or(batch.reset.as_ref())
+        && let Err(error) = remove_old_snapshots(wal.disk(), meta)
+    {
+        warn!(%error, "old snapshot not removed");
+    }
+    Ok(())
+}

@@ -1,0 +1,322 @@
+//! The queue of membership changes at the leader: one at a time, each a change of the tree and of Raft's
+//! configuration in one entry.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
+use tokio::sync::oneshot;
+
+use crate::cluster::{ClusterId, Liveness, Member, MemberId, QuorumLoss, Refusal};
+use crate::consensus::change::{Change, Plan, Step, plan};
+use crate::store::{Command, CommandId, Store};
+use crate::wal::Configuration;
+
+/// How many changes may wait at the leader; one more is refused with [`Refusal::Busy`].
+const CHANGES_MAX: usize = 64;
+
+/// How long a member that may stop keeps others from it: it is replaced within seconds, or not at all.
+const STOPPING_MAX: Duration = Duration::from_secs(20);
+
+/// Where the answer to a change goes.
+pub(crate) type Answer = oneshot::Sender<Result<(), Refusal>>;
+
+/// The changes that wait at the leader.
+pub(crate) struct Changes {
+    cluster: ClusterId,
+    waiting: VecDeque<Waiting>,
+    /// The member that was last told that it may stop, and when. Another one must wait until it is replaced.
+    stopping: Option<(MemberId, Duration)>,
+    proposed: Option<Proposed>,
+}
+
+/// A change that waits for its turn.
+struct Waiting {
+    change: Change,
+    answer: Option<Answer>,
+    /// When it was requested: the members that are heard from later are alive for certain.
+    since: Duration,
+}
+
+/// The change whose entry is in the log and not applied yet.
+struct Proposed {
+    id: CommandId,
+    change: Change,
+    answer: Option<Answer>,
+    /// The index at which its entry was proposed. If another entry is applied there, this one was overwritten.
+    index: u64,
+}
+
+/// A change that is ready to be proposed.
+pub(crate) struct Proposal {
+    pub(crate) command: Command,
+    pub(crate) steps: Vec<Step>,
+    change: Change,
+    answer: Option<Answer>,
+}
+
+/// What the leader does next about its changes.
+pub(crate) enum Next {
+    /// Nothing at present.
+    Wait,
+    /// Propose this entry.
+    Propose(Box<Proposal>),
+    /// Transfer leadership; the change that needs that stays in the queue.
+    TransferLeadership,
+}
+
+impl Changes {
+    /// An empty queue for the changes of `cluster`.
+    pub(crate) fn new(cluster: ClusterId) -> Self {
+        Self {
+            cluster,
+            waiting: VecDeque::new(),
+            stopping: None,
+            proposed: None,
+        }
+    }
+
+    /// Add a change. One of the leader's own, which has no answer, is added once.
+    pub(crate) fn add(&mut self, change: Change, answer: Option<Answer>, now: Duration) {
+        let known = self
+            .waiting
+            .iter()
+            .map(|waiting| &waiting.change)
+            .chain(self.proposed.iter().map(|proposed| &proposed.change));
+        if answer.is_none() && known.into_iter().any(|known| *known == change) {
+            return;
+        }
+        if self.waiting.len() >= CHANGES_MAX {
+            respond(answer, Err(Refusal::Busy));
+            return;
+        }
+        self.waiting.push_back(Waiting {
+            change,
+            answer,
+            since: now,
+        });
+    }
+
+    /// Plan the next change. Changes that are refused or need no entry are answered at once, except that a member which
+    /// has died a moment ago must not count as alive: what would cost the quorum without those that have not been heard
+    /// from since the request waits until they are, or are known to be dead.
+    pub(crate) fn next(
+        &mut self,
+        store: &Store,
+        configuration: &Configuration,
+        liveness: &Liveness,
+        now: Duration,
+    ) -> Next {
+        while self.proposed.is_none() {
+            let Some(waiting) = self.waiting.pop_front() else {
+                return Next::Wait;
+            };
+            if let Change::MayStop(id) = waiting.change
+                && self.is_other_stopping(id, configuration, now)
+            {
+                let reason = "another member is being replaced".to_owned();
+                respond(waiting.answer, Err(Refusal::Unavailable(reason)));
+                continue;
+            }
+            let waited = now.saturating_sub(waiting.since);
+            let liveness = liveness.confirmed_within(waited);
+            let planned = plan(
+                &waiting.change,
+                self.cluster,
+                store,
+                configuration,
+                &liveness,
+            );
+            let Waiting { change, answer, .. } = waiting;
+            let (command, steps) = match planned {
+                Ok(Plan::Propose(command, steps)) => (command, steps),
+                Ok(Plan::Nothing) => {
+                    if let Change::MayStop(id) = change {
+                        self.stopping = Some((id, now));
+                    }
+                    respond(answer, Ok(()));
+                    continue;
+                }
+                Ok(Plan::TransferLeadership) => {
+                    self.put_back(change, answer, waiting.since);
+                    return Next::TransferLeadership;
+                }
+                Err(refusal) if waited < liveness.silence_max && depends_on_living(&refusal) => {
+                    self.put_back(change, answer, waiting.since);
+                    return Next::Wait;
+                }
+                Err(refusal) => {
+                    respond(answer, Err(refusal));
+                    continue;
+                }
+            };
+            return Next::Propose(Box::new(Proposal {
+                command,
+                steps,
+                change,
+                answer,
+            }));
+        }
+        Next::Wait
+    }
+
+    /// Whether a member other than `id` was told that it may stop, and is not replaced yet.
+    fn is_other_stopping(
+        &self,
+        id: MemberId,
+        configuration: &Configuration,
+        now: Duration,
+    ) -> bool {
+        self.stopping.is_some_and(|(other, since)| {
+            other != id
+                && configuration.contains(other.get())
+                && now.saturating_sub(since) < STOPPING_MAX
+        })
+    }
+
+    fn put_back(&mut self, change: Change, answer: Option<Answer>, since: Duration) {
+        self.waiting.push_front(Waiting {
+            change,
+            answer,
+            since,
+        });
+    }
+
+    /// Whether no change can be proposed at present.
+    pub(crate) fn are_idle(&self) -> bool {
+        self.proposed.is_some() || self.waiting.is_empty()
+    }
+
+    /// Record that `proposal` was proposed as the entry `index`.
+    pub(crate) fn set_proposed(&mut self, id: CommandId, proposal: Box<Proposal>, index: u64) {
+        self.proposed = Some(Proposed {
+            id,
+            change: proposal.change,
+            answer: proposal.answer,
+            index,
+        });
+    }
+
+    /// Record that the entry `index` was applied; `id` is that of its command if it is a membership entry.
+    pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
+        let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
+            return;
+        };
+        if id != Some(proposed.id) {
+            respond(proposed.answer, Err(Refusal::LeadershipLost));
+        } else {
+            respond(proposed.answer, Ok(()));
+        }
+    }
+
+    /// Refuse the change at the front of the queue.
+    pub(crate) fn refuse_next(&mut self, refusal: Refusal) {
+        if let Some(waiting) = self.waiting.pop_front() {
+            respond(waiting.answer, Err(refusal));
+        }
+    }
+
+    /// Refuse all changes: this member is no longer the leader, but perhaps `leader` is.
+    pub(crate) fn refuse_all(&mut self, leader: Option<&Member>) {
+        if let Some(proposed) = self.proposed.take() {
+            respond(proposed.answer, Err(Refusal::LeadershipLost));
+        }
+        for waiting in self.waiting.drain(..) {
+            respond(waiting.answer, Err(not_leader(leader)));
+        }
+    }
+}
+
+/// Whether a change is refused because too few members are known to be alive.
+fn depends_on_living(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::CannotRemove(loss) | Refusal::CannotReplace { loss, .. }
+            if *loss != QuorumLoss::LastVoter
+    )
+}
+
+/// The refusal of a member that is not the leader.
+pub(crate) fn not_leader(leader: Option<&Member>) -> Refusal {
+    Refusal::NotLeader {
+        leader: leader.map(|leader| leader.peer_url.clone()),
+    }
+}
+
+fn respond(answer: Option<Answer>, result: Result<(), Refusal>) {
+    if let Some(answer) = answer {
+        // The client may have closed its connection.
+        let _ = answer.send(result);
+    }
+}
+
+/// The steps as the raft crate has them.
+pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
+    let mut change = ConfChangeV2::default();
+    for step in steps {
+        let (kind, id) = match *step {
+            Step::AddVoter(id) => (ConfChangeType::AddNode, id),
+            Step::AddLearner(id) => (ConfChangeType::AddLearnerNode, id),
+            Step::Remove(id) => (ConfChangeType::RemoveNode, id),
+        };
+        let mut single = ConfChangeSingle {
+            node_id: id,
+            ..Default::default()
+        };
+        single.set_change_type(kind);
+        change.mut_changes().push(single);
+    }
+    change
+}
+
+/// Encode the data of a membership entry: the steps, and the stamped command that goes with them.
+pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(1 + 9 * steps.len() + stamped.len());
+    // A change has one or two steps.
+    out.put_u8(u8::try_from(steps.len()).unwrap_or(u8::MAX));
+    for step in steps {
+        let (kind, id) = match *step {
+            Step::AddVoter(id) => (1, id),
+            Step::AddLearner(id) => (2, id),
+            Step::Remove(id) => (3, id),
+        };
+        out.put_u8(kind);
+        out.put_u64(id);
+    }
+    out.put_slice(stamped);
+    out.freeze()
+}
+
+/// Decode what [`encode`] made: the steps, and the bytes of the stamped command; none if it is not valid.
+pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
+    let count = entry.try_get_u8().ok()?;
+    let mut steps = Vec::with_capacity(usize::from(count));
+    for _ in 0..count {
+        let kind = entry.try_get_u8().ok()?;
+        let id = entry.try_get_u64().ok()?;
+        steps.push(match kind {
+            1 => Step::AddVoter(id),
+            2 => Step::AddLearner(id),
+            3 => Step::Remove(id),
+            _ => return None,
+        });
+    }
+    Some((steps, entry))
+}
+
+/// Whether an entry removes this member from Raft's configuration.
+pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
+    let is_change = entry.get_entry_type() != EntryType::EntryNormal;
+    let steps = is_change.then(|| decode(entry.context.clone())).flatten();
+    steps.is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
+}
+
+/// The stamped command in the data of a membership entry; none if that is not valid.
+pub fn command_of(entry: Bytes) -> Option<Bytes> {
+    decode(entry).map(|(_, stamped)| stamped)
+}
+
+#[cfg(test)]
+#[path = "member_changes_tests.rs"]
+mod tests;

@@ -1,0 +1,7 @@
+//! Requests that wait for a commit, a read index, the disk or an event.
+
+pub(super) mod member_changes;
+pub(super) mod reads;
+pub(super) mod ready;
+pub(super) mod subscriptions;
+pub(super) mod writes;

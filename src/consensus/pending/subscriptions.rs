@@ -1,0 +1,182 @@
+//! The live watches of this member. The store's [`WatcherIndex`] finds the watchers of an event; this file
+//! delivers it to them.
+//!
+//! A long poll leaves the index with its event, so nothing depends on when it receives it. If there are many, they receive it in
+//! slices, between which the driver handles other inputs.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
+
+use crate::consensus::answer::Position;
+use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::input::{
+    Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchRest, WatcherId,
+};
+use crate::consensus::metrics::Metrics;
+use crate::store::{Event, Interest, Store, WatcherIndex};
+
+/// How many events of the history one answer carries at most; a stream asks again for more.
+const PAST_EVENTS_MAX: usize = 1_000;
+
+/// How many events a live watch may lag behind before it is ended; its client resumes at the next index.
+const LIVE_EVENTS_MAX: usize = 1024;
+
+/// How many long polls receive an event at a time.
+const SLICE: usize = 128;
+
+/// The live watches.
+pub(crate) struct Subscriptions {
+    index: WatcherIndex<Subscriber>,
+    next_id: u64,
+    inputs: Inputs,
+    metrics: Arc<Metrics>,
+}
+
+struct Subscriber {
+    events: mpsc::Sender<Arc<Event>>,
+    stream: bool,
+}
+
+impl Subscriptions {
+    /// No watches yet. A dropped watch reports itself to `inputs`.
+    pub(crate) fn new(inputs: Inputs, metrics: Arc<Metrics>) -> Self {
+        Self {
+            index: WatcherIndex::default(),
+            next_id: 0,
+            inputs,
+            metrics,
+        }
+    }
+
+    /// Start a watch: the events of the history since `since`, and a queue for later ones. No event can
+    /// be missed between the two, because the caller is the thread that applies.
+    pub(crate) fn subscribe(
+        &mut self,
+        store: &Store,
+        position: Position,
+        interest: Interest,
+        stream: bool,
+        since: Option<u64>,
+    ) -> StartedWatch {
+        let after = store.index() + 1;
+        let from = since.filter(|&since| since != 0).unwrap_or(after);
+        let found = search_history(store, position, &interest, stream, from);
+        match found.rest {
+            // All of the history is searched.
+            WatchRest::MoreHistory(next) if next == after => StartedWatch {
+                rest: WatchRest::Live(self.add_live(interest, stream, from.max(after))),
+                ..found
+            },
+            WatchRest::MoreHistory(_) | WatchRest::Live(_) | WatchRest::Done => found,
+        }
+    }
+
+    /// Deliver events to the watches that they match.
+    pub(crate) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
+        let mut deliveries = Vec::new();
+        wake_together(Waiter::Stream, || {
+            deliveries.extend(events.filter_map(|event| self.send_to_streams(event)))
+        });
+        wake_together(Waiter::LongPoll, || {
+            deliveries
+                .into_iter()
+                .for_each(|delivery| self.send_slice(delivery))
+        });
+        self.publish_count();
+    }
+
+    /// Send an event to the next slice of its watchers.
+    pub(crate) fn continue_delivery(&self, delivery: Delivery) {
+        wake_together(Waiter::LongPoll, || self.send_slice(delivery));
+    }
+
+    /// End a watch.
+    pub(crate) fn remove(&mut self, id: &WatcherId) {
+        self.index.remove(id.number, &id.path);
+        self.publish_count();
+    }
+
+    /// End all watches, because the tree was replaced; their clients resume from the new history.
+    pub(crate) fn remove_all(&mut self) {
+        self.index = WatcherIndex::default();
+        self.publish_count();
+    }
+
+    /// Send an event to its streams. Returns its long polls, if it has any.
+    fn send_to_streams(&mut self, event: Arc<Event>) -> Option<Delivery> {
+        let ended = self.index.extract_matches(&event, |subscriber| {
+            if !subscriber.stream {
+                return true;
+            }
+            // A full queue means that the stream lagged too far behind: dropping its sender ends it after
+            // the queued events.
+            let sent = subscriber.events.try_send(event.clone());
+            if matches!(sent, Err(TrySendError::Full(_))) {
+                self.metrics.lagged_watches.add(1);
+            }
+            sent.is_err()
+        });
+        let long_polls = ended.into_iter().filter(|subscriber| !subscriber.stream);
+        let watchers: Vec<_> = long_polls.map(|subscriber| subscriber.events).collect();
+        let watchers = watchers.into_iter();
+        (watchers.len() > 0).then_some(Delivery { event, watchers })
+    }
+
+    fn send_slice(&self, mut delivery: Delivery) {
+        for watcher in delivery.watchers.by_ref().take(SLICE) {
+            // The client may have disconnected.
+            let _ = watcher.try_send(delivery.event.clone());
+        }
+        if delivery.watchers.len() > 0 {
+            // If the driver stops, the watches end without the event, and their clients resume before it.
+            let _ = self
+                .inputs
+                .send(Input::Requests(vec![Request::Deliver(delivery)]));
+        }
+    }
+
+    fn publish_count(&self) {
+        self.metrics.watches.set(self.index.len() as u64);
+    }
+
+    fn add_live(&mut self, interest: Interest, stream: bool, since: u64) -> LiveWatch {
+        let number = self.next_id;
+        self.next_id += 1;
+        let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 1 });
+        self.index
+            .add(number, &interest, since, Subscriber { events, stream });
+        self.publish_count();
+        let id = WatcherId {
+            number,
+            path: interest.path,
+        };
+        LiveWatch::new((id, stream), receiver, self.inputs.clone(), since)
+    }
+}
+
+/// The next events of the history for a watch, from index `from` on. There may be more, from the next index of the store on
+/// at least, unless the watch is done.
+pub(crate) fn search_history(
+    store: &Store,
+    position: Position,
+    interest: &Interest,
+    stream: bool,
+    from: u64,
+) -> StartedWatch {
+    let limit = if stream { PAST_EVENTS_MAX } else { 1 };
+    let (past, rest) = match store.history_since(interest, from, limit) {
+        Ok(past) if stream || past.events.is_empty() => {
+            let next = past.resume_at.unwrap_or(store.index() + 1);
+            (Ok(past.events), WatchRest::MoreHistory(next))
+        }
+        Ok(past) => (Ok(past.events), WatchRest::Done),
+        Err(error) => (Err(error), WatchRest::Done),
+    };
+    StartedWatch {
+        position,
+        past,
+        rest,
+    }
+}

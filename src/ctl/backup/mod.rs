@@ -1,0 +1,7 @@
+//! Commands for backups and migration.
+
+pub(super) mod data_dir;
+pub(super) mod dump;
+pub(super) mod export;
+pub(super) mod import;
+pub(super) mod snapshot;

@@ -1,0 +1,379 @@
+//! What is wrong with a cluster, decided from the metrics of its members. Pure.
+
+use super::metrics::{Answered, Metrics, Report};
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// Nothing is wrong.
+    Good,
+    /// It will, or may, become a problem.
+    Warning,
+    /// It needs an operator now.
+    Problem,
+}
+
+impl Level {
+    /// Its name in the output.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Good => "ok",
+            Self::Warning => "warning",
+            Self::Problem => "problem",
+        }
+    }
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// How bad it is.
+    pub(crate) level: Level,
+    /// What was checked.
+    pub(crate) check: &'static str,
+    /// What was found.
+    pub(crate) text: String,
+    /// What to do; empty if nothing.
+    pub(crate) advice: String,
+}
+
+/// A member that answered: its name, and its answer.
+type Member<'a> = (&'a str, &'a Report);
+
+/// A check of one member; none if nothing is wrong.
+type Check = fn(&Metrics) -> Option<(Level, String, &'static str)>;
+
+/// The checks of each member, with what is said if nothing is wrong with any of them.
+const CHECKS: [(&str, Check, &str); 9] = [
+    ("alarms", alarms, "no alarm is active"),
+    (
+        "disk latency",
+        disk_latency,
+        "the log is written and synced in time",
+    ),
+    ("disk space", disk_space, "there is room on the disks"),
+    ("quota", quota_used, "the store is below its quota"),
+    (
+        "round trips",
+        round_trips,
+        "followers answer fast enough for the election timeout",
+    ),
+    (
+        "certificates",
+        certificates,
+        "no certificate expires within 30 days",
+    ),
+    (
+        "descriptors",
+        descriptors,
+        "there are enough file descriptors",
+    ),
+    ("watches", watches, "watches keep up"),
+    ("limits", limits, "no client was refused because of a limit"),
+];
+
+/// Check everything that the members report.
+pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
+    let members: Vec<Member<'_>> = answered
+        .iter()
+        .filter_map(|one| Some((one.member.name.as_str(), one.answer.as_ref().ok()?)))
+        .collect();
+    let mut findings = vec![unreachable(answered), quorum(answered, &members)];
+    findings.push(leaders(&members));
+    findings.push(lag(&members));
+    findings.push(clocks(&members));
+    findings.push(versions(&members));
+    for (check, examine, good) in CHECKS {
+        let before = findings.len();
+        for (name, report) in &members {
+            if let Some((level, text, advice)) = examine(&report.metrics) {
+                findings.push(finding(level, check, format!("{name}: {text}"), advice));
+            }
+        }
+        if findings.len() == before {
+            findings.push(finding(Level::Good, check, good, ""));
+        }
+    }
+    findings
+}
+
+fn finding(
+    level: Level,
+    check: &'static str,
+    text: impl Into<String>,
+    advice: impl Into<String>,
+) -> Finding {
+    Finding {
+        level,
+        check,
+        text: text.into(),
+        advice: advice.into(),
+    }
+}
+
+fn unreachable(answered: &[Answered]) -> Finding {
+    let silent = answered.iter().filter_map(|one| {
+        let error = one.answer.as_ref().err()?;
+        Some(format!("{}: {error}", one.member.name))
+    });
+    let silent: Vec<String> = silent.collect();
+    match silent.is_empty() {
+        true => finding(Level::Good, "members", "all members answer", ""),
+        false => finding(
+            Level::Problem,
+            "members",
+            silent.join("; "),
+            "start its etcd, or remove it for good: etcdctl member remove NAME",
+        ),
+    }
+}
+
+/// How many members the cluster can lose.
+fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
+    let check = "quorum";
+    let voters = answered.len();
+    let needed = voters / 2 + 1;
+    let living = members.len();
+    if living < needed {
+        let text =
+            format!("{living} of {voters} members answer, and {needed} are needed for writes");
+        let advice = "start the others; docs/operations.md describes a lost quorum";
+        return finding(Level::Problem, check, text, advice);
+    }
+    let margin = living - needed;
+    let text = format!("{voters} members, of which {margin} more may fail");
+    let advice = match (voters, margin) {
+        (1, _) => "a single member has no replica: add two",
+        (_, 0) => "the next failure stops all writes: start or add a member",
+        _ if voters.is_multiple_of(2) => "one member fewer would be as safe: use an odd number",
+        _ => "",
+    };
+    let level = match advice.is_empty() {
+        true => Level::Good,
+        false => Level::Warning,
+    };
+    finding(level, check, text, advice)
+}
+
+fn leaders(members: &[Member<'_>]) -> Finding {
+    let check = "leader";
+    let mut names: Vec<String> = members
+        .iter()
+        .map(|(_, report)| report.metrics.label("oxetcd_leader_info", "leader"))
+        .collect();
+    names.sort();
+    names.dedup();
+    match names.as_slice() {
+        [leader] if !leader.is_empty() => finding(
+            Level::Good,
+            check,
+            format!("all members follow {leader}"),
+            "",
+        ),
+        [_] | [] => finding(
+            Level::Problem,
+            check,
+            "there is no leader",
+            "check that the members reach each other at their peer addresses",
+        ),
+        [..] => finding(
+            Level::Problem,
+            check,
+            "members disagree about the leader",
+            "if it lasts, check that the members reach each other at their peer addresses",
+        ),
+    }
+}
+
+/// Members that are far behind in the log.
+fn lag(members: &[Member<'_>]) -> Finding {
+    /// So many entries take about a second.
+    const LAG_MAX: f64 = 10_000.0;
+    let applied = |report: &Report| {
+        report
+            .metrics
+            .number_or_0("etcd_server_proposals_applied_total")
+    };
+    let last = members
+        .iter()
+        .map(|(_, report)| applied(report))
+        .fold(0.0, f64::max);
+    let behind = members
+        .iter()
+        .filter(|(_, report)| last - applied(report) > LAG_MAX);
+    let behind: Vec<&str> = behind.map(|(name, _)| *name).collect();
+    match behind.is_empty() {
+        true => finding(Level::Good, "replication", "all members are up to date", ""),
+        false => finding(
+            Level::Warning,
+            "replication",
+            format!("far behind: {}", behind.join(", ")),
+            "it may be catching up after a restart; otherwise check its disk and network",
+        ),
+    }
+}
+
+fn clocks(members: &[Member<'_>]) -> Finding {
+    /// In seconds.
+    const SKEW_MAX: f64 = 0.5;
+    let ahead = || members.iter().map(|(_, report)| report.clock_ahead);
+    let skew = ahead().fold(f64::MIN, f64::max) - ahead().fold(f64::MAX, f64::min);
+    match members.len() > 1 && skew > SKEW_MAX {
+        true => finding(
+            Level::Warning,
+            "clocks",
+            format!("the clocks of the members differ by {skew:.1} s"),
+            "synchronize them (chrony, systemd-timesyncd); TTLs do not depend on them, certificates do",
+        ),
+        false => finding(Level::Good, "clocks", "the clocks of the members agree", ""),
+    }
+}
+
+fn versions(members: &[Member<'_>]) -> Finding {
+    let version = |report: &Report| report.metrics.label("oxetcd_build_info", "version");
+    let mut versions: Vec<String> = members.iter().map(|(_, report)| version(report)).collect();
+    versions.sort();
+    versions.dedup();
+    match versions.len() > 1 {
+        true => finding(
+            Level::Warning,
+            "versions",
+            format!("members run {}", versions.join(" and ")),
+            "complete the upgrade",
+        ),
+        false => finding(
+            Level::Good,
+            "versions",
+            format!("all members run {}", versions.join("")),
+            "",
+        ),
+    }
+}
+
+fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let active = metrics
+        .all("oxetcd_alarm")
+        .find(|alarm| alarm.number > 0.0)?;
+    let name = active.label("alarm").to_owned();
+    let advice = match name.as_str() {
+        "CORRUPT" => {
+            "compare /hash of all members, and restart the one that differs with an empty data directory"
+        }
+        "NOSPACE" => "make room on the disk, or delete keys; etcdctl alarm list has the reason",
+        _ => "docs/operations.md describes it",
+    };
+    Some((Level::Problem, format!("alarm {name}"), advice))
+}
+
+fn disk_latency(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let longest = metrics.number_or_0("oxetcd_wal_longest_write_seconds");
+    let longest = longest.max(metrics.number_or_0("oxetcd_wal_unsynced_seconds"));
+    let advice = "give the data directory a faster disk, or one that nothing else writes to";
+    let text = format!("a write to the log took {:.0} ms", longest * 1000.0);
+    match longest {
+        ..0.1 => None,
+        ..1.0 => Some((Level::Warning, text, advice)),
+        _ => Some((Level::Problem, text, advice)),
+    }
+}
+
+fn disk_space(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let size = metrics.number("oxetcd_disk_size_bytes")?;
+    let free = metrics.number_or_0("oxetcd_disk_free_bytes") / size.max(1.0);
+    let text = format!("{:.0} % of the disk are free", free * 100.0);
+    let advice = "make room, or move the data directory to a larger disk";
+    match free {
+        ..0.05 => Some((Level::Problem, text, advice)),
+        ..0.15 => Some((Level::Warning, text, advice)),
+        _ => None,
+    }
+}
+
+fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let quota = metrics.number("etcd_server_quota_backend_bytes")?;
+    let used = metrics.number_or_0("oxetcd_store_size_bytes") / quota.max(1.0);
+    let text = format!("the store uses {:.0} % of its quota", used * 100.0);
+    let advice = "delete keys, or raise -quota-backend-bytes on all members";
+    (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, advice))
+}
+
+fn round_trips(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let timeout = metrics.number("oxetcd_election_timeout_seconds")?;
+    let sums = metrics.all("etcd_network_peer_round_trip_time_seconds_sum");
+    let counts = metrics.all("etcd_network_peer_round_trip_time_seconds_count");
+    let means = sums
+        .zip(counts)
+        .filter(|(_, count)| count.number > 0.0)
+        .map(|(sum, count)| (sum.number / count.number, sum.label("To")));
+    let (mean, to) = means.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let text = format!(
+        "a heartbeat to {to} takes {:.0} ms on average",
+        mean * 1000.0
+    );
+    let advice = "set -peer-election-timeout to ten times that at least, on all members";
+    (mean * 10.0 > timeout).then_some((Level::Warning, text, advice))
+}
+
+fn certificates(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    const DAY: f64 = 86_400.0;
+    let now = metrics.number_or_0("oxetcd_clock_timestamp_seconds");
+    let expiry = metrics.all("oxetcd_certificate_expiry_timestamp_seconds");
+    let first = expiry.min_by(|one, other| one.number.total_cmp(&other.number))?;
+    let days = (first.number - now) / DAY;
+    let port = first.label("port");
+    let advice = "renew it, then: systemctl reload etcd";
+    match days {
+        ..0.0 => {
+            let text = format!("the certificate of the {port} port has expired");
+            Some((Level::Problem, text, advice))
+        }
+        ..30.0 => {
+            let text = format!("the certificate of the {port} port expires in {days:.0} days");
+            let level = if days < 7.0 {
+                Level::Problem
+            } else {
+                Level::Warning
+            };
+            Some((level, text, advice))
+        }
+        _ => None,
+    }
+}
+
+fn descriptors(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let limit = metrics.number("process_max_fds")?;
+    let open = metrics.number_or_0("process_open_fds");
+    let text = format!("{open:.0} of {limit:.0} file descriptors are open");
+    let advice = "raise LimitNOFILE of the unit to 65536";
+    (open > limit * 0.8 || limit < 1024.0).then_some((Level::Warning, text, advice))
+}
+
+fn watches(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let lagged = metrics.number_or_0("oxetcd_watches_lagged_total");
+    let index = metrics.number_or_0("oxetcd_store_index");
+    let window = index - metrics.number_or_0("oxetcd_history_oldest_index");
+    let text = format!(
+        "{lagged:.0} watches ended because their client read too slowly; the history holds the last {window:.0} changes"
+    );
+    let advice = "clients resume by themselves while the history holds what they missed; raise -watch-history otherwise";
+    (lagged > 0.0).then_some((Level::Warning, text, advice))
+}
+
+fn limits(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let mut refused = metrics.all("oxetcd_limit_refused_total");
+    let refused = refused.find(|limit| limit.number > 0.0)?;
+    let (port, resource) = (
+        refused.label("port"),
+        refused.label("resource").replace('_', " "),
+    );
+    let text = format!(
+        "clients of the {port} port were refused {:.0} times for too many {resource}",
+        refused.number
+    );
+    let advice = "find the client in the log of the member, or raise the limit that is named there";
+    Some((Level::Warning, text, advice))
+}
+
+#[cfg(test)]
+#[path = "diagnosis_tests.rs"]
+mod tests;

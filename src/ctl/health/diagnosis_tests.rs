@@ -1,0 +1,111 @@
+use super::*;
+use crate::ctl::cluster::members::Member;
+
+fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
+    Answered {
+        member: Member {
+            name: name.to_owned(),
+            ..Member::default()
+        },
+        answer: answer.map_err(String::from).map(|page| Report {
+            metrics: Metrics::parse(page),
+            clock_ahead: 0.0,
+        }),
+    }
+}
+
+const GOOD: &str = "oxetcd_leader_info{leader=\"n1\"} 1\noxetcd_build_info{version=\"1\"} 1\n";
+
+fn found(answered: &[Answered], level: Level) -> Vec<&'static str> {
+    let findings = diagnose(answered);
+    let found = findings.iter().filter(|finding| finding.level == level);
+    found.map(|finding| finding.check).collect()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings() {
+    let all = ["n1", "n2", "n3"].map(|name| answered(name, Ok(GOOD)));
+    assert_eq!(found(&all, Level::Problem), [""; 0]);
+    assert_eq!(found(&all, Level::Warning), [""; 0]);
+}
+
+#[test]
+fn a_silent_member_and_a_lost_quorum_are_problems() {
+    let silent = |name| answered(name, Err("connection refused"));
+    let all = [
+        answered("n1", Ok(GOOD)),
+        answered("n2", Ok(GOOD)),
+        silent("n3"),
+    ];
+    assert_eq!(found(&all, Level::Problem), ["members"]);
+    assert_eq!(found(&all, Level::Warning), ["quorum"]);
+    let all = [answered("n1", Ok(GOOD)), silent("n2"), silent("n3")];
+    assert_eq!(found(&all, Level::Problem), ["members", "quorum"]);
+}
+
+#[test]
+fn each_check_finds_what_it_is_for() {
+    for (line, level, check) in [
+        (
+            "oxetcd_alarm{alarm=\"CORRUPT\"} 1",
+            Level::Problem,
+            "alarms",
+        ),
+        (
+            "etcd_server_quota_backend_bytes 100\noxetcd_store_size_bytes 81",
+            Level::Warning,
+            "quota",
+        ),
+        (
+            "oxetcd_wal_longest_write_seconds 3.0",
+            Level::Problem,
+            "disk latency",
+        ),
+        (
+            "oxetcd_wal_longest_write_seconds 0.2",
+            Level::Warning,
+            "disk latency",
+        ),
+        (
+            "oxetcd_disk_size_bytes 100\noxetcd_disk_free_bytes 1",
+            Level::Problem,
+            "disk space",
+        ),
+        (
+            "oxetcd_election_timeout_seconds 0.4\n\
+             etcd_network_peer_round_trip_time_seconds_sum{To=\"n2\"} 5\n\
+             etcd_network_peer_round_trip_time_seconds_count{To=\"n2\"} 50",
+            Level::Warning,
+            "round trips",
+        ),
+        (
+            "oxetcd_clock_timestamp_seconds 1000000\n\
+             oxetcd_certificate_expiry_timestamp_seconds{port=\"client\"} 1900000",
+            Level::Warning,
+            "certificates",
+        ),
+        (
+            "process_open_fds 900\nprocess_max_fds 1024",
+            Level::Warning,
+            "descriptors",
+        ),
+        ("oxetcd_watches_lagged_total 2", Level::Warning, "watches"),
+        (
+            "oxetcd_limit_refused_total{port=\"client\",resource=\"watches\"} 2",
+            Level::Warning,
+            "limits",
+        ),
+    ] {
+        let page = format!("{GOOD}{line}\n");
+        let one = answered("n1", Ok(&page));
+        let all = [one, answered("n2", Ok(GOOD)), answered("n3", Ok(GOOD))];
+        assert_eq!(found(&all, level), [check], "{line}");
+    }
+    let old = GOOD.replace("version=\"1\"", "version=\"0\"");
+    let all = [
+        answered("n1", Ok(&old)),
+        answered("n2", Ok(GOOD)),
+        answered("n3", Ok(GOOD)),
+    ];
+    assert_eq!(found(&all, Level::Warning), ["versions"]);
+}

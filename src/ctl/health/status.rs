@@ -1,0 +1,229 @@
+//! `etcdctl status`.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+use serde::Serialize;
+
+use super::metrics::{Answered, Metrics, ask_all};
+use crate::ctl::session::Session;
+use crate::ctl::terminal::{output, table};
+use crate::ctl::{Exit, Global, Output, args, session};
+
+/// The time between two updates of `--watch`.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Clears a terminal.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("status")
+        .about("Print the state of each member.")
+        .after_help(
+            "Examples:\n  etcdctl status\n  etcdctl status --watch\n\
+             \n\
+             LAG is the number of entries that a member has not applied yet, compared with the others; STORE the \
+             length of all keys and values; FREE the space left on the disk with its data directory.",
+        )
+        .arg(args::switch(
+            "watch",
+            "Print it again every 2 seconds, until interrupted.",
+        ))
+}
+
+/// The state of a member.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MemberStatus {
+    name: String,
+    id: String,
+    #[serde(rename = "clientURL")]
+    client_url: String,
+    /// Why there is no more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(flatten)]
+    state: Option<State>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct State {
+    state: &'static str,
+    /// The name of the leader that it follows; empty without one.
+    leader: String,
+    version: String,
+    term: u64,
+    raft_index: u64,
+    lag: u64,
+    etcd_index: u64,
+    keys: u64,
+    store_bytes: u64,
+    disk_free_bytes: u64,
+    alarms: Vec<String>,
+    uptime: u64,
+}
+
+/// Print the state of each member.
+pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    let is_repeated = matches.get_flag("watch");
+    session::run(global, async |session| {
+        loop {
+            let text = describe(session).await?;
+            let clear = is_repeated && io::stdout().is_terminal();
+            output::print(&format!("{}{text}", if clear { CLEAR } else { "" }))?;
+            if !is_repeated {
+                return Ok(());
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    })
+}
+
+async fn describe(session: &Session) -> Result<String, Exit> {
+    let answered = ask_all(session).await?;
+    let indices = answered
+        .iter()
+        .filter_map(|one| Some(raft_index(&one.answer.as_ref().ok()?.metrics)));
+    let last = indices.max().unwrap_or(0);
+    let all: Vec<MemberStatus> = answered
+        .into_iter()
+        .map(|one| to_status(one, last))
+        .collect();
+    Ok(match session.output {
+        // Numbers and strings always have a JSON form.
+        Output::Json => format!("{}\n", serde_json::to_string(&all).unwrap_or_default()),
+        Output::Simple | Output::Extended => format_table(&all),
+    })
+}
+
+fn to_status(answered: Answered, last: u64) -> MemberStatus {
+    let Answered { member, answer } = answered;
+    let (state, error) = match answer {
+        Ok(report) => (Some(to_state(&report.metrics, last)), None),
+        Err(error) => (None, Some(error)),
+    };
+    MemberStatus {
+        name: member.name,
+        id: member.id,
+        client_url: member.client_urls.into_iter().next().unwrap_or_default(),
+        error,
+        state,
+    }
+}
+
+fn to_state(metrics: &Metrics, last: u64) -> State {
+    let whole = |name: &str| to_whole(metrics.number_or_0(name));
+    let is = |name: &str| metrics.number_or_0(name) > 0.0;
+    let now = metrics.number_or_0("oxetcd_clock_timestamp_seconds");
+    let alarms = metrics.all("oxetcd_alarm");
+    State {
+        state: match () {
+            () if is("etcd_server_is_leader") => "leader",
+            () if is("etcd_server_is_learner") => "learner",
+            () if is("etcd_server_has_leader") => "follower",
+            () => "no leader",
+        },
+        leader: metrics.label("oxetcd_leader_info", "leader"),
+        version: metrics.label("oxetcd_build_info", "version"),
+        term: whole("oxetcd_raft_term"),
+        raft_index: raft_index(metrics),
+        lag: last.saturating_sub(raft_index(metrics)),
+        etcd_index: whole("oxetcd_store_index"),
+        keys: whole("oxetcd_store_keys"),
+        store_bytes: whole("oxetcd_store_size_bytes"),
+        disk_free_bytes: whole("oxetcd_disk_free_bytes"),
+        alarms: alarms
+            .filter(|alarm| alarm.number > 0.0)
+            .map(|alarm| alarm.label("alarm").to_owned())
+            .collect(),
+        uptime: to_whole(now - metrics.number_or_0("process_start_time_seconds")),
+    }
+}
+
+fn raft_index(metrics: &Metrics) -> u64 {
+    to_whole(metrics.number_or_0("etcd_server_proposals_applied_total"))
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the conversion saturates"
+)]
+fn to_whole(number: f64) -> u64 {
+    number as u64
+}
+
+fn format_table(all: &[MemberStatus]) -> String {
+    let head = [
+        "NAME", "STATE", "TERM", "INDEX", "LAG", "STORE", "FREE", "ALARMS", "UPTIME", "VERSION",
+        "ID",
+    ];
+    let rows: Vec<[String; 11]> = all
+        .iter()
+        .map(|member| {
+            let Some(state) = &member.state else {
+                let mut row: [String; 11] = Default::default();
+                row[0].clone_from(&member.name);
+                row[1] = "no answer".to_owned();
+                row[10].clone_from(&member.id);
+                return row;
+            };
+            let alarms = match state.alarms.is_empty() {
+                true => "none".to_owned(),
+                false => state.alarms.join(","),
+            };
+            [
+                member.name.clone(),
+                state.state.to_owned(),
+                state.term.to_string(),
+                state.raft_index.to_string(),
+                state.lag.to_string(),
+                table::format_bytes(state.store_bytes),
+                table::format_bytes(state.disk_free_bytes),
+                alarms,
+                format_uptime(state.uptime),
+                state.version.clone(),
+                member.id.clone(),
+            ]
+        })
+        .collect();
+    let errors = all.iter().filter_map(|member| {
+        let error = member.error.as_ref()?;
+        Some(format!("{}: {error}\n", member.name))
+    });
+    table::aligned(head, &rows) + &errors.collect::<String>()
+}
+
+/// The two largest units, such as `3d4h`.
+fn format_uptime(seconds: u64) -> String {
+    let units = [(86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
+    let first = units.iter().position(|(unit, _)| seconds >= *unit);
+    let mut rest = seconds;
+    let mut text = String::new();
+    for (unit, letter) in units.iter().skip(first.unwrap_or(3)).take(2) {
+        text.push_str(&format!("{}{letter}", rest / unit));
+        rest %= unit;
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_uptime_has_two_units() {
+        for (seconds, text) in [
+            (0, "0s"),
+            (59, "59s"),
+            (61, "1m1s"),
+            (3600, "1h0m"),
+            (273_900, "3d4h"),
+        ] {
+            assert_eq!(format_uptime(seconds), text);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! `etcdctl hook check` and `etcdctl hook run --once`: what the hooks would do, without doing it.
+
+use std::path::Path;
+
+use super::hook_service::print_line;
+use crate::ctl::session::{self, Session};
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, Global};
+use crate::hook::{HookDirectory, HookPlan, preview};
+
+/// Check the files of these hooks, and render their templates from the keys if a member can be reached.
+///
+/// # Errors
+///
+/// The errors of all hooks.
+pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) -> Result<(), Exit> {
+    let mut errors = Vec::new();
+    let mut plans = Vec::new();
+    for name in names {
+        match HookPlan::read(hooks, name, Path::new("")) {
+            Ok(plan) => {
+                if let Err(missing) = plan.spec().check() {
+                    print_line(Some(name), &format!("warning: {missing}"));
+                }
+                if let HookPlan::State(plan) = plan
+                    && plan.has_templates()
+                {
+                    plans.push(plan);
+                }
+            }
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    if !plans.is_empty() {
+        run(async || {
+            let skip = |reason: &str| {
+                print_line(None, &format!("warning: templates not rendered: {reason}"));
+            };
+            let client = match Session::open(global).await {
+                Ok(session) => session.client,
+                Err(exit) => {
+                    skip(&exit.message);
+                    return Ok(());
+                }
+            };
+            for plan in &plans {
+                match preview(plan, &client).await {
+                    Ok(Ok(_)) => {}
+                    Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
+                    Err(error) => skip(&error.to_string()),
+                }
+            }
+            Ok(())
+        })?;
+    }
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::plain(1, errors.join("\n")))
+    }
+}
+
+/// Print how the files of these hooks would change.
+///
+/// # Errors
+///
+/// A file of a hook was refused, a template cannot be rendered, or no member can be reached.
+pub(crate) fn print_differences(
+    global: &Global,
+    hooks: &HookDirectory,
+    names: &[String],
+) -> Result<(), Exit> {
+    let mut plans = Vec::new();
+    for name in names {
+        let plan = HookPlan::read(hooks, name, Path::new(""));
+        match plan.map_err(|error| Exit::plain(1, error.to_string()))? {
+            HookPlan::State(plan) if plan.has_templates() => plans.push(plan),
+            HookPlan::State(_) | HookPlan::Events(_) => {
+                print_line(Some(name), "has no templates; there is nothing to show");
+            }
+        }
+    }
+    if plans.is_empty() {
+        return Ok(());
+    }
+    run(async || {
+        let client = Session::open(global).await?.client;
+        for plan in &plans {
+            let files = preview(plan, &client).await?;
+            let files =
+                files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
+            for file in files {
+                if file.diff.is_empty() {
+                    print_line(
+                        Some(&plan.name),
+                        &format!("{} is up to date", file.path.display()),
+                    );
+                }
+                output::print(&file.diff)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+fn run(work: impl AsyncFnOnce() -> Result<(), Exit>) -> Result<(), Exit> {
+    let runtime = session::runtime()?;
+    let outcome = runtime.block_on(work());
+    runtime.shutdown_timeout(std::time::Duration::ZERO);
+    outcome
+}

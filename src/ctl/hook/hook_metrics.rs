@@ -1,0 +1,125 @@
+//! `etcdctl hook metrics`: the status of the hooks for Prometheus.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+
+use super::hook_status;
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, replaced};
+use crate::hook::status::{self, HookStatus, Statuses};
+use crate::metrics::{Format, HOOK_TABLE, Sample};
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("metrics")
+        .about("Print the status of the hooks of this host as metrics for Prometheus.")
+        .long_about(
+            "Print the status of the hooks of this host as metrics for Prometheus, or write them to a file for the \
+             textfile collector of its node exporter.",
+        )
+        .after_help("Example: etcdctl hook metrics /var/lib/prometheus/node-exporter/etcd-hooks.prom")
+        .arg(
+            Arg::new("file")
+                .value_name("FILE")
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::FilePath)
+                .help("File to replace (default: print to stdout)."),
+        )
+}
+
+/// Print or write the metrics of the hooks in a state directory.
+pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
+    let text = encode(&hook_status::read(directory)?, status::now());
+    let Some(file) = matches.get_one::<PathBuf>("file") else {
+        return Ok(output::print(&text)?);
+    };
+    replace(file, &text)
+        .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))
+}
+
+/// Replace the file at once: the collector never reads a part of it.
+fn replace(file: &Path, text: &str) -> io::Result<()> {
+    let file = replaced::find(file)?;
+    let mut beside = file.as_os_str().to_owned();
+    // The collector reads only names that end with `.prom`.
+    beside.push(".new");
+    fs::write(&beside, text)?;
+    fs::rename(&beside, file)
+}
+
+fn encode(hooks: &Statuses, now: u64) -> String {
+    let mut sample = Sample::of(HOOK_TABLE);
+    for (name, hook) in hooks {
+        for (metric, value) in values(hook, now) {
+            sample.set_for(metric, [name], value);
+        }
+    }
+    sample.encode(Format::Prometheus)
+}
+
+fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 7] {
+    let running = hook.running_since.filter(|_| hook.process.is_some());
+    [
+        ("oxetcd_hook_up", hook.process.is_some().into()),
+        ("oxetcd_hook_failing", hook.failing.is_some().into()),
+        (
+            "oxetcd_hook_running_seconds",
+            running.map_or(0, |since| now.saturating_sub(since)),
+        ),
+        ("oxetcd_hook_index", hook.index.unwrap_or(0)),
+        (
+            "oxetcd_hook_last_success_timestamp_seconds",
+            hook.succeeded_at.unwrap_or(0),
+        ),
+        ("oxetcd_hook_successes_total", hook.successes),
+        ("oxetcd_hook_failures_total", hook.failures),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_hook_has_all_metrics() {
+        let hook = HookStatus {
+            index: Some(7),
+            running_since: Some(60),
+            successes: 2,
+            succeeded_at: Some(50),
+            process: Some((1, 1)),
+            ..HookStatus::default()
+        };
+        let ended = HookStatus {
+            process: None,
+            ..hook.clone()
+        };
+        let hooks = Statuses::from([(String::from("a"), hook), (String::from("b"), ended)]);
+        let text = encode(&hooks, 100);
+        for line in [
+            "oxetcd_hook_up{hook=\"a\"} 1\noxetcd_hook_up{hook=\"b\"} 0\n",
+            "oxetcd_hook_running_seconds{hook=\"a\"} 40\noxetcd_hook_running_seconds{hook=\"b\"} 0\n",
+            "# TYPE oxetcd_hook_successes_total counter\noxetcd_hook_successes_total{hook=\"a\"} 2\n",
+            "oxetcd_hook_last_success_timestamp_seconds{hook=\"a\"} 50\n",
+        ] {
+            assert!(text.contains(line), "{line}\n{text}");
+        }
+        for metric in HOOK_TABLE {
+            assert!(text.contains(&format!("\n{}{{", metric.name)), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_file_is_replaced() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("hooks.prom");
+        for text in ["first", "second"] {
+            replace(&file, text).expect("written");
+            assert_eq!(fs::read_to_string(&file).expect("there"), text);
+        }
+        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1);
+    }
+}

@@ -1,0 +1,102 @@
+//! `etcdctl hook new`: a commented file to start from.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, Global, args};
+
+/// The text of a new file; `NAME` stands for the name of the hook.
+const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
+#
+#   etcdctl hook check NAME         renders the template from the present keys, and reports errors
+#   etcdctl hook run --once NAME    shows how the file would change
+#   systemctl enable --now etcd-hooks
+#
+# All keys of this file: man etcd-hooks
+
+# The key to watch, with all keys below it.
+key: /services
+
+templates:
+  - dest: /etc/NAME.conf
+    # Or `source: NAME.conf.j2`, a file beside this one.
+    inline: |
+      # Written by etcd's hook NAME; changes are overwritten.
+      {%- for service in ls('/services') if service.value is address %}
+      server {{ service.value }}
+      {%- else %}
+      # no service
+      {%- endfor %}
+    mode: "0644"
+    # Runs before the file is replaced; if it fails, the old one is kept.
+    # check: [/usr/sbin/NAME, --check, "{{path}}"]
+
+# Runs once after the file has changed. A failure is tried again until it succeeds.
+# command: [systemctl, reload, NAME.service]
+
+# Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
+wait: {min: 1, max: 10}
+
+# To run a command for each change instead, remove `templates` and `wait`; the change is in its environment:
+# command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
+"#;
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("new")
+        .about("Write a commented file for a new hook.")
+        .after_help("Example: etcdctl hook new proxy")
+        .args([
+            Arg::new("name")
+                .value_name("NAME")
+                .required(true)
+                .help("Name of the hook."),
+            args::switch("print", "Print the file instead of writing it."),
+        ])
+}
+
+/// Write the file of a new hook in this directory.
+pub(crate) fn run(global: &Global, matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
+    let name = args::text(matches, "name").unwrap_or_default();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        || !name.bytes().all(is_allowed)
+    {
+        let message =
+            format!("hook new: {name:?} is not a valid name, expected letters, digits, -, _ and .");
+        return Err(Exit::usage(message));
+    }
+    let text = TEXT.replace("NAME", name);
+    if matches.get_flag("print") {
+        return Ok(output::print(&text)?);
+    }
+    let path = directory.join(format!("{name}.yaml"));
+    let failed = |error| Exit::usage(format!("cannot write {}: {error}", path.display()));
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o644)
+        .open(&path)
+        .map_err(failed)?;
+    file.write_all(text.as_bytes()).map_err(failed)?;
+    let json = json!({ "file": path });
+    let text = format!("{}\n", path.display());
+    Ok(global.output.print_result(&text, &json)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_new_file_is_valid() {
+        let hook = crate::hook::parse(&TEXT.replace("NAME", "proxy")).expect("it is valid");
+        assert!(hook.is_by_state());
+    }
+}

@@ -1,0 +1,96 @@
+//! Running watches with commands until a signal: what `exec-watch` and `hook run` share.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::LocalSet;
+
+use crate::client::Client;
+use crate::ctl::session::{self, Session};
+use crate::ctl::{Exit, Global};
+use crate::hook::{RunError, Shutdown};
+
+/// The delay before the members are tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// What to do if no member can be reached at start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectRetry {
+    /// Fail.
+    Never,
+    /// Retry until one can be reached.
+    UntilReached,
+}
+
+/// Connect to the cluster, and do `work` until it ends with an exit code.
+///
+/// # Errors
+///
+/// No runtime or signal handlers; no member reachable with [`ConnectRetry::Never`]; the error of `work`.
+pub(crate) fn serve<W>(global: &Global, retry: ConnectRetry, work: W) -> Result<(), Exit>
+where
+    W: AsyncFnOnce(Arc<Client>, &Shutdown) -> Result<u8, Exit>,
+{
+    let runtime = session::runtime()?;
+    let outcome = LocalSet::new().block_on(&runtime, async {
+        let shutdown = Shutdown::listen()
+            .map_err(|error| Exit::usage(format!("cannot install signal handlers: {error}")))?;
+        match connect(global, retry, &shutdown).await? {
+            Some(client) => work(client, &shutdown).await,
+            None => Ok(0),
+        }
+    });
+    runtime.shutdown_timeout(Duration::ZERO);
+    match outcome? {
+        0 => Ok(()),
+        code => Err(Exit::plain(code, "")),
+    }
+}
+
+/// A client of the cluster; none if a signal came first.
+async fn connect(
+    global: &Global,
+    retry: ConnectRetry,
+    shutdown: &Shutdown,
+) -> Result<Option<Arc<Client>>, Exit> {
+    let connecting = async {
+        let mut printed = false;
+        loop {
+            match Session::open(global).await {
+                Ok(session) => return Ok(session.client),
+                Err(exit) if retry == ConnectRetry::Never => return Err(exit),
+                Err(exit) => {
+                    if !std::mem::replace(&mut printed, true) {
+                        print_line(
+                            None,
+                            &format!("{}; retrying", exit.message.replace('\n', "; ")),
+                        );
+                    }
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        client = connecting => client.map(Some),
+        () = shutdown.requested() => Ok(None),
+    }
+}
+
+/// Print a line for people to stderr.
+pub(crate) fn print_line(hook: Option<&str>, text: &str) {
+    let hook = hook.map(|name| format!("{name}: ")).unwrap_or_default();
+    // Fails only if stderr is closed.
+    let _ = writeln!(std::io::stderr(), "etcdctl: {hook}{text}");
+}
+
+/// The exit for a watch that failed.
+pub(crate) fn to_exit(error: &RunError) -> Exit {
+    match error {
+        RunError::Cluster(error) => Exit::from(error.clone()),
+        RunError::State(_) | RunError::Lost(_) | RunError::Signal(_) => {
+            Exit::usage(error.to_string())
+        }
+    }
+}

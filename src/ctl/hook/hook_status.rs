@@ -1,0 +1,77 @@
+//! `etcdctl hook status`.
+
+use std::path::Path;
+
+use clap::Command;
+use serde_json::json;
+
+use crate::ctl::terminal::{output, table};
+use crate::ctl::{Exit, Global, Output};
+use crate::hook::status::{self, HookStatus, Statuses};
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("status")
+        .about("Show what the hooks of this host do, and why some fail.")
+        .long_about(
+            "Show what the hooks of this host do, and why some fail. The first line is the one of systemctl status. \
+             With -o json the times are in seconds since 1970.",
+        )
+        .after_help("Example: etcdctl hook status -o json")
+}
+
+/// Print the statuses in a state directory.
+pub(crate) fn run(global: &Global, directory: &Path) -> Result<(), Exit> {
+    let hooks = read(directory)?;
+    let now = status::now();
+    let text = match global.output {
+        Output::Json => to_json(&hooks, now),
+        Output::Simple | Output::Extended => to_table(&hooks, now),
+    };
+    Ok(output::print(&text)?)
+}
+
+/// The statuses in a state directory.
+pub(crate) fn read(directory: &Path) -> Result<Statuses, Exit> {
+    status::read_all(directory).map_err(|error| {
+        let path = directory.display();
+        Exit::usage(format!(
+            "cannot read {path}: {error} (have the hooks run on this host?)"
+        ))
+    })
+}
+
+fn to_table(hooks: &Statuses, now: u64) -> String {
+    if hooks.is_empty() {
+        return String::from("no hook has run\n");
+    }
+    let row = |(name, hook): (&String, &HookStatus)| {
+        let index = hook
+            .index
+            .map_or_else(|| String::from("-"), |index| index.to_string());
+        let condition = String::from(hook.condition().name());
+        [
+            name.clone(),
+            hook.key.clone(),
+            index,
+            condition,
+            hook.detail(now),
+        ]
+    };
+    let rows: Vec<_> = hooks.iter().map(row).collect();
+    let table = table::aligned(["NAME", "KEY", "INDEX", "STATUS", "DETAIL"], &rows);
+    format!("{}\n\n{table}", status::summarize(hooks, now))
+}
+
+fn to_json(hooks: &Statuses, now: u64) -> String {
+    let hooks_json: serde_json::Map<_, _> = hooks
+        .iter()
+        .map(|(name, hook)| {
+            let mut value = json!(hook);
+            value["status"] = json!(hook.condition().name());
+            (name.clone(), value)
+        })
+        .collect();
+    let all = json!({ "summary": status::summarize(hooks, now), "hooks": hooks_json });
+    format!("{all}\n")
+}

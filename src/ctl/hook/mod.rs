@@ -1,0 +1,318 @@
+//! `etcdctl hook`: check, list and run the hooks of a host.
+
+pub(super) mod exec_watch;
+pub(super) mod hook_check;
+pub(super) mod hook_convert;
+pub(super) mod hook_metrics;
+pub(super) mod hook_new;
+pub(super) mod hook_service;
+pub(super) mod hook_status;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use serde_json::json;
+
+use super::terminal::table;
+use super::{Exit, Global, args};
+use crate::hook::{HookDirectory, HookKind, HookSet, KEYS, KeyDoc, TEMPLATE_KEYS, run_hooks};
+use hook_service::{ConnectRetry, print_line, serve, to_exit};
+
+/// The directory of hooks.
+pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
+
+/// The directory of state files, unless systemd sets `STATE_DIRECTORY`.
+pub(super) const STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
+
+/// The width of the names of keys with their values; a longer one has a line of its own.
+const NAME_WIDTH: usize = 26;
+
+/// The width of the descriptions of keys, so that their lines fit a terminal of 80 columns.
+const HELP_WIDTH: usize = 50;
+
+/// The description of a hook's file, from the schema.
+pub(super) fn describe_file() -> String {
+    let describe = |keys: &[KeyDoc], kind: HookKind| -> String {
+        keys.iter()
+            .filter(|key| key.of == kind)
+            .map(describe_key)
+            .collect()
+    };
+    format!(
+        "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
+         example):\n\n{}\nThe command runs for each change, with the same environment variables as one of \
+         exec-watch:\n\n{}\nOr the hook renders files from the keys, and runs its command once if one has \
+         changed:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
+         writable by root only.",
+        describe(&KEYS, HookKind::Any),
+        describe(&KEYS, HookKind::Events),
+        describe(&KEYS, HookKind::State),
+        describe(&TEMPLATE_KEYS, HookKind::State),
+    )
+}
+
+fn describe_key(key: &KeyDoc) -> String {
+    let mut lines = String::new();
+    let mut first = format!("{}: {}", key.name, key.value);
+    if first.len() > NAME_WIDTH {
+        lines.push_str(&format!("  {first}\n"));
+        first.clear();
+    }
+    for line in wrap(key.help) {
+        lines.push_str(&format!("  {first:NAME_WIDTH$} {line}\n"));
+        first.clear();
+    }
+    lines
+}
+
+/// The lines of a text of at most [`HELP_WIDTH`] characters. clap wraps it too, but without indentation.
+fn wrap(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= HELP_WIDTH => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            Some(_) | None => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+/// The command line.
+pub(super) fn command() -> Command {
+    let directory = directory_option();
+    let names = Arg::new("name").value_name("NAME").num_args(0..);
+    let about = "Run commands and keep files of this host up to date when keys change.";
+    Command::new("hook")
+        .about(about)
+        .long_about(format!("{about}\n\n{}", describe_file()))
+        .after_help("Example: etcdctl hook check && etcdctl hook run --all")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(
+            Command::new("check")
+                .about("Check hooks, render their templates from the present keys, and print their errors.")
+                .after_help("Example: etcdctl hook check proxy")
+                .args([
+                    directory.clone(),
+                    names.clone().help("Hooks to check (default: all)."),
+                ]),
+        )
+        .subcommand(
+            Command::new("list")
+                .about("List the hooks with their keys and commands.")
+                .after_help("Example: etcdctl hook list")
+                .arg(directory.clone()),
+        )
+        .subcommand(hook_new::command().arg(directory.clone()))
+        .subcommand(hook_convert::command())
+        .subcommand(
+            Command::new("run")
+                .about("Watch the keys and run the commands until SIGINT or SIGTERM.")
+                .long_about(format!(
+                    "Watch the keys and run the commands until SIGINT or SIGTERM.\n\n{}",
+                    describe_file()
+                ))
+                .after_help("Example: etcdctl hook run --all")
+                .args([
+                    directory,
+                    names.help("Hooks to run."),
+                    args::switch("all", "Run all hooks; invalid ones are reported and skipped."),
+                    args::switch(
+                        "once",
+                        "Only print what the templates would change in their files, and exit.",
+                    ),
+                    state_option(),
+                ]),
+        )
+        .subcommand(hook_status::command().arg(state_option()))
+        .subcommand(hook_metrics::command().arg(state_option()))
+}
+
+fn directory_option() -> Arg {
+    Arg::new("dir")
+        .long("dir")
+        .value_name("DIRECTORY")
+        .default_value(DIRECTORY)
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::DirPath)
+        .help("Directory of the hooks.")
+}
+
+fn state_option() -> Arg {
+    Arg::new("state-dir")
+        .long("state-dir")
+        .value_name("DIRECTORY")
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::DirPath)
+        .help(format!(
+            "Directory of the state files, which record what was handled (default: $STATE_DIRECTORY, or \
+             {STATE_DIRECTORY})."
+        ))
+}
+
+/// Execute one of the subcommands.
+pub(super) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    match matches.subcommand() {
+        Some(("check", matches)) => {
+            let hooks = open_directory(matches)?;
+            hook_check::check(global, &hooks, &names_or_all(&hooks, matches)?)
+        }
+        Some(("convert", matches)) => hook_convert::run(matches),
+        Some(("list", matches)) => list(global, matches),
+        Some(("metrics", matches)) => hook_metrics::run(matches, &state_directory(matches)),
+        Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
+        Some(("run", matches)) if matches.get_flag("once") => {
+            let hooks = open_directory(matches)?;
+            hook_check::print_differences(global, &hooks, &names_or_all(&hooks, matches)?)
+        }
+        Some(("run", matches)) => run_until_stopped(global, matches),
+        Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
+        _ => Err(Exit::usage(
+            "hook: expected check, convert, list, metrics, new, run or status",
+        )),
+    }
+}
+
+fn directory(matches: &ArgMatches) -> &Path {
+    let directory = matches.get_one::<PathBuf>("dir");
+    directory.map_or(Path::new(DIRECTORY), PathBuf::as_path)
+}
+
+fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
+    HookDirectory::open(directory(matches)).map_err(|error| Exit::plain(1, error.to_string()))
+}
+
+/// The names that were given, or none; each must exist.
+fn given_names<'a>(
+    hooks: &HookDirectory,
+    matches: &'a ArgMatches,
+) -> Result<Vec<&'a String>, Exit> {
+    let names: Vec<&String> = matches.get_many("name").into_iter().flatten().collect();
+    match names.iter().find(|name| !hooks.names().contains(name)) {
+        Some(name) => Err(Exit::usage(format!("hook {name} not found"))),
+        None => Ok(names),
+    }
+}
+
+/// The names that were given; without any, those of all hooks.
+fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<String>, Exit> {
+    let names = given_names(hooks, matches)?;
+    if names.is_empty() {
+        return Ok(hooks.names().to_vec());
+    }
+    Ok(names.into_iter().cloned().collect())
+}
+
+fn list(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    let hooks = open_directory(matches)?;
+    let rows: Vec<[String; 3]> = hooks
+        .names()
+        .iter()
+        .map(|name| match hooks.read(name) {
+            Ok(hook) => [name.clone(), hook.subject(), hook.command_line()],
+            Err(error) => {
+                let error = error.to_string();
+                let first = error.lines().next().unwrap_or_default();
+                [name.clone(), String::from("-"), String::from(first)]
+            }
+        })
+        .collect();
+    let json = rows
+        .iter()
+        .map(|[name, key, command]| json!({ "name": name, "key": key, "command": command }));
+    let text = table::aligned(["NAME", "KEY", "COMMAND"], &rows);
+    Ok(global.output.print_result(&text, &json.collect())?)
+}
+
+fn run_until_stopped(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    let hooks = open_directory(matches)?;
+    let names = given_names(&hooks, matches)?;
+    let all = matches.get_flag("all");
+    if all != names.is_empty() {
+        return Err(Exit::usage("hook run: expected names of hooks, or --all"));
+    }
+    let state = state_directory(matches);
+    std::fs::create_dir_all(&state)
+        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
+    let set = HookSet {
+        directory: directory(matches).to_owned(),
+        names: (!all).then(|| names.into_iter().cloned().collect()),
+        state,
+    };
+    let mut errors = Vec::new();
+    let loaded = set.load(|error| errors.push(error.to_string()));
+    if !all && !errors.is_empty() {
+        return Err(Exit::plain(1, errors.join("\n")));
+    }
+    errors.iter().for_each(|error| print_line(None, error));
+    let Some(loaded) = loaded.filter(|loaded| !loaded.is_empty()) else {
+        return Err(Exit::usage("no hook to run"));
+    };
+    serve(
+        global,
+        ConnectRetry::UntilReached,
+        async |client, shutdown| {
+            let ended = run_hooks(set, loaded, client, shutdown, print_line).await;
+            ended.map(|()| 0).map_err(|error| to_exit(&error))
+        },
+    )
+}
+
+fn state_directory(matches: &ArgMatches) -> PathBuf {
+    let of_systemd = || {
+        let all = std::env::var("STATE_DIRECTORY").ok()?;
+        let first = all.split(':').next().filter(|first| !first.is_empty());
+        first.map(PathBuf::from)
+    };
+    let given = matches.get_one::<PathBuf>("state-dir").cloned();
+    given
+        .or_else(of_systemd)
+        .unwrap_or_else(|| PathBuf::from(STATE_DIRECTORY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hook::parse;
+
+    /// A file with these keys and the values that the help shows.
+    fn file(wanted: impl Fn(&KeyDoc) -> bool) -> String {
+        let keys = KEYS.iter().filter(|key| wanted(key));
+        keys.map(|key| format!("{}: {}\n", key.name, key.value))
+            .collect()
+    }
+
+    #[test]
+    fn the_help_shows_every_key_with_a_valid_value_and_the_real_default() {
+        for kind in [HookKind::Events, HookKind::State] {
+            let is_of = |key: &KeyDoc| [HookKind::Any, kind].contains(&key.of);
+            assert!(parse(&file(is_of)).is_ok(), "{kind:?}");
+            // Without another key of its own kind the hook would not be one by state.
+            let is_needed = |key: &KeyDoc| matches!(key.name, "key" | "command" | "templates");
+            let required = file(|key| is_of(key) && is_needed(key));
+            let with_defaults = |key: &KeyDoc| {
+                is_of(key) && (key.is_default && key.name != "recursive" || is_needed(key))
+            };
+            let (with_defaults, required) = (parse(&file(with_defaults)), parse(&required));
+            let timeout = |text: &str| text.replace("timeout: Some(300s)", "timeout: None");
+            assert_eq!(
+                timeout(&format!("{with_defaults:?}")),
+                format!("{required:?}")
+            );
+        }
+        let keys = || KEYS.iter().chain(&TEMPLATE_KEYS);
+        let help = describe_file();
+        let words: Vec<&str> = help.split_whitespace().collect();
+        let words = words.join(" ");
+        assert!(keys().all(|key| wrap(key.help).iter().all(|line| words.contains(line))));
+        assert!(
+            help.lines()
+                .filter(|line| line.starts_with("  "))
+                .all(|line| line.len() <= 80)
+        );
+        assert!(keys().all(|key| key.help.ends_with('.')));
+    }
+}

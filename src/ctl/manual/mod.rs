@@ -1,0 +1,5 @@
+//! Generated man pages and shell completions.
+
+pub(super) mod completion;
+pub(super) mod man;
+pub(super) mod man_files;

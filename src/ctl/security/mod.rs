@@ -1,0 +1,8 @@
+//! Commands for users, roles, certificates and secrets.
+
+pub(super) mod auth;
+pub(super) mod certificates;
+pub(super) mod role;
+pub(super) mod secret;
+pub(super) mod tls;
+pub(super) mod user;

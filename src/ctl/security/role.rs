@@ -1,0 +1,157 @@
+//! `etcdctl role`: the roles of access control.
+
+use clap::{ArgMatches, Command};
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use crate::client::clean_key_with_slash;
+use crate::ctl::session::Session;
+use crate::ctl::{Exit, Global, args, session};
+
+#[derive(Deserialize)]
+struct Role {
+    role: String,
+    #[serde(default)]
+    permissions: Permissions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Permissions {
+    kv: Patterns,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Patterns {
+    read: Option<Vec<String>>,
+    write: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Roles {
+    roles: Option<Vec<Role>>,
+}
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    let verb = |verb: &'static str, about: &'static str, example: &'static str| {
+        Command::new(verb)
+            .about(about)
+            .after_help(format!("Example: etcdctl role {example}"))
+    };
+    let change = |command: Command| {
+        command.args([
+            name("ROLE", "Name of the role."),
+            args::option(
+                "path",
+                "PATH",
+                "Key, or prefix of keys if it ends with *, such as /web/*.",
+            ),
+            args::switch("read", "Permission to read."),
+            args::switch("write", "Permission to write."),
+            args::switch("readwrite", "Permission to read and write.").alias("rw"),
+        ])
+    };
+    Command::new("role")
+        .about("Manage the roles of access control.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl role grant web --path '/web/*' --readwrite")
+        .subcommands([
+            verb("add", "Create a role without permissions.", "add web")
+                .arg(name("ROLE", "Name of the role.")),
+            verb("get", "Print a role with its permissions.", "get web")
+                .arg(name("ROLE", "Name of the role.")),
+            verb("list", "List all roles.", "list"),
+            verb("remove", "Remove a role.", "remove web").arg(name("ROLE", "Name of the role.")),
+            change(verb(
+                "grant",
+                "Grant a permission to a role.",
+                "grant web --path '/web/*' --readwrite",
+            )),
+            change(verb(
+                "revoke",
+                "Revoke a permission from a role.",
+                "revoke web --path '/web/*' --write",
+            )),
+        ])
+}
+
+/// Manage roles.
+pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let Some((verb, matches)) = matches.subcommand() else {
+            return Err(Exit::usage("role: expected a command"));
+        };
+        let name = read_name(matches);
+        let path = path("roles", name);
+        match verb {
+            "add" => {
+                if send(session, Method::GET, &path, None).await?.is_success() {
+                    return Err(fail(format!("Role {name} already exists")));
+                }
+                let role = json!({"role": name});
+                expect(&send(session, Method::PUT, &path, Some(role)).await?)?;
+                print_done(session, &format!("Role {name} created"))
+            }
+            "get" => {
+                let answer = send(session, Method::GET, &path, None).await?;
+                print_answer(session, &answer, &format_role(&parse(&answer)?))
+            }
+            "list" => {
+                let answer = send(session, Method::GET, "roles", None).await?;
+                let all: Roles = parse(&answer)?;
+                let roles = all.roles.unwrap_or_default();
+                let lines = roles.iter().map(|role| format!("{}\n", role.role));
+                print_answer(session, &answer, &lines.collect::<String>())
+            }
+            "remove" => {
+                expect(&send(session, Method::DELETE, &path, None).await?)?;
+                print_done(session, &format!("Role {name} removed"))
+            }
+            verb => change(session, verb, (name, &path), matches).await,
+        }
+    })
+}
+
+/// Grant or revoke a permission.
+async fn change(
+    session: &Session,
+    verb: &str,
+    (name, path): (&str, &str),
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
+    let pattern = args::text(matches, "path").filter(|pattern| !pattern.is_empty());
+    let pattern = pattern.ok_or_else(|| fail("No path specified; please use `-path`"))?;
+    // No key has another form, so such a pattern would match none.
+    let clean = clean_key_with_slash(pattern);
+    if verb == "grant" && pattern != clean {
+        let why = format!("Not canonical path; please use `-path={clean}`");
+        return Err(fail(why));
+    }
+    let flags = ["read", "write", "readwrite"].map(|flag| matches.get_flag(flag));
+    let permissions: Value = match flags {
+        [true, false, false] => json!({"read": [pattern]}),
+        [false, true, false] => json!({"write": [pattern]}),
+        [false, false, true] => json!({"read": [pattern], "write": [pattern]}),
+        _ => {
+            let why = "Please specify exactly one of -read, -write or -readwrite";
+            return Err(fail(why));
+        }
+    };
+    let change = json!({"role": name, verb: {"kv": permissions}});
+    expect(&send(session, Method::PUT, path, Some(change)).await?)?;
+    print_done(session, &format!("Role {name} updated"))
+}
+
+fn format_role(role: &Role) -> String {
+    let lines = |patterns: &Option<Vec<String>>| -> String {
+        let patterns = patterns.iter().flatten();
+        patterns.map(|pattern| format!("\t{pattern}\n")).collect()
+    };
+    let kv = &role.permissions.kv;
+    let (read, write) = (lines(&kv.read), lines(&kv.write));
+    format!("Role: {}\nKV Read:\n{read}KV Write:\n{write}", role.role)
+}

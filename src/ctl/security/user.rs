@@ -1,0 +1,148 @@
+//! `etcdctl user`: the users of access control.
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use crate::ctl::session::Session;
+use crate::ctl::terminal::password;
+use crate::ctl::{Exit, Global, session};
+
+#[derive(Deserialize)]
+struct User {
+    user: String,
+    #[serde(default)]
+    roles: Vec<Role>,
+}
+
+#[derive(Deserialize)]
+struct Role {
+    role: String,
+}
+
+#[derive(Deserialize)]
+struct Users {
+    users: Option<Vec<User>>,
+}
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    let user = || name("USER", "Name of the user.");
+    let roles = || {
+        Arg::new("roles")
+            .long("roles")
+            .action(ArgAction::Append)
+            .value_delimiter(',')
+            .value_name("ROLE,...")
+            .required(true)
+            .help("Names of roles, comma-separated.")
+    };
+    let verb = |name: &'static str, about: &'static str, example: &'static str| {
+        Command::new(name)
+            .about(about)
+            .after_help(format!("Example: etcdctl user {example}"))
+    };
+    Command::new("user")
+        .about("Manage the users of access control.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl user add root")
+        .subcommands([
+            verb("add", "Create a user; asks for the password.", "add alice").arg(name(
+                "USER[:PASSWORD]",
+                "Name of the user, and the password.",
+            )),
+            verb("get", "Print a user with the roles.", "get alice").arg(user()),
+            verb("list", "List all users.", "list"),
+            verb("remove", "Remove a user.", "remove alice").arg(user()),
+            verb(
+                "grant",
+                "Grant roles to a user.",
+                "grant alice --roles web,db",
+            )
+            .args([user(), roles()]),
+            verb(
+                "revoke",
+                "Revoke roles from a user.",
+                "revoke alice --roles db",
+            )
+            .args([user(), roles()]),
+            verb(
+                "passwd",
+                "Change the password of a user; asks for it.",
+                "passwd alice",
+            )
+            .arg(user()),
+        ])
+}
+
+/// Manage users.
+pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let Some((verb, matches)) = matches.subcommand() else {
+            return Err(Exit::usage("user: expected a command"));
+        };
+        let name = read_name(matches);
+        let path = path("users", name);
+        match verb {
+            "add" => add(session, name).await,
+            "list" => list(session).await,
+            "get" => {
+                let answer = send(session, Method::GET, &path, None).await?;
+                let User { user, roles } = parse(&answer)?;
+                let roles: Vec<&str> = roles.iter().map(|role| role.role.as_str()).collect();
+                let roles = roles.join(" ");
+                let text = format!("User: {user}\nRoles: {roles}\n");
+                print_answer(session, &answer, &text)
+            }
+            "remove" => {
+                expect(&send(session, Method::DELETE, &path, None).await?)?;
+                print_done(session, &format!("User {name} removed"))
+            }
+            "passwd" => {
+                expect(&send(session, Method::GET, &path, None).await?)?;
+                let password = password::ask("New password: ")?;
+                let change = json!({"user": name, "password": password});
+                expect(&send(session, Method::PUT, &path, Some(change)).await?)?;
+                print_done(session, "Password updated")
+            }
+            verb => {
+                let roles = matches.get_many::<String>("roles");
+                let roles: Vec<&String> = roles.into_iter().flatten().collect();
+                let change = json!({"user": name, verb: roles});
+                expect(&send(session, Method::PUT, &path, Some(change)).await?)?;
+                print_done(session, &format!("User {name} updated"))
+            }
+        }
+    })
+}
+
+async fn add(session: &Session, given: &str) -> Result<(), Exit> {
+    let (name, password) = match given.split_once(':') {
+        Some((name, password)) => (name, Some(password.to_owned())),
+        None => (given, None),
+    };
+    if name.is_empty() {
+        return Err(fail("No user name before the colon"));
+    }
+    let path = path("users", name);
+    if send(session, Method::GET, &path, None).await?.is_success() {
+        return Err(fail(format!("User {name} already exists")));
+    }
+    let password = match password {
+        Some(password) => password,
+        None => password::ask("New password: ")?,
+    };
+    let user = json!({"user": name, "password": password});
+    expect(&send(session, Method::PUT, &path, Some(user)).await?)?;
+    print_done(session, &format!("User {name} created"))
+}
+
+async fn list(session: &Session) -> Result<(), Exit> {
+    let answer = send(session, Method::GET, "users", None).await?;
+    let all: Users = parse(&answer)?;
+    let users = all.users.unwrap_or_default();
+    let lines = users.iter().map(|user| format!("{}\n", user.user));
+    print_answer(session, &answer, &lines.collect::<String>())
+}

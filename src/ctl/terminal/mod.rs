@@ -1,0 +1,7 @@
+//! Terminal input and output.
+
+pub(super) mod output;
+pub(super) mod password;
+pub(super) mod progress;
+pub(super) mod table;
+pub(super) mod unreachable;

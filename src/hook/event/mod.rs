@@ -1,0 +1,8 @@
+//! Event hooks: one command for each change.
+
+pub(super) mod ledger;
+pub(super) mod queue;
+pub(super) mod relist;
+pub(super) mod run;
+pub(super) mod saver;
+pub(super) mod state;

@@ -1,0 +1,168 @@
+//! The peer port's pages for operators: this member's name and addresses, and the administration of members and
+//! settings.
+
+pub mod peer;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use hyper::Method;
+
+use super::ops::status;
+use super::reply::{self, Reply};
+use super::v2::json;
+use super::{Pages, Port};
+use crate::cluster::{Member, MemberId, Refusal};
+use crate::membership::api::PeerPage;
+
+/// Answer a request for a page of the peer port, with the body of a `PUT`.
+pub(super) async fn answer(
+    pages: &Pages,
+    port: &Port,
+    page: PeerPage<'_>,
+    method: &Method,
+    body: Bytes,
+) -> Reply {
+    match page {
+        PeerPage::Name => name(pages),
+        PeerPage::Version => version(),
+        PeerPage::VersionCheck(version) => version_check(version),
+        PeerPage::ClientUrl => client_url(pages),
+        PeerPage::Settings => settings(pages, method, body).await,
+        PeerPage::Members => members(pages),
+        PeerPage::Member(name) => member(pages, name, method).await,
+        PeerPage::Remove(name) => remove(pages, name).await,
+        PeerPage::Hash => hash(pages),
+        PeerPage::Status => status::member(pages),
+        PeerPage::MemberList => match port {
+            Port::Client | Port::Monitoring => reply::not_found(),
+            Port::Peer(peer) => peer.member_list(),
+        },
+    }
+}
+
+/// This member's name.
+fn name(pages: &Pages) -> Reply {
+    reply::text(pages.member.name.clone())
+}
+
+/// The version of 0.4's peer protocol, which tools ask for.
+fn version() -> Reply {
+    reply::text("2")
+}
+
+/// Whether this member speaks that version of 0.4's peer protocol.
+fn version_check(version: &str) -> Reply {
+    match version.parse::<u64>() {
+        Ok(2) => reply::empty(),
+        Ok(_) => reply::forbidden(),
+        Err(_) => reply::not_found(),
+    }
+}
+
+/// The URL of this member's client port.
+fn client_url(pages: &Pages) -> Reply {
+    reply::text(pages.member.client_url.clone())
+}
+
+/// The cluster's settings, after a change if the request asks for one.
+async fn settings(pages: &Pages, method: &Method, json: Bytes) -> Reply {
+    let settings = if *method == Method::PUT {
+        match pages.administration.configure(json, false).await {
+            Ok(settings) => settings,
+            Err(refusal) => {
+                return reply::refused_change(&refusal, "/_etcd/config", pages.index());
+            }
+        }
+    } else {
+        pages.handle.applied().settings()
+    };
+    reply::json(format!("{settings}\n"))
+}
+
+/// All members.
+fn members(pages: &Pages) -> Reply {
+    let (mut members, leader) = members_and_leader(pages);
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut out = BytesMut::with_capacity(256);
+    out.put_u8(b'[');
+    for (position, member) in members.iter().enumerate() {
+        if position > 0 {
+            out.put_u8(b',');
+        }
+        write_member(&mut out, member, leader);
+    }
+    out.extend_from_slice(b"]\n");
+    reply::json(out.freeze())
+}
+
+/// One member, or its removal.
+async fn member(pages: &Pages, name: &str, method: &Method) -> Reply {
+    if *method == Method::DELETE {
+        return remove(pages, name).await;
+    }
+    let (members, leader) = members_and_leader(pages);
+    match members.iter().find(|member| member.name == name) {
+        Some(member) => {
+            let mut out = BytesMut::with_capacity(256);
+            write_member(&mut out, member, leader);
+            out.put_u8(b'\n');
+            reply::json(out.freeze())
+        }
+        None => reply::refused_change(&Refusal::UnknownMember, &key(name), pages.index()),
+    }
+}
+
+/// Remove a member.
+async fn remove(pages: &Pages, name: &str) -> Reply {
+    match pages.administration.remove(name, false).await {
+        Ok(()) => reply::empty(),
+        Err(refusal) => reply::refused_change(&refusal, &key(name), pages.index()),
+    }
+}
+
+/// The store's hash, and the index of the last applied entry: members at the same index have the same hash.
+fn hash(pages: &Pages) -> Reply {
+    let (store, position) = {
+        let view = pages.handle.applied();
+        (view.store.clone(), view.position())
+    };
+    let hash = store.hash();
+    let mut out = BytesMut::new();
+    out.extend_from_slice(b"{\"index\":");
+    json::integer(&mut out, position.raft_index);
+    out.extend_from_slice(b",\"etcdIndex\":");
+    json::integer(&mut out, position.index);
+    out.extend_from_slice(b",\"hash\":");
+    json::string(&mut out, format!("{hash:016x}").as_bytes());
+    out.extend_from_slice(b"}\n");
+    reply::json(out.freeze())
+}
+
+fn members_and_leader(pages: &Pages) -> (Vec<Member>, Option<MemberId>) {
+    let view = pages.handle.applied();
+    (
+        view.store.members().cloned().collect(),
+        view.raft_status.leader,
+    )
+}
+
+fn write_member(out: &mut BytesMut, member: &Member, leader: Option<MemberId>) {
+    let state = match leader == Some(member.id) {
+        true => "leader",
+        false => "follower",
+    };
+    for (before, text) in [
+        ("{\"name\":", member.name.as_str()),
+        (",\"state\":", state),
+        (",\"clientURL\":", &member.client_url),
+        (",\"peerURL\":", &member.peer_url),
+    ] {
+        out.extend_from_slice(before.as_bytes());
+        json::string(out, text.as_bytes());
+    }
+    out.put_u8(b'}');
+}
+
+/// The member's key in the tree.
+fn key(name: &str) -> String {
+    format!("/_etcd/machines/{name}")
+}

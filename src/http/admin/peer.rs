@@ -1,0 +1,32 @@
+//! The page of the peer port that standbys ask for.
+
+use hyper::Response;
+
+use crate::cluster::MemberList;
+use crate::http::http1::body::Body;
+use crate::http::reply::{self, Reply};
+use crate::membership::{Membership, api};
+
+/// What a peer port serves besides the pages for operators.
+#[derive(Clone)]
+pub enum PeerPages {
+    /// A member's.
+    Member(Membership),
+    /// A standby's: none.
+    Standby,
+}
+
+impl PeerPages {
+    /// The page with the member list.
+    pub(crate) fn member_list(&self) -> Reply {
+        match self {
+            Self::Member(membership) => member_list_page(&membership.member_list()),
+            Self::Standby => reply::not_found(),
+        }
+    }
+}
+
+/// The page with the member list.
+pub fn member_list_page(list: &MemberList) -> Response<Body> {
+    reply::json(api::encode_member_list(list))
+}

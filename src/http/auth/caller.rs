@@ -1,0 +1,252 @@
+//! Who sent a request.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN, VIA};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+use super::denied::Denied;
+use crate::access::{Caller, Rules};
+use crate::http::passwords::{Busy, Passwords};
+use crate::http::{PeerNames, Port, Source};
+use crate::net;
+
+/// Headers of a proxy: the request comes from another client than the connection.
+const FORWARDED: HeaderName = HeaderName::from_static("forwarded");
+const X_FORWARDED: &str = "x-forwarded-";
+
+/// Why the caller of a request is not known.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unidentified {
+    /// The user name or the password is wrong.
+    Denied(Denied),
+    /// Too many passwords are waiting to be checked.
+    Busy,
+}
+
+impl From<Busy> for Unidentified {
+    fn from(Busy: Busy) -> Self {
+        Self::Busy
+    }
+}
+
+/// The caller of a request with these headers.
+///
+/// While access control is disabled, a caller on this host is root. While it is enabled, that is the user root of this
+/// host at the unix socket; others show a password or a certificate.
+///
+/// # Errors
+///
+/// [`Unidentified`].
+pub(crate) async fn identify(
+    (port, names): (&Port, &PeerNames),
+    source: &Source,
+    headers: &HeaderMap,
+    rules: &Rules,
+    passwords: &Passwords,
+) -> Result<Caller, Unidentified> {
+    let peer_certificate = peer_certificate(port, source);
+    let is_for = |name: &String| peer_certificate.is_some_and(|own| net::is_for_name(own, name));
+    if names.allowed.iter().any(is_for) || *source == Source::Internal {
+        return Ok(Caller::Root);
+    }
+    if !rules.enabled {
+        // A certificate that is not this member's belongs to somebody else, also on this host.
+        let is_foreign = peer_certificate.is_some() && !is_for(&names.own);
+        let is_local = source.is_local() && is_from_here(headers) && !is_foreign;
+        return Ok(if is_local {
+            Caller::Root
+        } else {
+            Caller::Anonymous
+        });
+    }
+    let credentials = headers.get(AUTHORIZATION);
+    // Some clients send the header without a value if they have no user.
+    if let Some(credentials) = credentials.filter(|value| !value.is_empty()) {
+        let credentials = parse_basic(credentials.as_bytes());
+        let (name, password) = credentials.ok_or(Unidentified::Denied(Denied::Credentials))?;
+        let user = rules.users.get(&name);
+        let address = source.network();
+        let is_valid = passwords.verify(&name, user, password, address).await?;
+        let caller = is_valid.then(|| to_caller(rules, name)).flatten();
+        return caller.ok_or(Unidentified::Denied(Denied::Credentials));
+    }
+    if *source == (Source::Unix { uid: 0 }) && is_from_here(headers) {
+        return Ok(Caller::Root);
+    }
+    let certificate = match (port, source) {
+        (Port::Client, Source::Tcp { certificate, .. }) => certificate.as_ref(),
+        (Port::Client | Port::Peer(_) | Port::Monitoring, _) => None,
+    };
+    let name = certificate.and_then(net::common_name);
+    let caller = name.and_then(|name| to_caller(rules, name));
+    Ok(caller.unwrap_or(Caller::Anonymous))
+}
+
+/// The user with this name.
+fn to_caller(rules: &Rules, name: String) -> Option<Caller> {
+    let password = rules.users.get(&name)?.password_number;
+    Some(Caller::User { name, password })
+}
+
+/// The certificate that a client has shown at the peer port.
+fn peer_certificate<'a>(port: &Port, source: &'a Source) -> Option<&'a CertificateDer<'static>> {
+    match (port, source) {
+        (Port::Peer(_), Source::Tcp { certificate, .. }) => certificate.as_ref(),
+        (Port::Client | Port::Peer(_) | Port::Monitoring, _) => None,
+    }
+}
+
+/// Whether the request comes from the program at the other end of the connection, and not through a proxy or from a web page
+/// of another origin. Pages that `-cors` allows may use keys, but do not get the rights of a local program.
+fn is_from_here(headers: &HeaderMap) -> bool {
+    let is_of_host = |origin| is_of_host(origin, headers);
+    !is_proxied(headers) && headers.get(ORIGIN).is_none_or(is_of_host)
+}
+
+/// Whether a page of this origin came from the host that a request is for, as the console does.
+pub(crate) fn is_of_host(origin: &HeaderValue, headers: &HeaderMap) -> bool {
+    let host = headers.get(HOST).map(HeaderValue::as_bytes);
+    let scheme = host.and_then(|host| origin.as_bytes().strip_suffix(host));
+    scheme.is_some_and(|scheme| scheme.ends_with(b"://"))
+}
+
+/// Whether a proxy passed the request on.
+pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
+    headers
+        .keys()
+        .any(|name| *name == FORWARDED || *name == VIA || name.as_str().starts_with(X_FORWARDED))
+}
+
+/// The name and the password of basic authentication.
+fn parse_basic(value: &[u8]) -> Option<(String, String)> {
+    let (scheme, encoded) = value.split_at_checked("Basic ".len())?;
+    if !scheme.eq_ignore_ascii_case(b"Basic ") {
+        return None;
+    }
+    let decoded = STANDARD.decode(encoded.trim_ascii()).ok()?;
+    let text = String::from_utf8(decoded).ok()?;
+    let (name, password) = text.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::header::HeaderValue;
+
+    use super::*;
+    use crate::access::{Change, ROOT};
+
+    async fn rules(passwords: &Passwords, enabled: bool) -> Rules {
+        let mut rules = Rules::default();
+        for name in [ROOT, "alice"] {
+            let password = passwords.hash(format!("{name}'s")).await.expect("hashed");
+            let create = Change::CreateUser {
+                name: name.to_owned(),
+                password,
+                roles: Default::default(),
+            };
+            rules.apply(&create).expect("created");
+        }
+        rules.enabled = enabled;
+        rules
+    }
+
+    fn source(client: &str, server: &str) -> Source {
+        Source::Tcp {
+            client: client.parse().expect("an address"),
+            server: server.parse().expect("an address"),
+            certificate: None,
+        }
+    }
+
+    fn headers(all: &[(&'static str, &str)]) -> HeaderMap {
+        let all = all.iter().map(|&(name, value)| {
+            let value = HeaderValue::from_str(value).expect("a value");
+            (HeaderName::from_static(name), value)
+        });
+        all.collect()
+    }
+
+    fn basic(text: &str) -> String {
+        format!("Basic {}", STANDARD.encode(text))
+    }
+
+    async fn caller(rules: &Rules, source: &Source, headers: &HeaderMap) -> Option<Caller> {
+        let (passwords, names) = (Passwords::default(), PeerNames::default());
+        let found = identify((&Port::Client, &names), source, headers, rules, &passwords).await;
+        found.ok()
+    }
+
+    #[tokio::test]
+    async fn without_access_control_a_caller_on_this_host_is_root() {
+        let rules = rules(&Passwords::default(), false).await;
+        let none = HeaderMap::new();
+        for (client, server) in [
+            ("127.0.0.1:5000", "127.0.0.1:4001"),
+            ("127.0.0.9:5000", "127.0.0.9:4001"),
+            ("[::1]:5000", "[::1]:4001"),
+            ("[::ffff:127.0.0.1]:5000", "[::ffff:127.0.0.1]:4001"),
+            ("10.0.0.1:5000", "10.0.0.1:4001"),
+            ("[::ffff:10.0.0.1]:5000", "10.0.0.1:4001"),
+        ] {
+            let found = caller(&rules, &source(client, server), &none).await;
+            assert_eq!(found, Some(Caller::Root), "{client}");
+        }
+        for client in ["10.0.0.2:5000", "127.0.0.9:5000"] {
+            let found = caller(&rules, &source(client, "10.0.0.1:4001"), &none).await;
+            assert_eq!(found, Some(Caller::Anonymous), "{client}");
+        }
+        let user = Source::Unix { uid: 1000 };
+        assert_eq!(caller(&rules, &user, &none).await, Some(Caller::Root));
+        let local = source("127.0.0.1:5000", "127.0.0.1:4001");
+        for name in ["forwarded", "x-forwarded-for", "x-forwarded-host", "via"] {
+            let found = caller(&rules, &local, &headers(&[(name, "x")])).await;
+            assert_eq!(found, Some(Caller::Anonymous), "{name}");
+        }
+        for (origin, expected) in [
+            ("http://127.0.0.1:4001", Caller::Root),
+            ("http://app.example", Caller::Anonymous),
+            ("http://1127.0.0.1:4001", Caller::Anonymous),
+            ("null", Caller::Anonymous),
+        ] {
+            let sent = headers(&[("host", "127.0.0.1:4001"), ("origin", origin)]);
+            let found = caller(&rules, &local, &sent).await;
+            assert_eq!(found, Some(expected), "{origin}");
+        }
+    }
+
+    #[tokio::test]
+    async fn with_access_control_a_caller_shows_who_it_is() {
+        let rules = rules(&Passwords::default(), true).await;
+        let alice = Some(Caller::User {
+            name: "alice".to_owned(),
+            password: rules.users["alice"].password_number,
+        });
+        let none = HeaderMap::new();
+        let local = source("127.0.0.1:5000", "127.0.0.1:4001");
+        assert_eq!(caller(&rules, &local, &none).await, Some(Caller::Anonymous));
+        let (root, user) = (Source::Unix { uid: 0 }, Source::Unix { uid: 1000 });
+        assert_eq!(caller(&rules, &root, &none).await, Some(Caller::Root));
+        assert_eq!(caller(&rules, &user, &none).await, Some(Caller::Anonymous));
+        let shown = headers(&[("authorization", &basic("alice:alice's"))]);
+        assert_eq!(caller(&rules, &local, &shown).await, alice);
+        assert_eq!(
+            caller(&rules, &root, &shown).await,
+            alice,
+            "as the user asks"
+        );
+        for wrong in [
+            basic("alice:wrong"),
+            basic("bob:alice's"),
+            basic("alice"),
+            "Basic %%%".to_owned(),
+            "Bearer x".to_owned(),
+            "x".to_owned(),
+        ] {
+            let shown = headers(&[("authorization", &wrong)]);
+            assert_eq!(caller(&rules, &root, &shown).await, None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Authentication of a request, and the checks of its origin.
+
+pub(super) mod browser;
+pub(super) mod caller;
+pub(super) mod cors;
+pub(super) mod denied;
+pub(super) mod hosts;

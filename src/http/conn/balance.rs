@@ -1,0 +1,276 @@
+//! Keeps the connections of a port on as few threads as their requests need.
+//!
+//! Requests that a thread handles in one turn share wake-ups, and reach the driver together. So a thread that has little to do
+//! passes its busy connections to another one, and one that has too much passes some on. A connection moves between two
+//! requests; one that waits stays where it is.
+
+use std::cell::{Cell, OnceCell};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use nix::time::ClockId;
+
+/// The load of a thread above which it passes connections on, in thousandths of a processor.
+const LOAD_MAX: u64 = 700;
+
+/// The load that two threads may have together for one to do the work of both.
+const SHARED_LOAD_MAX: u64 = 500;
+
+/// How many looks in a row must find it so.
+const SHARED_LOOKS: u32 = 10;
+
+/// How many requests a thread answers between two looks at its load.
+const REQUESTS: u32 = 64;
+
+/// The shortest time over which a load is measured.
+const MEASURED_MIN: Duration = Duration::from_millis(10);
+
+/// The longest one, and how long a load counts.
+const MEASURED_MAX: Duration = Duration::from_millis(200);
+
+thread_local! {
+    /// What this thread knows, if it serves a port.
+    static HERE: OnceCell<Here> = const { OnceCell::new() };
+}
+
+/// The loads of all threads of a port.
+pub(crate) struct Loads {
+    started: Instant,
+    /// The load, and when it was measured, in milliseconds since the start.
+    threads: Vec<(AtomicU64, AtomicU64)>,
+}
+
+struct Here {
+    loads: Arc<Loads>,
+    number: usize,
+    requests: Cell<u32>,
+    /// The time, and the processor time of this thread, when it was measured last.
+    measured: Cell<(Instant, Duration)>,
+    /// Where the next connections go, and how many of them.
+    leaving: Cell<(usize, u32)>,
+    /// How many looks in a row found that another thread could do this work as well.
+    shared_looks: Cell<u32>,
+    /// Where the connection goes that runs at the moment.
+    destination: Cell<Option<usize>>,
+}
+
+impl Loads {
+    /// For this number of threads.
+    pub(crate) fn new(threads: usize) -> Arc<Self> {
+        Arc::new(Self {
+            started: Instant::now(),
+            threads: (0..threads).map(|_| Default::default()).collect(),
+        })
+    }
+
+    /// Take part with the thread that calls this.
+    pub(crate) fn join(self: Arc<Self>, number: usize) {
+        HERE.with(|here| {
+            here.get_or_init(|| Here {
+                loads: self,
+                number,
+                requests: Cell::new(0),
+                measured: Cell::new((Instant::now(), processor_time())),
+                leaving: Cell::new((0, 0)),
+                shared_looks: Cell::new(0),
+                destination: Cell::new(None),
+            });
+        });
+    }
+
+    /// Set the load of a thread, and return those of all.
+    fn exchange(&self, number: usize, load: u64) -> Vec<u64> {
+        let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        if let Some((own, at)) = self.threads.get(number) {
+            own.store(load, Ordering::Relaxed);
+            at.store(now, Ordering::Relaxed);
+        }
+        let current = self.threads.iter().map(|(load, at)| {
+            let age = Duration::from_millis(now.saturating_sub(at.load(Ordering::Relaxed)));
+            match age < MEASURED_MAX {
+                true => load.load(Ordering::Relaxed),
+                false => 0,
+            }
+        });
+        current.collect()
+    }
+}
+
+/// What becomes of the connections of a thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Plan {
+    Stay,
+    /// One goes to this thread: nobody knows how much each of them needs.
+    PassOne(usize),
+    /// All go to this thread, if the plan stays the same for a while.
+    PassAll(usize),
+}
+
+impl Here {
+    /// Look at the load of this thread, and decide who leaves until the next look.
+    fn look(&self) {
+        let (before, used_before) = self.measured.get();
+        let now = Instant::now();
+        let time = now.saturating_duration_since(before);
+        if time < MEASURED_MIN {
+            return;
+        }
+        let used = processor_time();
+        self.measured.set((now, used));
+        let load = 1000 * used.saturating_sub(used_before).as_nanos() / time.as_nanos();
+        let loads = self
+            .loads
+            .exchange(self.number, u64::try_from(load).unwrap_or(LOAD_MAX));
+        let plan = match time < MEASURED_MAX {
+            true => plan(&loads, self.number),
+            // It had nothing to do for a while, which says nothing about now.
+            false => Plan::Stay,
+        };
+        let looks = match plan {
+            Plan::PassAll(_) => self.shared_looks.get() + 1,
+            Plan::Stay | Plan::PassOne(_) => 0,
+        };
+        self.shared_looks.set(looks.min(SHARED_LOOKS));
+        self.leaving.set(match plan {
+            Plan::PassOne(to) => (to, 1),
+            Plan::PassAll(to) if looks >= SHARED_LOOKS => (to, u32::MAX),
+            Plan::PassAll(_) | Plan::Stay => (0, 0),
+        });
+    }
+}
+
+/// The plan for the thread with this number.
+fn plan(loads: &[u64], number: usize) -> Plan {
+    let own = loads.get(number).copied().unwrap_or_default();
+    let lowest = loads.iter().enumerate().min_by_key(|(_, load)| **load);
+    if let Some((to, load)) = lowest
+        && own > LOAD_MAX
+        && *load < own / 2
+    {
+        return Plan::PassOne(to);
+    }
+    let mut before = loads.iter().take(number);
+    let to = before.position(|load| load + own <= SHARED_LOAD_MAX);
+    to.map_or(Plan::Stay, Plan::PassAll)
+}
+
+/// Whether the connection that runs, and has just been answered, should [leave](leave).
+pub(crate) fn should_leave() -> bool {
+    HERE.with(|here| {
+        here.get().is_some_and(|here| {
+            let requests = here.requests.get() + 1;
+            here.requests.set(requests % REQUESTS);
+            if requests == REQUESTS {
+                here.look();
+            }
+            here.is_left()
+        })
+    })
+}
+
+/// Continue on another thread, if connections should leave this one. Returns whether it is another one.
+pub(crate) async fn leave() -> bool {
+    let mut has_left = false;
+    poll_fn(|_| {
+        // The thread sees where the connection goes, and does not poll it again.
+        let leaves = !has_left && HERE.with(|here| here.get().is_some_and(Here::let_leave));
+        has_left |= leaves;
+        match leaves {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        }
+    })
+    .await;
+    if has_left {
+        // Where a connection comes from there is more work than here: it does not go back at once.
+        HERE.with(|here| here.get().map(|here| here.leaving.set((0, 0))));
+    }
+    has_left
+}
+
+impl Here {
+    /// Whether connections leave this thread. A plan is void when nobody has looked for a while.
+    fn is_left(&self) -> bool {
+        let is_left = self.leaving.get().1 > 0 && self.measured.get().0.elapsed() < MEASURED_MAX;
+        if !is_left {
+            self.leaving.set((0, 0));
+        }
+        is_left
+    }
+
+    fn let_leave(&self) -> bool {
+        let leaves = self.is_left();
+        let (to, count) = self.leaving.get();
+        if leaves {
+            self.leaving.set((to, count - 1));
+            self.destination.set(Some(to));
+        }
+        leaves
+    }
+}
+
+/// Where the connection goes that ran until now, if it [left](leave).
+pub(crate) fn take_destination() -> Option<usize> {
+    HERE.with(|here| here.get()?.destination.take())
+}
+
+/// The processor time of this thread.
+fn processor_time() -> Duration {
+    // It fails only for a clock that does not exist.
+    let time = ClockId::CLOCK_THREAD_CPUTIME_ID.now();
+    time.map_or(Duration::ZERO, Duration::from)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Let the next connection of this thread go to another one.
+    pub(in crate::http) fn let_next_leave(to: usize) {
+        HERE.with(|here| {
+            let here = here.get().expect("a thread that serves a port");
+            here.measured.set((Instant::now(), Duration::ZERO));
+            here.leaving.set((to, 1));
+        });
+    }
+
+    #[test]
+    fn connections_gather_on_few_threads_that_are_not_too_busy() {
+        use Plan::{PassAll, PassOne, Stay};
+        for (loads, expected) in [
+            (&[200, 300][..], [Stay, PassAll(0)].as_slice()),
+            (&[300, 400], &[Stay, Stay]),
+            (&[400, 300, 50], &[Stay, Stay, PassAll(0)]),
+            (&[600, 300, 50], &[Stay, Stay, PassAll(1)]),
+            (&[800, 300], &[PassOne(1), Stay]),
+            (&[800, 300, 0], &[PassOne(2), Stay, PassAll(1)]),
+            (&[900, 880], &[Stay, Stay]),
+            (&[1000], &[Stay]),
+        ] {
+            let plans: Vec<_> = (0..loads.len()).map(|number| plan(loads, number)).collect();
+            assert_eq!(plans, expected, "{loads:?}");
+        }
+    }
+
+    #[test]
+    fn a_load_is_old_after_a_while() {
+        let mut loads = Loads::new(2);
+        assert_eq!(loads.exchange(0, 500), [500, 0]);
+        assert_eq!(loads.exchange(1, 100), [500, 100]);
+        let loads = Arc::get_mut(&mut loads).expect("the only one");
+        let Some(earlier) = loads.started.checked_sub(MEASURED_MAX) else {
+            return;
+        };
+        loads.started = earlier;
+        assert_eq!(loads.exchange(1, 200), [0, 200]);
+    }
+
+    #[test]
+    fn elsewhere_nothing_leaves() {
+        assert!((0..=REQUESTS).all(|_| !should_leave()));
+        assert_eq!(take_destination(), None);
+    }
+}

@@ -1,0 +1,11 @@
+//! Connections and worker threads.
+
+pub(super) mod accept;
+pub(super) mod activity;
+pub(super) mod balance;
+pub(super) mod policy;
+pub(super) mod protocols;
+pub(super) mod serve;
+pub(super) mod source;
+pub(super) mod unix;
+pub(super) mod workers;

@@ -1,0 +1,113 @@
+//! What is spoken at a port: HTTP, with or without TLS, and at the peer port also the peer protocol. A link begins with a
+//! TLS handshake for that protocol, whether the pages use TLS or not.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::server::TlsStream;
+
+use super::workers::Lanes;
+use crate::net::Guarded;
+use crate::net::links::{HANDSHAKE_BYTE, Incoming, is_link, read_client_hello};
+use crate::net::tls::{Acceptor, HANDSHAKE_TIMEOUT};
+use crate::transport::PeerPort;
+
+/// What is spoken at a port.
+#[derive(Clone, Default)]
+pub struct Protocols {
+    /// The TLS of the pages; none for plain HTTP.
+    pub tls: Option<Acceptor>,
+    /// Takes the links; none at other ports than the peer port.
+    pub links: Option<Arc<PeerPort>>,
+    /// The threads for the connections; none for those of the runtime that accepts them. A TLS handshake would hold up the
+    /// other connections of a thread, so they are for plain HTTP.
+    pub lanes: Option<Arc<Lanes>>,
+}
+
+/// A TLS connection that ends when its certificate is no longer trusted.
+type PageTls<S> = Box<Guarded<TlsStream<S>>>;
+
+/// What an accepted connection speaks.
+pub(crate) enum Opened {
+    /// HTTP.
+    Pages(PageStream),
+    /// The peer protocol, between these addresses, the caller's first.
+    Link(Box<Incoming>, [SocketAddr; 2]),
+}
+
+/// An accepted connection that speaks HTTP.
+pub(crate) enum PageStream {
+    /// Without TLS.
+    Plain(TcpStream),
+    /// With TLS, and the certificate of the client if it has one.
+    Tls(PageTls<TcpStream>, Option<CertificateDer<'static>>),
+    /// The same at the peer port.
+    Peer(
+        PageTls<BufReader<TcpStream>>,
+        Option<CertificateDer<'static>>,
+    ),
+}
+
+impl Protocols {
+    /// Find out what an accepted connection speaks, and perform the TLS handshake for pages. The
+    /// client may wait for `idle_max` before it begins; zero for no limit.
+    ///
+    /// # Errors
+    ///
+    /// The handshake failed or timed out, or the client sent nothing.
+    pub(crate) async fn open(&self, stream: TcpStream, idle_max: Duration) -> io::Result<Opened> {
+        if self.links.is_none() {
+            return Ok(Opened::Pages(match &self.tls {
+                None => PageStream::Plain(stream),
+                Some(tls) => {
+                    let stream = tls.accept(stream).await?;
+                    let certificate = certificate_of(&stream);
+                    PageStream::Tls(Box::new(tls.guard(stream)), certificate)
+                }
+            }));
+        }
+        let mut first = [0];
+        let peeked = stream.peek(&mut first);
+        let length = match idle_max.is_zero() {
+            true => peeked.await?,
+            false => timeout(idle_max, peeked).await??,
+        };
+        if length == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if first != [HANDSHAKE_BYTE] && self.tls.is_none() {
+            return Ok(Opened::Pages(PageStream::Plain(stream)));
+        }
+        let ends = [stream.peer_addr()?, stream.local_addr()?];
+        let incoming = timeout(HANDSHAKE_TIMEOUT, read_client_hello(stream)).await??;
+        if is_link(&incoming) {
+            return Ok(Opened::Link(Box::new(incoming), ends));
+        }
+        match &self.tls {
+            Some(tls) => {
+                let stream = tls.continue_handshake(incoming).await?;
+                let certificate = certificate_of(&stream);
+                Ok(Opened::Pages(PageStream::Peer(
+                    Box::new(tls.guard(stream)),
+                    certificate,
+                )))
+            }
+            None => {
+                let what = "the pages of this port are served without TLS";
+                Err(io::Error::new(io::ErrorKind::InvalidData, what))
+            }
+        }
+    }
+}
+
+/// The certificate of the client, which was verified.
+fn certificate_of<S>(stream: &TlsStream<S>) -> Option<CertificateDer<'static>> {
+    let (_, session) = stream.get_ref();
+    session.peer_certificates()?.first().cloned()
+}

@@ -1,0 +1,484 @@
+//! Serving the connections to a port within their limits, and closing them.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{self, BoxStream, SelectAll};
+use futures_util::{Stream, StreamExt};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER};
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tracing::{debug, warn};
+
+use super::accept::accept_all;
+use super::activity::{Activity, Quiet, RequestGuard};
+use super::balance;
+use super::protocols::{Opened, PageStream, Protocols};
+use crate::host::log_limit::{LogLimit, network};
+use crate::http::auth::browser::{self, Invalid};
+use crate::http::auth::cors;
+use crate::http::http1::body;
+use crate::http::http1::events::{Events, Handover};
+use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
+use crate::http::http1::socket::Socket;
+use crate::http::ops::observed::Observed;
+use crate::http::reply::Reply;
+use crate::http::{Endpoint, Limits, Source, reply};
+use crate::limits::{Budget, Client, Resource};
+use crate::transport::{Ticket, Unproved};
+
+/// How long requests may still take when the server stops; then their connections are closed.
+pub const GRACE: Duration = Duration::from_secs(1);
+
+/// Time without traffic before TCP keepalive probes a client, and between its three probes. Watchers on hosts
+/// that disappeared must not accumulate.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// Serve the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the sender is
+/// dropped, no connection is accepted any more, and the function returns when the last request has ended: at
+/// most [`GRACE`] after the stop signal of the last endpoint. No more connections are served at once than `budget`
+/// allows; further ones wait, or are closed if too many are from one address. `protocols` says what is spoken at the
+/// port. At the peer port, connections that are not of members never keep members out: an old one is closed for a new
+/// one.
+pub async fn serve(
+    listeners: Vec<TcpListener>,
+    endpoints: watch::Receiver<Endpoint>,
+    protocols: Protocols,
+    budget: Arc<Budget>,
+) {
+    let connections_max = budget.limit(Resource::Connections).total;
+    let connections_max = u32::try_from(connections_max).unwrap_or(u32::MAX);
+    let unproved = protocols
+        .links
+        .is_some()
+        .then(|| Unproved::new(budget.clone()));
+    let accepted = AtomicUsize::new(0);
+    let accept = async move || {
+        // Each has its turn to be the first.
+        let first = accepted.fetch_add(1, Ordering::Relaxed) % listeners.len().max(1);
+        let (before, after) = listeners.split_at(first);
+        poll_fn(|context| {
+            let polled = after.iter().chain(before);
+            let mut polled = polled.map(|listener| listener.poll_accept(context));
+            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
+    };
+    accept_all(
+        connections_max,
+        endpoints,
+        accept,
+        |accepted, endpoint, permit| {
+            let (stream, address) = accepted;
+            let client = Client::new(budget.clone(), address.ip());
+            // A connection that is refused is closed; the budget logs it.
+            let Ok(share) = client.take(Resource::Connections, 1) else {
+                return;
+            };
+            let ticket = unproved
+                .as_ref()
+                .map(|unproved| unproved.enter(client.address()));
+            let spoken = protocols.clone();
+            let serve = move |stream| async move {
+                serve_stream(stream, endpoint, &spoken, client, ticket).await;
+                drop((share, permit));
+            };
+            match &protocols.lanes {
+                Some(lanes) => lanes.spawn(stream, serve),
+                None => drop(tokio::spawn(serve(stream))),
+            }
+        },
+    )
+    .await;
+}
+
+async fn serve_stream(
+    stream: TcpStream,
+    endpoint: Endpoint,
+    protocols: &Protocols,
+    client: Client,
+    ticket: Option<Ticket>,
+) {
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE)
+        .with_interval(KEEPALIVE)
+        .with_retries(3);
+    let prepared = stream
+        .set_nodelay(true)
+        .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&keepalive))
+        .and_then(|()| Source::from_tcp(&stream));
+    let source = match prepared {
+        Ok(source) => source,
+        Err(error) => {
+            debug!("connection closed before the first request: {error}");
+            return;
+        }
+    };
+    let address = stream.peer_addr();
+    let mut stop = endpoint.policy().stop.clone();
+    let opened = tokio::select! {
+        biased;
+        _ = stop.wait_for(|&stop| stop) => return,
+        () = closed(ticket.as_ref()) => return,
+        opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read)) => opened,
+    };
+    match opened {
+        Ok(Opened::Pages(stream)) => {
+            let pages = serve_pages(stream, source, endpoint, client);
+            match &ticket {
+                Some(ticket) => tokio::select! {
+                    () = ticket.closed() => {}
+                    () = pages => {}
+                },
+                None => pages.await,
+            }
+        }
+        Ok(Opened::Link(incoming, ends)) => {
+            if let Some((links, ticket)) = protocols.links.as_ref().zip(ticket) {
+                links.take(*incoming, ends, ticket);
+            }
+        }
+        Err(error) => log_failed_handshake(address, &error),
+    }
+}
+
+/// Wait until the connection must end in favour of another one; without a ticket, forever.
+async fn closed(ticket: Option<&Ticket>) {
+    match ticket {
+        Some(ticket) => ticket.closed().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn serve_pages(stream: PageStream, source: Source, endpoint: Endpoint, client: Client) {
+    match stream {
+        PageStream::Plain(stream) => serve_connection(stream, source, endpoint, client).await,
+        PageStream::Tls(stream, names) => {
+            serve_connection(stream, source.with_certificate(names), endpoint, client).await;
+        }
+        PageStream::Peer(stream, names) => {
+            serve_connection(stream, source.with_certificate(names), endpoint, client).await;
+        }
+    }
+}
+
+/// Log a failed TLS handshake, once per client and minute: anyone may connect as often as they like.
+fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
+    static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
+    let source = client.as_ref().ok().map(|client| network(client.ip()));
+    let client = client.map_or_else(|_| "unknown".to_owned(), |client| client.to_string());
+    // A port scan or a health check closes the connection without a word.
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        debug!(client, "connection closed during the TLS handshake");
+    } else if let Some(suppressed) = LOG_LIMIT.allow(source, Instant::now()) {
+        warn!(client, suppressed, "TLS handshake failed: {error}");
+    }
+}
+
+/// What all requests of a connection have in common.
+struct Connection {
+    endpoint: Endpoint,
+    source: Source,
+    /// The id of the cluster, for the responses.
+    cluster: Option<HeaderValue>,
+    /// The host that the first valid request was for.
+    host: OnceLock<HeaderValue>,
+    handover: Handover,
+}
+
+impl Connection {
+    /// The refusal of a request without a valid host, or that a web page may have sent.
+    fn refuse(&self, request: &Request<Incoming>) -> Option<Reply> {
+        let headers = request.headers();
+        let hosts = headers.get_all(HOST).iter();
+        // Clients repeat the host, and few send an origin.
+        let is_known = self.host.get().is_some_and(|known| hosts.eq([known]));
+        if is_known && !headers.contains_key(ORIGIN) {
+            return None;
+        }
+        let (source, endpoint) = (&self.source, &self.endpoint);
+        match browser::check(source, request, endpoint.policy(), endpoint.has_users()) {
+            Ok(()) => {
+                if let Some(host) = headers.get(HOST) {
+                    // A copy: a clone would keep the whole buffer that hyper read it into.
+                    if let Ok(host) = HeaderValue::from_bytes(host.as_bytes()) {
+                        let _ = self.host.set(host);
+                    }
+                }
+                None
+            }
+            Err(Invalid::Request(rejection)) => Some(reply::rejected(rejection, endpoint.index())),
+            Err(Invalid::Denied(denied)) => {
+                denied.log(source, request);
+                Some(reply::denied(&denied, endpoint.index()))
+            }
+        }
+    }
+
+    async fn respond(&self, guard: &mut RequestGuard, request: &mut Request<Incoming>) -> Reply {
+        let endpoint = &self.endpoint;
+        let observed = Observed::new(request);
+        let policy = endpoint.policy();
+        let origin = policy.cors.allowed(request.headers());
+        let bytes_max = body::bytes_max(policy.limits.value_bytes);
+        let has_unknown_coding = body::has_unknown_coding(request);
+        let mut reply = if has_unknown_coding {
+            reply::unknown_coding(endpoint.index())
+        } else if let Err(exceeded) = guard.check_body(bytes_max) {
+            reply::exceeded(&exceeded, endpoint.index())
+        } else if *request.method() == Method::OPTIONS {
+            reply::empty()
+        } else if let Some(refusal) = self.refuse(request) {
+            refusal
+        } else {
+            endpoint.answer(&self.source, request).await
+        };
+        if let Some(resource) = reply.body().resource()
+            && let Err(exceeded) = guard.take(resource)
+        {
+            reply = reply::exceeded(&exceeded, endpoint.index());
+        }
+        if let Some(origin) = origin {
+            cors::allow(reply.headers_mut(), origin);
+        }
+        reply.headers_mut().insert(SERVER, reply::SERVER_NAME);
+        if let Some(cluster) = &self.cluster {
+            reply::name_cluster(&mut reply, cluster.clone());
+        }
+        observed.finish(endpoint, request, &mut reply);
+        if reply.body().is_watch() {
+            guard.set_watch();
+        } else if has_unknown_coding || guard.has_unread_body() {
+            let close = HeaderValue::from_static("close");
+            reply.headers_mut().insert(CONNECTION, close);
+        }
+        reply
+    }
+}
+
+/// What interrupts a connection that its client keeps open.
+#[derive(Clone, Copy)]
+enum Interrupt {
+    Quiet(Quiet),
+    Stopping,
+}
+
+/// What interrupts a connection. Unlike the branches of a `select`, each is polled only when it is woken itself, not for
+/// every request.
+fn interrupts(
+    activity: Arc<Activity>,
+    limits: Limits,
+    mut stop: watch::Receiver<bool>,
+) -> SelectAll<BoxStream<'static, Interrupt>> {
+    let quiet = stream::unfold((activity, limits), async |(activity, limits)| {
+        let quiet = activity.wait_for_quiet(&limits).await;
+        Some((Interrupt::Quiet(quiet), (activity, limits)))
+    });
+    let stopping = stream::once(async move {
+        let _ = stop.wait_for(|&stop| stop).await;
+        Interrupt::Stopping
+    });
+    stream::select_all([quiet.boxed(), stopping.boxed()])
+}
+
+/// Serve the requests of one connection, until it ends.
+pub async fn serve_connection<S>(stream: S, source: Source, endpoint: Endpoint, client: Client)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let activity = Activity::new(client);
+    let limits = endpoint.policy().limits.clone();
+    let stop = endpoint.policy().stop.clone();
+    let mut socket = Socket::new(stream, activity.clone(), endpoint.clone());
+    let noted = activity.clone();
+    let connection = Arc::new(Connection {
+        cluster: endpoint.cluster().and_then(reply::cluster_id),
+        endpoint,
+        source,
+        host: OnceLock::new(),
+        handover: Handover::new(stop.clone()),
+    });
+    let shared = connection.clone();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        // Noted at once: the socket must know it before hyper reads on.
+        let mut guard = noted.start_request(body::length(&request));
+        if let Some(query) = noted.take_long_query() {
+            request.extensions_mut().insert(LongQuery(query));
+        }
+        let connection = shared.clone();
+        async move {
+            let mut reply = connection.respond(&mut guard, &mut request).await;
+            connection.handover.put(&request, &mut reply, guard);
+            Ok::<_, Infallible>(reply)
+        }
+    });
+    let mut interrupts = interrupts(activity.clone(), limits, stop);
+    loop {
+        if balance::leave().await {
+            socket.stay_here();
+        }
+        if !wait_for_request(&mut socket, &mut interrupts).await {
+            return;
+        }
+        // While the client does not take the head of a response, the rest of it is with hyper.
+        let events = || match activity.is_watch() && !activity.is_blocked() {
+            true => connection.handover.take(),
+            false => None,
+        };
+        // In boxes: an idle connection needs room for neither.
+        let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
+        let left = match Box::pin(requests).await {
+            Some((left, Some(events))) => {
+                Box::pin(send_events(left, events, &mut interrupts)).await
+            }
+            Some((left, None)) => Some(left),
+            None => None,
+        };
+        match left {
+            Some(idle) => socket = idle,
+            None => return,
+        }
+    }
+}
+
+/// Wait until a request begins. Returns whether one does; otherwise the connection ends.
+async fn wait_for_request<S>(
+    socket: &mut Socket<S>,
+    interrupts: &mut (impl Stream<Item = Interrupt> + Unpin),
+) -> bool
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    loop {
+        tokio::select! {
+            biased;
+            begun = socket.wait_for_request() => return begun.is_ok(),
+            interrupt = interrupts.next() => match interrupt {
+                Some(Interrupt::Quiet(Quiet::Idle)) => {}
+                Some(Interrupt::Quiet(Quiet::TimedOut)) => return false,
+                Some(Interrupt::Stopping) | None => {
+                    // The client is told, also by TLS.
+                    let _ = tokio::time::timeout(GRACE, socket.shutdown()).await;
+                    return false;
+                }
+            },
+        }
+    }
+}
+
+/// Serve requests until the connection ends, is idle, [leaves](balance), or has `events` to send. It is returned without the
+/// buffers of hyper, which take more memory than all else of such a connection.
+async fn serve_requests<S, H>(
+    socket: Socket<S>,
+    service: &H,
+    activity: &Activity,
+    events: impl Fn() -> Option<Events>,
+    interrupts: &mut (impl Stream<Item = Interrupt> + Unpin),
+) -> Option<(Socket<S>, Option<Events>)>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    H: Service<Request<Incoming>, Response = Reply, Error = Infallible>,
+{
+    let connection = http1::Builder::new()
+        .title_case_headers(true)
+        // Most responses are short: to copy them costs less than to write head and body from two places.
+        .writev(false)
+        // It would read on while a request is answered, only to notice the end of the connection; the socket does that.
+        .half_close(true)
+        .max_header_size(HEADER_BYTES_MAX)
+        .max_buf_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(socket), service);
+    let mut connection = Box::new(connection);
+    let served = poll_fn(|context| {
+        if let Poll::Ready(ended) = Pin::new(&mut *connection).poll(context) {
+            return Poll::Ready(Served::Connection(ended));
+        }
+        if let Some(events) = events() {
+            return Poll::Ready(Served::Head(events));
+        }
+        if activity.is_answered() && balance::should_leave() {
+            return Poll::Ready(Served::Leaving);
+        }
+        interrupts.poll_next_unpin(context).map(Served::Interrupted)
+    });
+    match served.await {
+        Served::Connection(Ok(())) => {}
+        Served::Connection(Err(error)) => debug!("connection failed: {error}"),
+        // In these cases its buffers have no further request: the socket gives it nothing before a whole head was received.
+        Served::Head(events) => {
+            return Some((connection.into_parts().io.into_inner(), Some(events)));
+        }
+        Served::Leaving | Served::Interrupted(Some(Interrupt::Quiet(Quiet::Idle))) => {
+            return Some((connection.into_parts().io.into_inner(), None));
+        }
+        Served::Interrupted(Some(Interrupt::Quiet(Quiet::TimedOut))) => {
+            debug!("connection closed: timeout");
+        }
+        Served::Interrupted(Some(Interrupt::Stopping) | None) => {
+            Pin::new(&mut *connection).graceful_shutdown();
+            if tokio::time::timeout(GRACE, connection).await.is_err() {
+                debug!("connection closed: the server is stopping");
+            }
+        }
+    }
+    None
+}
+
+/// What ends the service of hyper for a connection.
+enum Served {
+    /// The connection itself.
+    Connection(hyper::Result<()>),
+    /// The head of a response was sent, and its events follow.
+    Head(Events),
+    /// The last request was answered, and the next ones are served by another thread.
+    Leaving,
+    Interrupted(Option<Interrupt>),
+}
+
+/// Send the events of a watch. Returns the connection if it stays open.
+async fn send_events<S>(
+    mut socket: Socket<S>,
+    mut events: Events,
+    interrupts: &mut (impl Stream<Item = Interrupt> + Unpin),
+) -> Option<Socket<S>>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let sent = {
+        let mut sending = pin!(events.send(&mut socket));
+        tokio::select! {
+            biased;
+            sent = &mut sending => sent.map(|()| true),
+            interrupt = interrupts.next() => match interrupt {
+                Some(Interrupt::Quiet(_)) => Err(io::ErrorKind::TimedOut.into()),
+                Some(Interrupt::Stopping) | None => {
+                    let last = tokio::time::timeout(GRACE, sending).await;
+                    last.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map(|()| false)
+                }
+            },
+        }
+    };
+    match sent {
+        Ok(true) => return Some(socket),
+        Ok(false) => {
+            // The client is told, also by TLS.
+            let _ = tokio::time::timeout(GRACE, socket.shutdown()).await;
+        }
+        Err(error) => debug!("connection closed during a watch: {error}"),
+    }
+    None
+}

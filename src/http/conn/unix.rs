@@ -1,0 +1,43 @@
+//! Serving clients on this host through a unix socket.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use tokio::net::UnixListener;
+use tokio::sync::watch;
+
+use super::accept::accept_all;
+use super::serve::serve_connection;
+use crate::http::{Endpoint, Source};
+use crate::limits::{Budget, Client};
+
+/// The largest number of open connections; further ones wait to be accepted.
+const CONNECTIONS_MAX: u32 = 1024;
+
+/// Serve the current value of `endpoints`, as [`serve`](super::serve()) does for a port.
+pub async fn serve_unix(
+    listener: UnixListener,
+    endpoints: watch::Receiver<Endpoint>,
+    budget: Arc<Budget>,
+) {
+    // Clients of the port cannot use up the share of this address.
+    let client = Client::new(budget, Ipv4Addr::UNSPECIFIED.into());
+    let accept = async move || {
+        let (stream, _) = listener.accept().await?;
+        let uid = stream.peer_cred()?.uid();
+        Ok((stream, Source::Unix { uid }))
+    };
+    accept_all(
+        CONNECTIONS_MAX,
+        endpoints,
+        accept,
+        |accepted, endpoint, permit| {
+            let ((stream, source), client) = (accepted, client.clone());
+            tokio::spawn(async move {
+                serve_connection(stream, source, endpoint, client).await;
+                drop(permit);
+            });
+        },
+    )
+    .await;
+}

@@ -1,0 +1,57 @@
+//! `/mod/dashboard/`: the files of the console.
+
+use hyper::HeaderMap;
+use hyper::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH,
+    REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+
+use crate::console::{self, File};
+use crate::http::reply::{self, Reply};
+
+/// The path of the page.
+const PAGE: &str = "/mod/dashboard/";
+
+/// The root: a browser is redirected to the console, and other clients have no page here.
+pub(crate) fn root(request: &HeaderMap) -> Reply {
+    let accept = request.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    match accept.is_some_and(console::prefers_html) {
+        true => reply::redirect(PAGE).unwrap_or_else(reply::not_found),
+        false => reply::not_found(),
+    }
+}
+
+/// A page below `/mod/dashboard`.
+pub(crate) fn answer(name: &str, request: &HeaderMap) -> Reply {
+    match name.strip_prefix('/') {
+        None => reply::redirect(PAGE).unwrap_or_else(reply::not_found),
+        Some(name) => File::find(name).map_or_else(reply::not_found, |file| send(file, request)),
+    }
+}
+
+/// A file, or the statement that the browser has it. The browser asks each time, so that a page never runs with the
+/// scripts of another version.
+fn send(file: &File, request: &HeaderMap) -> Reply {
+    let tag = file.entity_tag();
+    let known = request
+        .get(IF_NONE_MATCH)
+        .and_then(|tags| tags.to_str().ok());
+    let mut reply = match known.is_some_and(|tags| tags.contains(&tag)) {
+        true => reply::not_modified(),
+        false => reply::text(file.text),
+    };
+    let headers = reply.headers_mut();
+    if let Ok(tag) = HeaderValue::try_from(tag) {
+        headers.insert(ETAG, tag);
+    }
+    for (name, value) in [
+        (CONTENT_TYPE, file.content_type),
+        (CACHE_CONTROL, "no-cache"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CONTENT_SECURITY_POLICY, console::CONTENT_SECURITY_POLICY),
+        (REFERRER_POLICY, "no-referrer"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    reply
+}

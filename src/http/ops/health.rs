@@ -1,0 +1,173 @@
+//! `/livez`, `/readyz` and `/health`: whether this member lives, and whether it can serve.
+
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::consensus::Refused;
+use crate::http::Pages;
+use crate::http::reply::{self, Reply};
+use crate::http::v2::json;
+
+/// The version of oxetcd.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A member whose driver does not answer for this time does not live.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A member whose log has not been synced for this time is not ready.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Check {
+    /// What was checked.
+    pub(crate) name: &'static str,
+    /// Why it failed; none if it passed.
+    pub(crate) failure: Option<String>,
+}
+
+impl Check {
+    /// A check that failed if there is a reason.
+    pub(crate) fn new(name: &'static str, failure: Option<impl Into<String>>) -> Self {
+        Self {
+            name,
+            failure: failure.map(Into::into),
+        }
+    }
+}
+
+/// Whether the process lives: a restart may help if it does not.
+pub(crate) async fn live(pages: &Pages) -> Vec<Check> {
+    let failure = match timeout(DRIVER_TIMEOUT, pages.handle.driver_health()).await {
+        Ok(Ok(_)) => None,
+        Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
+        Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
+    };
+    vec![Check::new("driver", failure)]
+}
+
+/// Whether the member can serve reads and writes.
+pub(crate) fn ready(pages: &Pages) -> Vec<Check> {
+    let view = pages.handle.applied();
+    let status = view.raft_status;
+    let unsynced = view.metrics.unsynced(view.origin.elapsed());
+    let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
+        let seconds = unsynced.as_secs_f64();
+        format!("a write to the log has not been synced for {seconds:.1} s")
+    });
+    vec![
+        Check::new(
+            "leader",
+            status.leader.is_none().then_some("there is no leader"),
+        ),
+        Check::new(
+            "disk",
+            stuck.or_else(|| status.disk.problem().map(String::from)),
+        ),
+        Check::new(
+            "store",
+            status
+                .diverged
+                .then_some("the store differs from another member's"),
+        ),
+        Check::new(
+            "alarms",
+            view.store.write_stop().map(|alarm| {
+                let (name, reason) = (alarm.name(), alarm.reason());
+                format!("writes are refused, {name}: {reason}")
+            }),
+        ),
+    ]
+}
+
+/// The page of `checks`: with the query `verbose` all of them, otherwise those that failed.
+pub(crate) fn page(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
+    let mut queries = query.unwrap_or_default().split('&');
+    let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
+    let mut text = String::new();
+    for Check { name, failure } in checks {
+        match failure {
+            Some(why) => text.push_str(&format!("[-]{name} failed: {why}\n")),
+            None if is_verbose => text.push_str(&format!("[+]{name} ok\n")),
+            None => {}
+        }
+    }
+    let passed = checks.iter().all(|check| check.failure.is_none());
+    text.push_str(&match passed {
+        true => "ok\n".to_owned(),
+        false => format!("{name} check failed\n"),
+    });
+    reply::checked(passed, text)
+}
+
+#[derive(Serialize)]
+struct Health<'a> {
+    /// A string, as in 0.4.6.
+    health: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    name: &'a str,
+    version: &'static str,
+    #[serde(rename = "clusterId")]
+    cluster_id: String,
+    #[serde(rename = "etcdIndex")]
+    etcd_index: u64,
+    /// False for a learner, which is a member and still receives the log.
+    votes: bool,
+}
+
+/// The checks of `/readyz` as JSON, with the first reason.
+pub(crate) fn health(pages: &Pages) -> Reply {
+    let reason = ready(pages).into_iter().find_map(|check| check.failure);
+    let (etcd_index, votes) = {
+        let view = pages.handle.applied();
+        (view.store.index(), view.is_voter(pages.member.id))
+    };
+    let is_healthy = reason.is_none();
+    let health = Health {
+        health: if is_healthy { "true" } else { "false" },
+        reason,
+        name: &pages.member.name,
+        version: VERSION,
+        cluster_id: pages.member.cluster.to_short(),
+        etcd_index,
+        votes,
+    };
+    let mut json = json::encode(&health);
+    json.put_u8(b'\n');
+    reply::health(is_healthy, BytesMut::freeze(json))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn failed_checks_are_shown_and_all_on_request() {
+        let checks = [
+            Check::new("leader", Some("there is no leader")),
+            Check::new("disk", None::<String>),
+        ];
+        for (checks, query, status, text) in [
+            (
+                &checks[..],
+                None,
+                503,
+                "[-]leader failed: there is no leader\nreadyz check failed\n",
+            ),
+            (&checks[1..], None, 200, "ok\n"),
+            (&checks[1..], Some("a=b&verbose"), 200, "[+]disk ok\nok\n"),
+            (&checks[1..], Some("verbose=true"), 200, "[+]disk ok\nok\n"),
+        ] {
+            let reply = page("readyz", checks, query);
+            assert_eq!(reply.status().as_u16(), status);
+            let body = reply.into_body().collect().await.expect("in memory");
+            assert_eq!(body.to_bytes(), text);
+        }
+    }
+}

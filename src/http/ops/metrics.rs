@@ -1,0 +1,158 @@
+//! `/metrics`: the metrics of this member, for Prometheus.
+
+use std::time::Duration;
+
+use hyper::HeaderMap;
+use hyper::header::ACCEPT;
+
+use crate::consensus::{AppliedState, Metrics, Role};
+use crate::http::reply::{self, Reply};
+use crate::http::v2::alarms;
+use crate::http::{Pages, ServerMetrics};
+use crate::metrics::{Format, Sample};
+use crate::transport::stats::Reading;
+
+/// The metrics of a member.
+pub(crate) async fn member(pages: &Pages, request: &HeaderMap) -> Reply {
+    let mut sample = Sample::default();
+    {
+        let view = pages.handle.applied();
+        sample_raft(&mut sample, pages, &view);
+        sample_store(&mut sample, &view);
+        sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
+    }
+    let pending = pages.handle.pending_writes();
+    sample.set("etcd_server_proposals_pending", pending as u64);
+    sample_peers(
+        &mut sample,
+        pages,
+        &pages.member.traffic.read(std::time::Instant::now()),
+    );
+    pages.policy.metrics.sample(&mut sample).await;
+    encode(sample, request)
+}
+
+/// The metrics of a server that is not a member.
+pub(crate) async fn server(metrics: &ServerMetrics, request: &HeaderMap) -> Reply {
+    let mut sample = Sample::default();
+    metrics.sample(&mut sample).await;
+    encode(sample, request)
+}
+
+fn encode(sample: Sample, request: &HeaderMap) -> Reply {
+    let accept = request.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    let format = Format::for_accept(accept.unwrap_or_default());
+    reply::metrics(sample.encode(format), format.content_type())
+}
+
+fn sample_raft(sample: &mut Sample, pages: &Pages, view: &AppliedState) {
+    let (member, status) = (&pages.member, &view.raft_status);
+    let id = member.id.to_string();
+    sample.set_for("oxetcd_member_info", [&member.name, &id], 1);
+    let mut members = view.store.members();
+    let leader = members.find(|member| Some(member.id) == status.leader);
+    let leader = leader.map_or("", |leader| &leader.name);
+    sample.set_for("oxetcd_leader_info", [leader], 1);
+    let flags = [
+        ("etcd_server_has_leader", status.leader.is_some()),
+        ("etcd_server_is_leader", status.role == Role::Leader),
+        ("etcd_server_is_learner", !view.is_voter(member.id)),
+    ];
+    for (name, flag) in flags {
+        sample.set(name, flag.into());
+    }
+    for (alarm, is_active) in alarms::of_member(view, member.id) {
+        sample.set_for("oxetcd_alarm", [alarm], is_active.into());
+    }
+    sample.set("etcd_server_proposals_applied_total", view.raft_index);
+    sample.set("oxetcd_raft_term", status.term);
+    let configuration = &view.configuration;
+    for (role, ids) in [
+        ("voter", &configuration.voters),
+        ("learner", &configuration.learners),
+    ] {
+        sample.set_for("oxetcd_members", [role], ids.len() as u64);
+    }
+    let timeout = pages.policy.metrics.election_timeout.as_secs_f64();
+    sample.set_fraction("oxetcd_election_timeout_seconds", timeout);
+    let quota = pages.policy.metrics.quota_bytes;
+    sample.set("etcd_server_quota_backend_bytes", quota.unwrap_or(0));
+}
+
+fn sample_store(sample: &mut Sample, view: &AppliedState) {
+    let (store, size) = (&view.store, view.store.size());
+    sample.set("oxetcd_store_index", store.index());
+    sample.set("oxetcd_store_keys", size.keys as u64);
+    sample.set("oxetcd_store_size_bytes", size.bytes as u64);
+    sample.set("oxetcd_store_expired_total", store.counters().expire_count);
+    let deadline = store.next_deadline();
+    let lag = deadline.map_or(Duration::ZERO, |deadline| view.now().since(deadline));
+    sample.set_fraction("oxetcd_store_expiry_lag_seconds", lag.as_secs_f64());
+    sample.set("oxetcd_history_events", size.events as u64);
+    sample.set("oxetcd_history_size_bytes", size.event_bytes as u64);
+    sample.set("oxetcd_history_oldest_index", size.oldest_index);
+}
+
+/// Add what the driver and the thread of the log measure.
+fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
+    for (name, number) in [
+        (
+            "etcd_server_leader_changes_seen_total",
+            &metrics.leader_changes,
+        ),
+        ("etcd_server_proposals_committed_total", &metrics.committed),
+        ("etcd_server_proposals_failed_total", &metrics.failed_writes),
+        ("etcd_server_slow_apply_total", &metrics.slow_applies),
+        ("oxetcd_watches", &metrics.watches),
+        ("oxetcd_watches_lagged_total", &metrics.lagged_watches),
+        ("oxetcd_wal_written_bytes_total", &metrics.log_written_bytes),
+        ("oxetcd_wal_size_bytes", &metrics.log_bytes),
+        ("oxetcd_snapshot_size_bytes", &metrics.snapshot_bytes),
+        ("oxetcd_snapshot_failures_total", &metrics.failed_snapshots),
+    ] {
+        sample.set(name, number.get());
+    }
+    for (name, histogram) in [
+        ("etcd_disk_wal_fsync_duration_seconds", &metrics.log_writes),
+        ("oxetcd_apply_duration_seconds", &metrics.applies),
+        ("oxetcd_snapshot_duration_seconds", &metrics.snapshots),
+    ] {
+        sample.set_durations(name, histogram.read());
+    }
+    let longest = metrics.longest_log_write.get(now);
+    sample.set_fraction("oxetcd_wal_longest_write_seconds", longest.as_secs_f64());
+    let unsynced = metrics.unsynced(now);
+    sample.set_fraction("oxetcd_wal_unsynced_seconds", unsynced.as_secs_f64());
+}
+
+fn sample_peers(sample: &mut Sample, pages: &Pages, reading: &Reading) {
+    let members: Vec<_> = {
+        let view = pages.handle.applied();
+        let members = view.store.members();
+        members
+            .map(|member| (member.id, member.name.clone()))
+            .collect()
+    };
+    for (id, name) in members {
+        let Some(peer) = reading.followers.get(&id) else {
+            continue;
+        };
+        let labels = [name.as_str()];
+        for (metric, count) in [
+            ("etcd_network_peer_sent_bytes_total", peer.sent_bytes),
+            (
+                "etcd_network_peer_received_bytes_total",
+                peer.received_bytes,
+            ),
+            ("etcd_network_peer_sent_failures_total", peer.fail),
+        ] {
+            sample.set_for(metric, labels, count);
+        }
+        let round_trips = peer.round_trips;
+        sample.set_durations_for(
+            "etcd_network_peer_round_trip_time_seconds",
+            labels,
+            round_trips,
+        );
+    }
+}

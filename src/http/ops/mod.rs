@@ -1,0 +1,10 @@
+//! Health checks, metrics and the console.
+
+pub(super) mod console;
+pub(super) mod health;
+pub(super) mod metrics;
+pub(super) mod monitoring;
+pub(super) mod observed;
+pub(super) mod requests;
+pub(super) mod server_metrics;
+pub(super) mod status;

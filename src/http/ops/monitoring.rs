@@ -1,0 +1,61 @@
+//! The pages for monitoring: `/metrics`, `/livez`, `/readyz` and `/health`. Members, standbys and servers that are
+//! starting have them, on the client port and on that of `-metrics-addr`.
+
+use hyper::Request;
+
+use super::health::{self, Check};
+use super::metrics;
+use crate::http::reply::Reply;
+use crate::http::{ConnectionPolicy, Pages};
+
+/// A page for monitoring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MonitoringPage {
+    /// The metrics.
+    Metrics,
+    /// Whether the process lives.
+    Live,
+    /// Whether it can serve, check by check.
+    Ready,
+    /// The same as JSON.
+    Health,
+}
+
+impl MonitoringPage {
+    /// The page at a clean path.
+    pub(crate) fn parse(path: &str) -> Option<Self> {
+        match path {
+            "/metrics" => Some(Self::Metrics),
+            "/livez" => Some(Self::Live),
+            "/readyz" => Some(Self::Ready),
+            "/health" => Some(Self::Health),
+            _ => None,
+        }
+    }
+}
+
+/// Answer a request to a member.
+pub(crate) async fn member<B>(pages: &Pages, page: MonitoringPage, request: &Request<B>) -> Reply {
+    let query = request.uri().query();
+    match page {
+        MonitoringPage::Metrics => metrics::member(pages, request.headers()).await,
+        MonitoringPage::Live => health::page("livez", &health::live(pages).await, query),
+        MonitoringPage::Ready => health::page("readyz", &health::ready(pages), query),
+        MonitoringPage::Health => health::health(pages),
+    }
+}
+
+/// Answer a request to a server that is not a member, and whose readiness is this check.
+pub(crate) async fn server<B>(
+    policy: &ConnectionPolicy,
+    page: MonitoringPage,
+    request: &Request<B>,
+    ready: Check,
+) -> Reply {
+    let query = request.uri().query();
+    match page {
+        MonitoringPage::Metrics => metrics::server(&policy.metrics, request.headers()).await,
+        MonitoringPage::Live => health::page("livez", &[], query),
+        MonitoringPage::Ready | MonitoringPage::Health => health::page("readyz", &[ready], query),
+    }
+}

@@ -1,0 +1,216 @@
+//! The status of this member, and that of the whole cluster as this member sees it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+use jiff::Timestamp;
+use serde::Serialize;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+
+use crate::access::Caller;
+use crate::cluster::Member;
+use crate::http::Pages;
+use crate::http::reply::{self, Reply};
+use crate::http::v2::about::member_by_id;
+use crate::http::v2::{json, stats};
+use crate::membership::status::{MemberStatus, request_status};
+
+/// How long the answers of the other members are kept: however many browsers show them, the members are asked at
+/// most once in this time.
+const KEPT: Duration = Duration::from_secs(1);
+
+/// Timeout for the linearizable read that is measured.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The last answers of all members.
+pub(crate) struct Survey {
+    /// One round of requests at a time; others wait for its answers.
+    rounds: Semaphore,
+    answers: watch::Sender<Option<(Instant, Arc<ClusterStatus>)>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ConsoleStatus<'a> {
+    /// Whether the console offers to change keys.
+    edit: bool,
+    /// Whether access control is enabled.
+    access_control: bool,
+    /// The user who sent the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'a str>,
+    /// Patterns of the keys that the caller may read.
+    may_read: BTreeSet<String>,
+    #[serde(flatten)]
+    cluster: &'a ClusterStatus,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ClusterStatus {
+    /// The member that answers.
+    member: String,
+    /// The milliseconds since this member started; rates are computed from it.
+    elapsed: f64,
+    /// Reads of keys at this member since it started.
+    reads: u64,
+    /// Changes of the tree since this member started.
+    writes: u64,
+    /// How long a linearizable read takes at this member, in milliseconds; absent if it took more than a second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    read_latency: Option<f64>,
+    members: Vec<Answer>,
+}
+
+/// What a member answered.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer {
+    name: String,
+    #[serde(rename = "clientURL")]
+    client_url: String,
+    /// The time until it answered, in milliseconds; absent for the member that asks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    round_trip: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<MemberStatus>,
+    /// Why there is no status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+impl Default for Survey {
+    fn default() -> Self {
+        Self {
+            rounds: Semaphore::new(1),
+            answers: watch::Sender::new(None),
+        }
+    }
+}
+
+/// The status of this member.
+pub(crate) fn member(pages: &Pages) -> Reply {
+    let mut json = json::encode(&own(pages));
+    json.extend_from_slice(b"\n");
+    reply::json(json)
+}
+
+/// The status of all members, and what the caller may do. Members that do not answer within a second are listed with
+/// the reason.
+///
+/// Keys can be changed in the console if the member is started so, or by a user who has logged in there.
+pub(crate) async fn console(pages: &Pages, caller: &Caller, request: &HeaderMap) -> Reply {
+    let Some(cluster) = cluster(pages).await else {
+        return reply::unmade(pages.index());
+    };
+    let rules = pages.rules();
+    let permissions = rules.permissions_of(caller);
+    let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
+    let user = match caller {
+        Caller::User { name, .. } => Some(name.as_str()),
+        Caller::Anonymous | Caller::Root => None,
+    };
+    let mut json = json::encode(&ConsoleStatus {
+        edit: !permissions.write.is_empty() && (pages.member.console_edits || has_logged_in),
+        access_control: rules.enabled,
+        user,
+        may_read: permissions.read,
+        cluster: &cluster,
+    });
+    json.extend_from_slice(b"\n");
+    reply::json(json)
+}
+
+/// The last answers of all members, or new ones; none if the member is stopping.
+async fn cluster(pages: &Pages) -> Option<Arc<ClusterStatus>> {
+    let _round = pages.survey.rounds.acquire().await.ok()?;
+    let kept = pages.survey.answers.borrow().clone();
+    if let Some((at, status)) = kept
+        && at.elapsed() < KEPT
+    {
+        return Some(status);
+    }
+    let status = Arc::new(survey(pages).await);
+    let kept = Some((Instant::now(), status.clone()));
+    pages.survey.answers.send_replace(kept);
+    Some(status)
+}
+
+/// Ask all members.
+async fn survey(pages: &Pages) -> ClusterStatus {
+    let (members, counters, elapsed) = {
+        let view = pages.handle.applied();
+        let members: Vec<Member> = view.store.members().cloned().collect();
+        (members, view.store.counters(), view.origin.elapsed())
+    };
+    let answers = join_all(members.into_iter().map(|member| ask(pages, member)));
+    let (read_latency, mut members) = tokio::join!(measure_read(pages), answers);
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    ClusterStatus {
+        member: pages.member.name.clone(),
+        elapsed: milliseconds(elapsed),
+        reads: counters.gets_success + counters.gets_fail,
+        writes: stats::changes(&counters),
+        read_latency,
+        members,
+    }
+}
+
+/// Ask one member; this one answers at once.
+async fn ask(pages: &Pages, member: Member) -> Answer {
+    let started = Instant::now();
+    let (status, round_trip) = if member.id == pages.member.id {
+        (Ok(own(pages)), None)
+    } else {
+        let status = request_status(&pages.member.tls, &member.peer_url).await;
+        (status, Some(milliseconds(started.elapsed())))
+    };
+    let (status, error) = match status {
+        Ok(status) => (Some(status), None),
+        Err(error) => (None, Some(error.to_string())),
+    };
+    Answer {
+        name: member.name,
+        client_url: member.client_url,
+        round_trip: round_trip.filter(|_| status.is_some()),
+        status,
+        error,
+    }
+}
+
+/// The time of a linearizable read, which waits for an answer of a quorum.
+async fn measure_read(pages: &Pages) -> Option<f64> {
+    let started = Instant::now();
+    let read = timeout(READ_TIMEOUT, pages.handle.barrier()).await;
+    matches!(read, Ok(Ok(()))).then(|| milliseconds(started.elapsed()))
+}
+
+fn own(pages: &Pages) -> MemberStatus {
+    let view = pages.handle.applied();
+    let status = view.raft_status;
+    let leader = status.leader.and_then(|id| member_by_id(&view, id));
+    let uptime = Timestamp::now().duration_since(pages.member.started);
+    MemberStatus {
+        name: pages.member.name.clone(),
+        id: pages.member.id.to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        state: stats::state(status.role).to_owned(),
+        votes: view.is_voter(pages.member.id),
+        leader: leader.map(|leader| leader.name).unwrap_or_default(),
+        term: status.term,
+        raft_index: view.raft_index,
+        etcd_index: view.store.index(),
+        diverged: status.diverged,
+        uptime: u64::try_from(uptime.as_secs()).unwrap_or(0),
+    }
+}
+
+fn milliseconds(duration: Duration) -> f64 {
+    // To the microsecond; the rest would be noise.
+    (duration.as_secs_f64() * 1e6).round() / 1e3
+}

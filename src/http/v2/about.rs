@@ -1,0 +1,70 @@
+//! Pages about the member and its cluster: version, leader, and client URLs.
+
+use bytes::{BufMut, BytesMut};
+use hyper::Request;
+
+use crate::cluster::{Member, MemberId};
+use crate::consensus::AppliedState;
+use crate::http::Pages;
+use crate::http::http1::{body, head};
+use crate::http::reply::{self, Reply};
+
+/// The version of the API, which clients parse.
+pub(crate) fn version() -> Reply {
+    reply::text("etcd 0.4.6")
+}
+
+/// The leader's peer URL.
+pub(crate) fn leader(pages: &Pages) -> Reply {
+    let (leader, index) = {
+        let view = pages.handle.applied();
+        (
+            view.raft_status
+                .leader
+                .and_then(|id| member_by_id(&view, id)),
+            view.store.index(),
+        )
+    };
+    match leader {
+        Some(leader) => reply::text(leader.peer_url),
+        None => reply::leaderless(index),
+    }
+}
+
+/// The client URLs of all members, on one line, the leader's first.
+pub(crate) fn machines(pages: &Pages) -> Reply {
+    let (mut members, leader) = {
+        let view = pages.handle.applied();
+        (
+            view.store.members().cloned().collect::<Vec<Member>>(),
+            view.raft_status.leader,
+        )
+    };
+    members.sort_by(|one, other| {
+        let leads = |member: &Member| Some(member.id) == leader;
+        leads(other)
+            .cmp(&leads(one))
+            .then_with(|| one.name.cmp(&other.name))
+    });
+    let urls: Vec<_> = members
+        .into_iter()
+        .map(|member| member.client_url)
+        .collect();
+    reply::text(urls.join(", "))
+}
+
+/// The member with this id, if it is in the store.
+pub(crate) fn member_by_id(view: &AppliedState, id: MemberId) -> Option<Member> {
+    view.store.members().find(|member| member.id == id).cloned()
+}
+
+/// `url` with the path and query of `request`.
+pub(crate) fn with_target<B>(url: &str, request: &Request<B>) -> String {
+    let mut target = BytesMut::from(url.trim_end_matches('/'));
+    target.extend_from_slice(request.uri().path().as_bytes());
+    if let Some(query) = body::query(request) {
+        target.put_u8(b'?');
+        head::escape_into(&mut target, &query);
+    }
+    String::from_utf8_lossy(&target).into_owned()
+}

@@ -1,0 +1,228 @@
+//! `/v2/auth`: users, roles, and whether access control is enabled, in the form of etcd 2.3.
+
+use std::collections::BTreeSet;
+
+use hyper::Method;
+use serde::Serialize;
+
+use super::auth_requests::{PermissionsJson, UserRequest, role_change};
+use super::json;
+use crate::access::{Change, Permissions, ROOT, Refusal, Rules};
+use crate::consensus::Written;
+use crate::http::Pages;
+use crate::http::passwords::Busy;
+use crate::http::reply::{self, Reply};
+use crate::store::Command;
+
+/// A page below `/v2/auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AuthPage<'a> {
+    /// Whether access control is enabled.
+    Enable,
+    /// All users.
+    Users,
+    /// The user with this name.
+    User(&'a str),
+    /// All roles.
+    Roles,
+    /// The role with this name.
+    Role(&'a str),
+}
+
+#[derive(Serialize)]
+struct EnabledJson {
+    enabled: bool,
+}
+
+/// A user with the names of the roles: the answer to a change.
+#[derive(Serialize)]
+struct UserJson<'a> {
+    user: &'a str,
+    roles: &'a BTreeSet<String>,
+}
+
+/// A user with the roles: the answer to a read.
+#[derive(Serialize)]
+struct UserDetailsJson<'a> {
+    user: &'a str,
+    roles: Vec<RoleJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct RoleJson<'a> {
+    role: &'a str,
+    permissions: PermissionsJson,
+}
+
+#[derive(Serialize)]
+struct UsersJson<'a> {
+    users: Vec<UserDetailsJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct RolesJson<'a> {
+    roles: Vec<RoleJson<'a>>,
+}
+
+/// Why a change was not made.
+enum Failure {
+    /// The answer that says so.
+    Answered(Box<Reply>),
+    /// It is not possible.
+    Refused(Refusal),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Reply> for Failure {
+    fn from(reply: Reply) -> Self {
+        Self::Answered(Box::new(reply))
+    }
+}
+
+impl From<Busy> for Failure {
+    fn from(Busy: Busy) -> Self {
+        Self::from(reply::busy_passwords_message())
+    }
+}
+
+/// Answer a request for a page, with the body of a `PUT`. The caller may do this.
+pub(crate) async fn answer(
+    pages: &Pages,
+    page: AuthPage<'_>,
+    method: &Method,
+    body: &[u8],
+) -> Reply {
+    let answered = match *method {
+        Method::PUT => put(pages, page, body).await,
+        Method::DELETE => delete(pages, page).await,
+        _ => read(&pages.rules(), page).map_err(Failure::Refused),
+    };
+    answered.unwrap_or_else(|failure| match failure {
+        Failure::Answered(reply) => *reply,
+        Failure::Refused(refusal) => reply::refused_access(&refusal),
+    })
+}
+
+fn read(rules: &Rules, page: AuthPage<'_>) -> Result<Reply, Refusal> {
+    let role = |name| {
+        let permissions = rules.role(name)?.into();
+        Some(RoleJson {
+            role: name,
+            permissions,
+        })
+    };
+    let user = |name| {
+        let user = rules.users.get(name)?;
+        // A user keeps the name of a removed role, which counts again if a role of that name is created.
+        let role = |name| {
+            role(name).unwrap_or_else(|| RoleJson {
+                role: name,
+                permissions: Permissions::default().into(),
+            })
+        };
+        let roles = user.roles.iter().map(|name| role(name)).collect();
+        Some(UserDetailsJson { user: name, roles })
+    };
+    let json = match page {
+        AuthPage::Enable => {
+            let enabled = rules.enabled;
+            json::encode(&EnabledJson { enabled })
+        }
+        AuthPage::Users => {
+            let users = rules.users.keys().filter_map(|name| user(name)).collect();
+            json::encode(&UsersJson { users })
+        }
+        AuthPage::User(name) => {
+            let user = user(name);
+            json::encode(&user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?)
+        }
+        AuthPage::Roles => {
+            let mut names: BTreeSet<&str> = rules.roles.keys().map(String::as_str).collect();
+            names.insert(ROOT);
+            let roles = names.into_iter().filter_map(role).collect();
+            json::encode(&RolesJson { roles })
+        }
+        AuthPage::Role(name) => {
+            let role = role(name);
+            json::encode(&role.ok_or_else(|| Refusal::UnknownRole(name.to_owned()))?)
+        }
+    };
+    Ok(reply::json(json.freeze()))
+}
+
+async fn put(pages: &Pages, page: AuthPage<'_>, body: &[u8]) -> Result<Reply, Failure> {
+    match page {
+        AuthPage::User(name) => {
+            let (change, created) = user_change(pages, name, body).await?;
+            commit(pages, change).await?;
+            let rules = pages.rules();
+            let user = rules.users.get(name);
+            let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
+            let roles = &user.roles;
+            let json = json::encode(&UserJson { user: name, roles });
+            let answer = reply::json(json.freeze());
+            Ok(if created {
+                reply::created(answer)
+            } else {
+                answer
+            })
+        }
+        AuthPage::Role(name) => {
+            let created = commit(pages, role_change(name, body)?).await?;
+            let answer = read(&pages.rules(), page)?;
+            Ok(if created {
+                reply::created(answer)
+            } else {
+                answer
+            })
+        }
+        AuthPage::Enable | AuthPage::Users | AuthPage::Roles => {
+            commit(pages, Change::Enable).await?;
+            Ok(reply::empty())
+        }
+    }
+}
+
+async fn delete(pages: &Pages, page: AuthPage<'_>) -> Result<Reply, Failure> {
+    let change = match page {
+        AuthPage::User(name) => Change::RemoveUser(name.to_owned()),
+        AuthPage::Role(name) => Change::RemoveRole(name.to_owned()),
+        AuthPage::Enable | AuthPage::Users | AuthPage::Roles => Change::Disable,
+    };
+    commit(pages, change).await?;
+    Ok(reply::empty())
+}
+
+/// The change that a request for a user asks for, and whether the answer is that it was created: 2.3 does not say so
+/// if the user has roles from the start.
+async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, bool), Failure> {
+    let mut request = UserRequest::decode(name, json)?;
+    let exists = pages.rules().users.contains_key(name);
+    // Nothing is hashed for a change that is refused anyway.
+    request.is_update(exists)?;
+    let password = match request.take_password() {
+        Some(password) => Some(pages.passwords.hash(password).await?),
+        None => None,
+    };
+    let change = request.into_change(exists, password)?;
+    let created = matches!(&change, Change::CreateUser { roles, .. } if roles.is_empty());
+    Ok((change, created))
+}
+
+/// Commit a change. Returns whether it created something.
+async fn commit(pages: &Pages, change: Change) -> Result<bool, Failure> {
+    // The reason of a refusal is found here; the log only says that there was one.
+    let created = Rules::clone(&pages.rules()).apply(&change)?;
+    match pages.handle.write(Command::ChangeAccess(change)).await {
+        Ok(Written { result: Ok(_), .. }) => Ok(created),
+        Ok(Written {
+            result: Err(error), ..
+        }) => Err(Failure::from(reply::error(&error))),
+        Err(refused) => Err(Failure::from(reply::refused(refused, pages.index()))),
+    }
+}

@@ -1,0 +1,47 @@
+//! `/v2/snapshot`: a backup of the whole store.
+
+use std::thread;
+
+use futures_util::stream;
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use crate::http::Pages;
+use crate::http::http1::body::Body;
+use crate::http::reply::{self, Reply};
+
+/// How many pieces are encoded before the client has taken them.
+const PIECES_MAX: usize = 4;
+
+/// Whether a request wants what this member has applied. Otherwise the file has everything that was acknowledged before the
+/// request.
+pub(crate) fn is_local(query: Option<&str>) -> bool {
+    let mut queries = query.unwrap_or_default().split('&');
+    queries.any(|query| query == "local=true")
+}
+
+/// A snapshot file of the store at one index.
+pub(crate) fn answer(pages: &Pages) -> Reply {
+    let backup = pages.handle.backup();
+    let position = backup.position();
+    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    let encoding = thread::Builder::new()
+        .name("backup".to_owned())
+        .spawn(move || {
+            let mut pieces = backup.pieces();
+            // The client may disconnect.
+            while let Some(piece) = pieces.next()
+                && sender.blocking_send(piece).is_ok()
+            {}
+        });
+    if let Err(error) = encoding {
+        warn!(%error, "backup not started: no thread");
+        return reply::unmade(pages.index());
+    }
+    info!(index = position.index, "backup requested");
+    let pieces = stream::unfold(receiver, |mut receiver| async move {
+        let piece = receiver.recv().await?;
+        Some((piece, receiver))
+    });
+    reply::backup(position, Body::pieces(Box::pin(pieces)))
+}

@@ -1,0 +1,68 @@
+//! The header `Idempotency-Key`, with which a request may be sent again.
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+
+use super::params::Rejection;
+use crate::store::Command;
+
+const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The name of the header, as clients write it.
+const NAME: &str = "Idempotency-Key";
+
+/// The longest key, in bytes.
+const BYTES_MAX: usize = 255;
+
+/// The idempotency key of a request, if it has one.
+///
+/// # Errors
+///
+/// [`Rejection::Flag`]: it is given twice, empty, too long, or has other characters than visible ones.
+pub(crate) fn read_key(headers: &HeaderMap) -> Result<Option<Bytes>, Rejection> {
+    let mut keys = headers.get_all(HEADER).iter();
+    let Some(key) = keys.next() else {
+        return Ok(None);
+    };
+    let is_valid = (1..=BYTES_MAX).contains(&key.len())
+        && key.as_bytes().iter().all(u8::is_ascii_graphic)
+        && keys.next().is_none();
+    if !is_valid {
+        return Err(Rejection::Flag(NAME));
+    }
+    Ok(Some(Bytes::copy_from_slice(key.as_bytes())))
+}
+
+/// The command of a request with this key.
+pub(crate) fn once(key: Option<Bytes>, command: Command) -> Command {
+    match key {
+        None => command,
+        Some(key) => Command::Once {
+            key,
+            command: Box::new(command),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_visible_characters() {
+        let read = |keys: &[&str]| {
+            let mut headers = HeaderMap::new();
+            for key in keys {
+                headers.append(NAME, key.parse().expect("a value"));
+            }
+            read_key(&headers)
+        };
+        assert_eq!(read(&[]), Ok(None));
+        assert_eq!(read(&["a-1"]), Ok(Some(Bytes::from("a-1"))));
+        let long = "x".repeat(BYTES_MAX + 1);
+        for keys in [&[""][..], &["a b"], &["a", "b"], &[&long]] {
+            assert_eq!(read(keys), Err(Rejection::Flag(NAME)), "{keys:?}");
+        }
+    }
+}

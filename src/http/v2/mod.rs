@@ -1,0 +1,18 @@
+//! The endpoints of the v2 API.
+
+pub(super) mod about;
+pub(super) mod alarms;
+pub(super) mod auth;
+pub mod auth_requests;
+pub(super) mod backup;
+pub(super) mod idempotency;
+pub mod json;
+pub(super) mod keys;
+pub(super) mod long_responses;
+pub(super) mod members;
+pub mod multipart;
+pub(super) mod nodes;
+pub mod params;
+pub(super) mod stats;
+pub(super) mod transaction;
+pub(super) mod watching;

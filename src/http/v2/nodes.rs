@@ -1,0 +1,348 @@
+//! Keys and events as JSON. What is longer than one piece is made piece by piece, as the client takes it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use jiff::Timestamp;
+
+use super::json;
+use crate::consensus::AppliedState;
+use crate::http::http1::body::Body;
+use crate::store::{
+    Action, ClusterTime, Event, FoundNode, NodeView, Place, Step, TransactionResult, Value, Walk,
+    WallTime,
+};
+
+/// The length of a piece, in bytes; the last node in it may make it longer.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// A longer value is escaped in pieces of its own.
+const VALUE_BYTES_MAX: usize = PIECE_BYTES / 2;
+
+/// A listing that skips more often is made on the thread for long ones: the others wait for this one.
+const SKIPS_MAX: usize = 4;
+
+/// The time of a response, and what converts deadlines for clients.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    now: ClusterTime,
+    zero: WallTime,
+}
+
+/// A JSON document.
+#[derive(Clone)]
+pub(crate) struct Document {
+    /// What is before `text`.
+    parts: VecDeque<Part>,
+    text: BytesMut,
+}
+
+#[derive(Clone)]
+enum Part {
+    Text(Bytes),
+    /// The rest of a long value, not escaped yet.
+    Value(Bytes),
+}
+
+/// The response to a read.
+struct Listing {
+    document: Document,
+    nodes: Walk,
+    clock: Clock,
+}
+
+impl Clock {
+    /// The clock of a response that is made now.
+    pub(crate) fn new(view: &AppliedState) -> Self {
+        Self {
+            now: view.now(),
+            zero: view.store.wall_clock_zero(),
+        }
+    }
+
+    /// The wall-clock time of a deadline.
+    fn wall(&self, deadline: ClusterTime) -> Timestamp {
+        let nanos = i128::from(self.zero.as_nanos()) + i128::from(deadline.as_nanos());
+        // Beyond the largest timestamp: the largest timestamp.
+        Timestamp::from_nanosecond(nanos).unwrap_or(Timestamp::MAX)
+    }
+}
+
+/// The response to a read.
+pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
+    let start = b"{\"action\":\"get\",\"node\":";
+    if !found.is_directory() {
+        let node = found.view(clock.now);
+        let mut document = Document::new(start, length(&node));
+        document.node(&node, &clock);
+        document.text.put_u8(b'}');
+        return document.into_body(false);
+    }
+    let mut listing = Listing {
+        document: Document::new(start, 0),
+        nodes: found.walk(recursive, clock.now),
+        clock,
+    };
+    if listing.fill(SKIPS_MAX) && listing.document.parts.is_empty() {
+        return Body::whole(listing.document.text);
+    }
+    Body::long(None, move || listing.next_piece())
+}
+
+/// An event, without a line end.
+pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
+    let before = event.prev_node.as_deref().map_or(0, length);
+    let mut out = Document::new(b"", length(&event.node) + before);
+    out.event(event, clock);
+    out
+}
+
+/// The last event that was sent to a watcher, as JSON: all its watchers share it.
+#[derive(Default)]
+pub(crate) struct LastEvent(Mutex<Option<(Arc<Event>, WallTime, Bytes)>>);
+
+impl LastEvent {
+    /// An event, without a line end. One that is long is made for each watcher, as the client takes it.
+    pub(crate) fn document(&self, event: &Arc<Event>, clock: &Clock) -> Document {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((known, zero, text)) = &*last
+            && Arc::ptr_eq(known, event)
+            && *zero == clock.zero
+        {
+            return Document::shared(text.clone());
+        }
+        let document = self::event(event, clock);
+        if !document.parts.is_empty() {
+            return document;
+        }
+        let text = document.text.freeze();
+        *last = Some((event.clone(), clock.zero, text.clone()));
+        Document::shared(text)
+    }
+}
+
+/// The results of a transaction.
+pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document {
+    let start: &[u8] = match result.succeeded {
+        true => b"{\"succeeded\":true,\"results\":[",
+        false => b"{\"succeeded\":false,\"results\":[",
+    };
+    let mut out = Document::new(start, 0);
+    for (number, event) in result.results.iter().enumerate() {
+        if number > 0 {
+            out.text.put_u8(b',');
+        }
+        out.event(event, clock);
+    }
+    out.text.extend_from_slice(b"]}");
+    out
+}
+
+impl Listing {
+    /// Make the next piece of the document, at least, unless nodes are skipped more often than `skips_max`. True if it is
+    /// complete.
+    fn fill(&mut self, skips_max: usize) -> bool {
+        let mut skips = 0;
+        while self.document.text.len() < PIECE_BYTES && self.document.parts.is_empty() {
+            match self.nodes.next() {
+                Some(Step::Begin { node, place }) => {
+                    self.document.begin(&node, place, &self.clock);
+                }
+                Some(Step::End {
+                    has_nodes,
+                    modified,
+                    created,
+                }) => {
+                    self.document.end(has_nodes, modified, created);
+                    if self.nodes.has_ended() {
+                        self.document.text.put_u8(b'}');
+                        return true;
+                    }
+                }
+                Some(Step::Skipped) if skips == skips_max => return false,
+                Some(Step::Skipped) => skips += 1,
+                None => return true,
+            }
+        }
+        false
+    }
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        if self.document.parts.is_empty() {
+            self.fill(usize::MAX);
+        }
+        self.document.next_piece()
+    }
+}
+
+impl Document {
+    /// A document that begins with `start` and has values of about this length.
+    fn new(start: &[u8], values: usize) -> Self {
+        let mut text = BytesMut::with_capacity(256 + values);
+        text.extend_from_slice(start);
+        Self {
+            parts: VecDeque::new(),
+            text,
+        }
+    }
+
+    /// A document that others have too.
+    fn shared(text: Bytes) -> Self {
+        Self {
+            parts: VecDeque::from([Part::Text(text)]),
+            text: BytesMut::new(),
+        }
+    }
+
+    /// The document as a body. One that is long has a length only if `has_length`, which takes a while.
+    pub(crate) fn into_body(mut self, has_length: bool) -> Body {
+        if self.parts.is_empty() {
+            return Body::whole(self.text);
+        }
+        let length = has_length.then(|| {
+            let mut copy = self.clone();
+            let pieces = std::iter::from_fn(|| copy.next_piece());
+            pieces.map(|piece| piece.len() as u64).sum()
+        });
+        Body::long(length, move || self.next_piece())
+    }
+
+    /// The next piece; none at the end.
+    pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
+        match self.parts.pop_front() {
+            Some(Part::Text(text)) => Some(text),
+            Some(Part::Value(mut value)) => {
+                let piece = value.split_to(find_cut(&value, PIECE_BYTES));
+                if !value.is_empty() {
+                    self.parts.push_front(Part::Value(value));
+                }
+                let mut out = BytesMut::with_capacity(piece.len() + piece.len() / 8);
+                json::string_part(&mut out, &piece);
+                Some(out.freeze())
+            }
+            None if self.text.is_empty() => None,
+            None => Some(self.text.split().freeze()),
+        }
+    }
+
+    /// Append an event.
+    fn event(&mut self, event: &Event, clock: &Clock) {
+        self.text.extend_from_slice(b"{\"action\":\"");
+        self.text.extend_from_slice(action(event.action).as_bytes());
+        self.text.extend_from_slice(b"\",\"node\":");
+        self.node(&event.node, clock);
+        if let Some(prev_node) = &event.prev_node {
+            self.text.extend_from_slice(b",\"prevNode\":");
+            self.node(prev_node, clock);
+        }
+        self.text.put_u8(b'}');
+    }
+
+    /// Append a node without nodes below it.
+    fn node(&mut self, node: &NodeView, clock: &Clock) {
+        self.head(node, clock);
+        self.end(false, node.modified, node.created);
+    }
+
+    /// Append the beginning of a node in a listing, up to the nodes below it.
+    fn begin(&mut self, node: &NodeView, place: Place, clock: &Clock) {
+        match place {
+            Place::Top => {}
+            Place::First => self.text.extend_from_slice(b",\"nodes\":["),
+            Place::Later => self.text.put_u8(b','),
+        }
+        self.head(node, clock);
+    }
+
+    fn head(&mut self, node: &NodeView, clock: &Clock) {
+        self.text.extend_from_slice(b"{\"key\":");
+        json::string(&mut self.text, node.path.text().as_bytes());
+        if let Some(value) = &node.value {
+            self.text.extend_from_slice(b",\"value\":");
+            self.value(value);
+        }
+        let out = &mut self.text;
+        if node.directory {
+            out.extend_from_slice(b",\"dir\":true");
+        }
+        if let Some(deadline) = node.deadline {
+            out.extend_from_slice(b",\"expiration\":");
+            time(out, clock.wall(deadline));
+        }
+        if node.ttl < 0 {
+            out.extend_from_slice(b",\"ttl\":-");
+            json::integer(out, node.ttl.unsigned_abs());
+        } else {
+            count(out, b",\"ttl\":", node.ttl.unsigned_abs());
+        }
+    }
+
+    fn value(&mut self, value: &Value) {
+        if value.len() <= VALUE_BYTES_MAX {
+            return json::string(&mut self.text, value);
+        }
+        self.text.put_u8(b'"');
+        self.parts.push_back(Part::Text(self.text.split().freeze()));
+        self.parts
+            .push_back(Part::Value(Bytes::from_owner(value.clone())));
+        self.text.put_u8(b'"');
+    }
+
+    /// Append the end of a node.
+    fn end(&mut self, has_nodes: bool, modified: u64, created: u64) {
+        if has_nodes {
+            self.text.put_u8(b']');
+        }
+        count(&mut self.text, b",\"modifiedIndex\":", modified);
+        count(&mut self.text, b",\"createdIndex\":", created);
+        self.text.put_u8(b'}');
+    }
+}
+
+/// The length of the value, unless it is sent in pieces.
+fn length(node: &NodeView) -> usize {
+    let length = node.value.as_ref().map_or(0, |value| value.len());
+    if length > VALUE_BYTES_MAX { 0 } else { length }
+}
+
+/// Where to cut `value` for a piece of about `length` bytes, so that no character is cut.
+fn find_cut(value: &[u8], length: usize) -> usize {
+    // A character has up to four bytes, of which all but the first are of this form.
+    let continues = |at: &usize| value.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
+    let length = length.min(value.len());
+    let mut cuts = (length.saturating_sub(3)..=length).rev();
+    cuts.find(|at| !continues(at)).unwrap_or(length)
+}
+
+/// Append a time as in RFC 3339: UTC, without trailing zeros of the nanoseconds.
+fn time(out: &mut BytesMut, time: Timestamp) {
+    out.put_u8(b'"');
+    out.extend_from_slice(time.to_string().as_bytes());
+    out.put_u8(b'"');
+}
+
+/// Append a number, unless it is zero.
+fn count(out: &mut BytesMut, name: &[u8], number: u64) {
+    if number != 0 {
+        out.extend_from_slice(name);
+        json::integer(out, number);
+    }
+}
+
+fn action(action: Action) -> &'static str {
+    match action {
+        Action::Get => "get",
+        Action::Set => "set",
+        Action::Create => "create",
+        Action::Update => "update",
+        Action::Delete => "delete",
+        Action::CompareAndSwap => "compareAndSwap",
+        Action::CompareAndDelete => "compareAndDelete",
+        Action::Expire => "expire",
+    }
+}
+
+#[cfg(test)]
+#[path = "nodes_tests.rs"]
+mod tests;

@@ -1,0 +1,64 @@
+//! The encoding of fields that several commands have.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::binary::{Malformed, Reader, put_bytes, put_number, put_path};
+use crate::store::{Content, Path};
+
+/// Append a kind, and the fields of a new node.
+pub(crate) fn put_new(
+    out: &mut Vec<u8>,
+    kind: u8,
+    path: &Path,
+    content: &Content,
+    ttl: Option<Duration>,
+) {
+    out.push(kind);
+    put_path(out, path);
+    match content {
+        Content::Value(value) => put_option(out, Some(value)),
+        Content::Directory => put_option(out, None),
+    }
+    put_ttl(out, ttl);
+}
+
+/// Decode the content of a new node.
+pub(crate) fn content(reader: &mut Reader<'_>) -> Result<Content, Malformed> {
+    Ok(option(reader)?.map_or(Content::Directory, Content::Value))
+}
+
+/// Append bytes, or that there are none.
+pub(crate) fn put_option(out: &mut Vec<u8>, value: Option<&[u8]>) {
+    out.push(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put_bytes(out, value);
+    }
+}
+
+/// Decode bytes, if there are any.
+pub(crate) fn option(reader: &mut Reader<'_>) -> Result<Option<Bytes>, Malformed> {
+    reader.flag()?.then(|| reader.value()).transpose()
+}
+
+/// Append a time to live.
+pub(crate) fn put_ttl(out: &mut Vec<u8>, ttl: Option<Duration>) {
+    out.push(u8::from(ttl.is_some()));
+    if let Some(ttl) = ttl {
+        put_number(out, ttl.as_secs());
+        put_number(out, u64::from(ttl.subsec_nanos()));
+    }
+}
+
+/// Decode a time to live.
+pub(crate) fn ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, Malformed> {
+    if !reader.flag()? {
+        return Ok(None);
+    }
+    let (seconds, nanos) = (reader.number()?, reader.number()?);
+    match u32::try_from(nanos) {
+        Ok(nanos) if nanos < 1_000_000_000 => Ok(Some(Duration::new(seconds, nanos))),
+        Ok(_) | Err(_) => Err(Malformed("too many nanoseconds")),
+    }
+}

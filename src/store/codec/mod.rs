@@ -1,0 +1,388 @@
+//! The encoding of commands in the log and between members.
+//!
+//! A forwarded command is only its body. An entry is a stamp, an optional id, and that body: the leader writes
+//! [`entry`] around a body.
+
+pub(super) mod access_codec;
+pub(super) mod binary;
+pub(super) mod field_codec;
+pub(super) mod hash;
+pub(super) mod transaction_codec;
+
+use bytes::Bytes;
+
+use super::{
+    Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, Path, Stamped,
+    WallTime,
+};
+use crate::cluster::{Member, MemberId, PublicKey};
+use access_codec::{change, put_change};
+pub use binary::Malformed;
+use binary::{Reader, put_bytes, put_member_id, put_number, put_path};
+use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
+use transaction_codec::{put_transaction, transaction};
+
+/// The first byte of a command's body.
+mod kind {
+    pub(super) const SET: u8 = 1;
+    pub(super) const CREATE: u8 = 2;
+    pub(super) const CREATE_IN_ORDER: u8 = 3;
+    pub(super) const UPDATE: u8 = 4;
+    pub(super) const REFRESH: u8 = 5;
+    pub(super) const COMPARE_AND_SWAP: u8 = 6;
+    pub(super) const DELETE: u8 = 7;
+    pub(super) const COMPARE_AND_DELETE: u8 = 8;
+    pub(super) const EXPIRE: u8 = 9;
+    pub(super) const TICK: u8 = 10;
+    pub(super) const PUT_MEMBER: u8 = 11;
+    pub(super) const REMOVE_MEMBER: u8 = 12;
+    pub(super) const PUT_SETTINGS: u8 = 13;
+    pub(super) const SET_WALL_CLOCK: u8 = 14;
+    pub(super) const CHANGE_ACCESS: u8 = 15;
+    pub(super) const SET_ALARM: u8 = 16;
+    pub(super) const TRANSACTION: u8 = 17;
+    pub(super) const ONCE: u8 = 18;
+    pub(super) const REPLACE_MEMBER: u8 = 19;
+    pub(super) const CHECKED: u8 = 20;
+}
+
+/// The longest stamp and id, in bytes.
+const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
+
+/// The room for a command before its length is known, in bytes.
+const USUAL_BYTES: usize = 512;
+
+/// Encode the body of a command.
+pub fn encode_command(command: &Command) -> Bytes {
+    let mut out = Vec::with_capacity(USUAL_BYTES);
+    put_command(&mut out, command);
+    Bytes::from(out)
+}
+
+/// Encode an entry: a stamp, an id and the body of a command.
+pub fn entry(stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) -> Bytes {
+    let mut out = Vec::with_capacity(HEAD_BYTES_MAX + command.len());
+    put_head(&mut out, stamp, id);
+    out.extend_from_slice(command);
+    Bytes::from(out)
+}
+
+/// Encode an entry.
+pub fn encode_stamped(stamped: &Stamped) -> Bytes {
+    let mut out = Vec::with_capacity(HEAD_BYTES_MAX + 64);
+    put_head(&mut out, stamped.stamp, stamped.id);
+    put_command(&mut out, &stamped.command);
+    Bytes::from(out)
+}
+
+/// Decode the body of a command. Strings and values are copies.
+///
+/// # Errors
+///
+/// [`Malformed`]: the bytes are not the result of [`encode_command`].
+pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
+    let mut reader = Reader::new(body);
+    let command = command(&mut reader)?;
+    reader.end()?;
+    Ok(command)
+}
+
+/// Decode an entry. Values share its bytes; the store copies those that it keeps.
+///
+/// # Errors
+///
+/// [`Malformed`]: the bytes are not the result of [`entry`] with a valid body.
+pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
+    let mut reader = Reader::sharing(bytes);
+    let stamp = ClusterTime::from_nanos(reader.fixed()?);
+    let id = if reader.flag()? {
+        let (member, sequence) = (reader.member_id()?, reader.fixed()?);
+        Some(CommandId { member, sequence })
+    } else {
+        None
+    };
+    let command = command(&mut reader)?;
+    reader.end()?;
+    Ok(Stamped { stamp, id, command })
+}
+
+/// The stamp of an entry; none if it is too short, like the empty entry of a new leader.
+pub fn stamp_of(bytes: &[u8]) -> Option<ClusterTime> {
+    let stamp = Reader::new(bytes).fixed().ok()?;
+    Some(ClusterTime::from_nanos(stamp))
+}
+
+fn put_head(out: &mut Vec<u8>, stamp: ClusterTime, id: Option<CommandId>) {
+    out.extend_from_slice(&stamp.as_nanos().to_le_bytes());
+    out.push(u8::from(id.is_some()));
+    if let Some(id) = id {
+        put_member_id(out, id.member);
+        out.extend_from_slice(&id.sequence.to_le_bytes());
+    }
+}
+
+fn put_command(out: &mut Vec<u8>, command: &Command) {
+    match command {
+        Command::Set { path, content, ttl } => put_new(out, kind::SET, path, content, *ttl),
+        Command::Create { path, content, ttl } => put_new(out, kind::CREATE, path, content, *ttl),
+        Command::CreateInOrder {
+            directory,
+            content,
+            ttl,
+        } => put_new(out, kind::CREATE_IN_ORDER, directory, content, *ttl),
+        Command::Update {
+            path,
+            value,
+            directory,
+            ttl,
+        } => {
+            put_at(out, kind::UPDATE, path);
+            put_option(out, value.as_deref());
+            out.push(u8::from(*directory));
+            put_ttl(out, *ttl);
+        }
+        Command::Refresh {
+            path,
+            condition,
+            ttl,
+        } => {
+            put_at(out, kind::REFRESH, path);
+            put_condition(out, condition);
+            put_ttl(out, *ttl);
+        }
+        Command::CompareAndSwap {
+            path,
+            condition,
+            value,
+            ttl,
+        } => {
+            put_at(out, kind::COMPARE_AND_SWAP, path);
+            put_condition(out, condition);
+            put_bytes(out, value);
+            put_ttl(out, *ttl);
+        }
+        Command::Delete {
+            path,
+            directory,
+            recursive,
+        } => {
+            put_at(out, kind::DELETE, path);
+            out.extend([u8::from(*directory), u8::from(*recursive)]);
+        }
+        Command::CompareAndDelete { path, condition } => {
+            put_at(out, kind::COMPARE_AND_DELETE, path);
+            put_condition(out, condition);
+        }
+        Command::Transaction(all) => put_transaction(begin(out, kind::TRANSACTION), all),
+        Command::Once { key, command } => put_once(out, key, command),
+        Command::Checked { check, command } => put_checked(out, *check, command),
+        Command::Expire => out.push(kind::EXPIRE),
+        Command::Tick => out.push(kind::TICK),
+        Command::SetWallClock { zero } => put_wall_clock(out, *zero),
+        Command::PutMember(member) => put_member(begin(out, kind::PUT_MEMBER), member),
+        Command::RemoveMember { id, name } => {
+            put_member_id(begin(out, kind::REMOVE_MEMBER), *id);
+            put_bytes(out, name.as_bytes());
+        }
+        Command::ReplaceMember { old, member } => put_replacement(out, *old, member),
+        Command::PutSettings(settings) => put_bytes(begin(out, kind::PUT_SETTINGS), settings),
+        Command::ChangeAccess(change) => put_change(begin(out, kind::CHANGE_ACCESS), change),
+        Command::SetAlarm(change) => put_alarm_change(begin(out, kind::SET_ALARM), *change),
+    }
+}
+
+fn put_once(out: &mut Vec<u8>, key: &[u8], command: &Command) {
+    put_bytes(begin(out, kind::ONCE), key);
+    put_command(out, command);
+}
+
+fn put_wall_clock(out: &mut Vec<u8>, zero: WallTime) {
+    put_number(begin(out, kind::SET_WALL_CLOCK), zero.as_nanos());
+}
+
+fn put_checked(out: &mut Vec<u8>, check: Check, command: &Command) {
+    begin(out, kind::CHECKED).extend_from_slice(&check.rules.to_le_bytes());
+    out.push(match check.absent {
+        Absent::Nothing => 0,
+        Absent::Directory => 1,
+        Absent::Value => 2,
+    });
+    put_command(out, command);
+}
+
+/// Append the kind of a command. Its fields follow.
+fn begin(out: &mut Vec<u8>, kind: u8) -> &mut Vec<u8> {
+    out.push(kind);
+    out
+}
+
+fn command(reader: &mut Reader<'_>) -> Result<Command, Malformed> {
+    let kind = reader.byte()?;
+    if kind != kind::CHECKED {
+        return unchecked(kind, reader);
+    }
+    let rules = reader.fixed()?;
+    let absent = match reader.byte()? {
+        0 => Absent::Nothing,
+        1 => Absent::Directory,
+        2 => Absent::Value,
+        _ => return Err(Malformed("an unknown condition of a check")),
+    };
+    let check = Check { rules, absent };
+    let kind = reader.byte()?;
+    if !is_on_keys(kind) && kind != kind::ONCE {
+        return Err(Malformed("a check of another command"));
+    }
+    let command = Box::new(unchecked(kind, reader)?);
+    Ok(Command::Checked { check, command })
+}
+
+/// Whether it is a command on keys that has no other one in it.
+fn is_on_keys(kind: u8) -> bool {
+    matches!(
+        kind,
+        kind::SET..=kind::COMPARE_AND_DELETE | kind::TRANSACTION
+    )
+}
+
+fn unchecked(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
+    if kind != kind::ONCE {
+        return single(kind, reader);
+    }
+    let key = reader.value()?;
+    let kind = reader.byte()?;
+    if !is_on_keys(kind) {
+        return Err(Malformed("an idempotency key of another command"));
+    }
+    let command = Box::new(single(kind, reader)?);
+    Ok(Command::Once { key, command })
+}
+
+/// The fields of a command that has no other one in it.
+fn single(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
+    Ok(match kind {
+        kind::SET => Command::Set {
+            path: reader.path()?,
+            content: content(reader)?,
+            ttl: ttl(reader)?,
+        },
+        kind::CREATE => Command::Create {
+            path: reader.path()?,
+            content: content(reader)?,
+            ttl: ttl(reader)?,
+        },
+        kind::CREATE_IN_ORDER => Command::CreateInOrder {
+            directory: reader.path()?,
+            content: content(reader)?,
+            ttl: ttl(reader)?,
+        },
+        kind::UPDATE => Command::Update {
+            path: reader.path()?,
+            value: option(reader)?,
+            directory: reader.flag()?,
+            ttl: ttl(reader)?,
+        },
+        kind::REFRESH => Command::Refresh {
+            path: reader.path()?,
+            condition: condition(reader)?,
+            ttl: ttl(reader)?,
+        },
+        kind::COMPARE_AND_SWAP => Command::CompareAndSwap {
+            path: reader.path()?,
+            condition: condition(reader)?,
+            value: reader.value()?,
+            ttl: ttl(reader)?,
+        },
+        kind::DELETE => Command::Delete {
+            path: reader.path()?,
+            directory: reader.flag()?,
+            recursive: reader.flag()?,
+        },
+        kind::COMPARE_AND_DELETE => Command::CompareAndDelete {
+            path: reader.path()?,
+            condition: condition(reader)?,
+        },
+        kind::TRANSACTION => Command::Transaction(transaction(reader)?),
+        kind::EXPIRE => Command::Expire,
+        kind::TICK => Command::Tick,
+        kind::SET_WALL_CLOCK => Command::SetWallClock {
+            zero: WallTime::from_nanos(reader.number()?),
+        },
+        kind::PUT_MEMBER => Command::PutMember(member(reader)?),
+        kind::REMOVE_MEMBER => Command::RemoveMember {
+            id: reader.member_id()?,
+            name: reader.text()?.to_owned(),
+        },
+        kind::REPLACE_MEMBER => Command::ReplaceMember {
+            old: reader.member_id()?,
+            member: member(reader)?,
+        },
+        kind::PUT_SETTINGS => Command::PutSettings(reader.value()?),
+        kind::CHANGE_ACCESS => Command::ChangeAccess(change(reader)?),
+        kind::SET_ALARM => Command::SetAlarm(AlarmChange {
+            member: reader.member_id()?,
+            alarm: alarm(reader)?,
+            is_active: reader.flag()?,
+        }),
+        _ => return Err(Malformed("unknown kind of command")),
+    })
+}
+
+fn put_at(out: &mut Vec<u8>, kind: u8, path: &Path) {
+    out.push(kind);
+    put_path(out, path);
+}
+
+fn put_condition(out: &mut Vec<u8>, condition: &Condition) {
+    put_option(out, condition.value.as_deref());
+    out.push(u8::from(condition.index.is_some()));
+    if let Some(index) = condition.index {
+        put_number(out, index);
+    }
+}
+
+fn condition(reader: &mut Reader<'_>) -> Result<Condition, Malformed> {
+    let value = option(reader)?;
+    let index = reader.flag()?.then(|| reader.number()).transpose()?;
+    Ok(Condition { value, index })
+}
+
+fn put_replacement(out: &mut Vec<u8>, old: MemberId, member: &Member) {
+    put_member_id(begin(out, kind::REPLACE_MEMBER), old);
+    put_member(out, member);
+}
+
+fn put_alarm_change(out: &mut Vec<u8>, change: AlarmChange) {
+    put_member_id(out, change.member);
+    out.extend([change.alarm.number(), u8::from(change.is_active)]);
+}
+
+/// Decode an alarm; also used by the image.
+pub(super) fn alarm(reader: &mut Reader<'_>) -> Result<Alarm, Malformed> {
+    Alarm::from_number(reader.byte()?).ok_or(Malformed("unknown alarm"))
+}
+
+/// Whether the command with this body [needs space](Command::needs_space).
+pub fn needs_space(body: &[u8]) -> bool {
+    decode_command(body).is_ok_and(|command| command.needs_space())
+}
+
+/// Append a member; also used by the image.
+pub(super) fn put_member(out: &mut Vec<u8>, member: &Member) {
+    put_member_id(out, member.id);
+    out.extend_from_slice(member.key.as_bytes());
+    for text in [&member.name, &member.client_url, &member.peer_url] {
+        put_bytes(out, text.as_bytes());
+    }
+}
+
+/// Decode a member.
+pub(super) fn member(reader: &mut Reader<'_>) -> Result<Member, Malformed> {
+    Ok(Member {
+        id: reader.member_id()?,
+        key: PublicKey::new(reader.array()?),
+        name: reader.text()?.to_owned(),
+        client_url: reader.text()?.to_owned(),
+        peer_url: reader.text()?.to_owned(),
+    })
+}

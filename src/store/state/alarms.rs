@@ -1,0 +1,128 @@
+//! Alarms: what stops writes that need space.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::MemberId;
+
+/// What is wrong at a member. All members know it, so that they agree whether writes are refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Alarm {
+    /// Its store has reached the quota.
+    Quota = 1,
+    /// Its disk is full.
+    DiskFull = 2,
+    /// Its store differs from that of other members.
+    Corrupt = 3,
+}
+
+impl Alarm {
+    /// All alarms.
+    pub const ALL: [Self; 3] = [Self::Quota, Self::DiskFull, Self::Corrupt];
+
+    /// The name that etcd gives it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Quota | Self::DiskFull => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
+
+    /// What is wrong.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Quota => "the store has reached its quota (-quota-backend-bytes)",
+            Self::DiskFull => "the disk is full",
+            Self::Corrupt => "the store differs from another member's",
+        }
+    }
+
+    /// The number that stands for it in the log.
+    pub(crate) fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// The alarm with this number.
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|alarm| alarm.number() == number)
+    }
+}
+
+/// An alarm of a member is raised, or ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AlarmChange {
+    /// The member.
+    pub member: MemberId,
+    /// The alarm.
+    pub alarm: Alarm,
+    /// Whether it is active from now on.
+    pub is_active: bool,
+}
+
+/// The active alarms.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Alarms(BTreeSet<(MemberId, Alarm)>);
+
+impl Alarms {
+    /// Raise an alarm, or end it.
+    pub(crate) fn set(&mut self, change: AlarmChange) {
+        let entry = (change.member, change.alarm);
+        if change.is_active {
+            self.0.insert(entry);
+        } else {
+            self.0.remove(&entry);
+        }
+    }
+
+    /// End all alarms of a member.
+    pub(crate) fn remove(&mut self, member: MemberId) {
+        self.0.retain(|(other, _)| *other != member);
+    }
+
+    /// All active alarms, sorted.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (MemberId, Alarm)> {
+        self.0.iter().copied()
+    }
+
+    /// The alarm because of which a cluster with this number of members refuses writes: a store that has reached the
+    /// quota, or what leaves fewer than a majority of sound members. A single full disk of three stops nothing.
+    pub(crate) fn stops_writes(&self, members: usize) -> Option<Alarm> {
+        let (_, first) = self.0.first()?;
+        if let Some((_, quota)) = self.0.iter().find(|(_, alarm)| *alarm == Alarm::Quota) {
+            return Some(*quota);
+        }
+        let affected: BTreeSet<MemberId> = self.0.iter().map(|(member, _)| *member).collect();
+        let sound = members.saturating_sub(affected.len());
+        (sound < members / 2 + 1).then_some(*first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minority_of_full_disks_stops_no_writes() {
+        let [one, two, three] = [1, 2, 3].map(|id| MemberId::new(id).expect("not zero"));
+        let mut alarms = Alarms::default();
+        let change = |member, alarm, is_active| AlarmChange {
+            member,
+            alarm,
+            is_active,
+        };
+        assert_eq!(alarms.stops_writes(1), None);
+        alarms.set(change(one, Alarm::DiskFull, true));
+        assert_eq!(alarms.stops_writes(3), None);
+        assert_eq!(alarms.stops_writes(2), Some(Alarm::DiskFull));
+        assert_eq!(alarms.stops_writes(1), Some(Alarm::DiskFull));
+        alarms.set(change(one, Alarm::Corrupt, true));
+        assert_eq!(alarms.stops_writes(3), None, "the same member");
+        alarms.set(change(two, Alarm::DiskFull, true));
+        assert_eq!(alarms.stops_writes(3), Some(Alarm::DiskFull));
+        alarms.remove(two);
+        alarms.set(change(three, Alarm::Quota, true));
+        assert_eq!(alarms.stops_writes(3), Some(Alarm::Quota));
+        alarms.set(change(three, Alarm::Quota, false));
+        assert_eq!(alarms.stops_writes(3), None);
+    }
+}

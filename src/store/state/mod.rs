@@ -1,0 +1,7 @@
+//! Replicated state beside the tree.
+
+pub(super) mod alarms;
+pub(super) mod applied;
+pub(super) mod counters;
+pub(super) mod idempotency;
+pub(super) mod members;

@@ -1,0 +1,279 @@
+//! The tree: one flat ordered map, so that a clone is cheap independent of its size.
+
+pub(super) mod content;
+pub(super) mod listing;
+pub(super) mod lossy;
+pub(super) mod node;
+pub mod path;
+pub mod reserved;
+pub(super) mod walk;
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{ClusterTime, Code, Error, Path};
+use node::Node;
+
+/// All nodes by path. The root always exists, and the parent of every node exists and is a directory.
+///
+/// A clone shares its structure with the original. A later change copies the shared parts that it affects, and
+/// modifies other parts in place.
+#[derive(Clone)]
+pub(super) struct Tree {
+    nodes: OrdMap<Path, Node>,
+    /// The nodes with a deadline, earliest first; derived from `nodes`.
+    deadlines: OrdSet<(ClusterTime, Path)>,
+    /// Derived from `nodes`.
+    totals: Totals,
+}
+
+/// Sums over all nodes, kept up to date with each change.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    /// The length of all keys and values, in bytes.
+    bytes: usize,
+    /// The sum of the nodes' hashes, which does not depend on their order.
+    hash: u64,
+}
+
+impl Totals {
+    fn add(&mut self, path: &Path, node: &Node) {
+        self.bytes += length(path, node);
+        self.hash = self.hash.wrapping_add(node.hash(path));
+    }
+
+    fn subtract(&mut self, path: &Path, node: &Node) {
+        self.bytes = self.bytes.saturating_sub(length(path, node));
+        self.hash = self.hash.wrapping_sub(node.hash(path));
+    }
+}
+
+impl Tree {
+    /// A tree with only the root.
+    pub(super) fn new() -> Self {
+        Self {
+            nodes: OrdMap::unit(Path::root(), Node::directory(0)),
+            deadlines: OrdSet::new(),
+            totals: Totals::default(),
+        }
+    }
+
+    /// All nodes, parents before children.
+    pub(super) fn nodes(&self) -> &OrdMap<Path, Node> {
+        &self.nodes
+    }
+
+    /// The length of all keys and values, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.totals.bytes
+    }
+
+    /// A hash of all nodes, except the root, which never changes.
+    pub(super) fn hash(&self) -> u64 {
+        self.totals.hash
+    }
+
+    /// The node at `path`, if there is one.
+    pub(super) fn get(&self, path: &Path) -> Option<&Node> {
+        self.nodes.get(path)
+    }
+
+    /// The node at `path`; `index` is the store's, for the error.
+    ///
+    /// # Errors
+    ///
+    /// - [`Code::KeyNotFound`]: the key or one of its parents is missing; names the first missing one.
+    /// - [`Code::NotDirectory`]: one of its parents is a file; names that file.
+    pub(super) fn find(&self, path: &Path, index: u64) -> Result<&Node, Error> {
+        match self.nodes.get(path) {
+            Some(node) => Ok(node),
+            None => Err(self.find_error(path, index)),
+        }
+    }
+
+    /// The direct children of the directory `path`, by name.
+    pub(super) fn children(&self, path: &Path) -> impl Iterator<Item = (&Path, &Node)> {
+        children_after(&self.nodes, path, None)
+    }
+
+    /// Put a node at `path`, replacing an existing one. Its parent must exist.
+    pub(super) fn put(&mut self, path: Path, node: Node) {
+        let deadline = node.deadline;
+        self.totals.add(&path, &node);
+        let before = self.nodes.insert(path.clone(), node);
+        self.account_for_replaced(&path, before.as_ref(), deadline);
+    }
+
+    /// Replace the node at `path`, if there is one, by what `change` makes of it. Returns the key as the tree has it,
+    /// for events to share, and the node before.
+    ///
+    /// # Errors
+    ///
+    /// Those of `change`; the node stays as it is.
+    pub(super) fn replace<E>(
+        &mut self,
+        path: &Path,
+        change: impl FnOnce(&Node) -> Result<Node, E>,
+    ) -> Result<Option<(Path, Node)>, E> {
+        let Some((key, node)) = self.nodes.get_key_value_mut(path) else {
+            return Ok(None);
+        };
+        let new = change(node)?;
+        let deadline = new.deadline;
+        self.totals.add(path, &new);
+        let (key, before) = (key.clone(), std::mem::replace(node, new));
+        self.account_for_replaced(path, Some(&before), deadline);
+        Ok(Some((key, before)))
+    }
+
+    /// Account for the node `before`, which was replaced by one with this deadline.
+    fn account_for_replaced(
+        &mut self,
+        path: &Path,
+        before: Option<&Node>,
+        deadline: Option<ClusterTime>,
+    ) {
+        if let Some(before) = before {
+            self.totals.subtract(path, before);
+        }
+        let old = before.and_then(|before| before.deadline);
+        if old != deadline {
+            self.remove_deadline(old, path.clone());
+            if let Some(deadline) = deadline {
+                self.deadlines.insert((deadline, path.clone()));
+            }
+        }
+    }
+
+    /// Create the missing directories above `path`, at index `index` + 1.
+    ///
+    /// # Errors
+    ///
+    /// [`Code::NotDirectory`]: one of them is a file; names that file, at `index`. Nothing was created.
+    pub(super) fn create_parents(&mut self, path: &Path, index: u64) -> Result<(), Error> {
+        let Some(parent) = path.parent() else {
+            return Ok(());
+        };
+        if self.get(&parent).is_some_and(Node::is_directory) {
+            return Ok(());
+        }
+        for directory in parent.ancestors_and_self() {
+            match self.nodes.get(&directory) {
+                Some(node) if node.is_directory() => {}
+                Some(_) => return Err(Error::at(Code::NotDirectory, &directory, index)),
+                None => {
+                    let node = Node::directory(index + 1);
+                    self.totals.add(&directory, &node);
+                    self.nodes.insert(directory, node);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Remove the node at `path` with all nodes below it. Returns the keys that were below, sorted.
+    pub(super) fn remove(&mut self, path: &Path) -> Box<[Path]> {
+        let below = self.below(path);
+        for removed in below.iter().chain([path]) {
+            if let Some(node) = self.nodes.remove(removed) {
+                self.totals.subtract(removed, &node);
+                self.remove_deadline(node.deadline, removed.clone());
+            }
+        }
+        below
+    }
+
+    /// The earliest deadline and its key.
+    pub(super) fn next_deadline(&self) -> Option<&(ClusterTime, Path)> {
+        self.deadlines.get_min()
+    }
+
+    /// The earliest deadline after `time`.
+    pub(super) fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
+        // Nothing sorts before the root: a deadline at the next instant comes after this bound.
+        let least = (time.plus(Duration::from_nanos(1)), Path::root());
+        let (deadline, _) = self.deadlines.range(least..).next()?;
+        Some(*deadline)
+    }
+
+    /// All keys below `path`, sorted.
+    fn below(&self, path: &Path) -> Box<[Path]> {
+        let mut below = Vec::new();
+        if !self.get(path).is_some_and(Node::is_directory) {
+            return below.into();
+        }
+        for levels in 1.. {
+            let found = below.len();
+            below.extend(level_below(&self.nodes, path, levels).map(|(path, _)| path.clone()));
+            if below.len() == found {
+                break;
+            }
+        }
+        below.into()
+    }
+
+    /// The number of nodes below `path`, at all levels, up to `most`.
+    pub(super) fn count_below(&self, path: &Path, most: usize) -> usize {
+        let mut count = 0;
+        for levels in 1.. {
+            let level = level_below(&self.nodes, path, levels);
+            let found = level.take(most - count).count();
+            count += found;
+            if found == 0 {
+                break;
+            }
+        }
+        count
+    }
+
+    fn remove_deadline(&mut self, deadline: Option<ClusterTime>, path: Path) {
+        if let Some(deadline) = deadline {
+            self.deadlines.remove(&(deadline, path));
+        }
+    }
+
+    fn find_error(&self, path: &Path, index: u64) -> Error {
+        for step in path.ancestors_and_self() {
+            match self.nodes.get(&step) {
+                Some(node) if node.is_directory() => {}
+                Some(_) => return Error::at(Code::NotDirectory, &step, index),
+                None => return Error::at(Code::KeyNotFound, &step, index),
+            }
+        }
+        Error::at(Code::KeyNotFound, path, index)
+    }
+}
+
+/// The length of a key and its value, in bytes.
+fn length(path: &Path, node: &Node) -> usize {
+    path.text().len() + node.value.as_ref().map_or(0, |value| value.len())
+}
+
+/// The direct children of the directory `path`, by name: those after the child `last`, or all.
+pub(super) fn children_after<'a>(
+    nodes: &'a OrdMap<Path, Node>,
+    path: &Path,
+    last: Option<&Path>,
+) -> impl Iterator<Item = (&'a Path, &'a Node)> {
+    let bound = path.lower_bound_below(1);
+    let from = last.map_or(Bound::Included(&bound), Bound::Excluded);
+    let rest = nodes.range::<_, Path>((from, Bound::Unbounded));
+    let bound = bound.clone();
+    rest.take_while(move |(path, _)| {
+        path.depth() == bound.depth() && path.text().starts_with(bound.text())
+    })
+}
+
+/// The keys exactly `levels` levels below `path`, sorted.
+fn level_below<'a>(
+    nodes: &'a OrdMap<Path, Node>,
+    path: &Path,
+    levels: u16,
+) -> impl Iterator<Item = (&'a Path, &'a Node)> {
+    let bound = path.lower_bound_below(levels);
+    nodes.range(bound.clone()..).take_while(move |(path, _)| {
+        path.depth() == bound.depth() && path.text().starts_with(bound.text())
+    })
+}

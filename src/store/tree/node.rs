@@ -1,0 +1,89 @@
+//! A node of the tree: a file or a directory.
+
+use crate::store::codec::hash;
+use crate::store::{ClusterTime, Content, NodeView, Path, Value};
+
+/// A file or a directory. It is small, because it is copied when a shared part of the tree changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Node {
+    /// A file's value; none for a directory.
+    pub(crate) value: Option<Value>,
+    /// The index of its creation.
+    pub(crate) created: u64,
+    /// The index of its last change; that of a directory does not change.
+    pub(crate) modified: u64,
+    /// The time at which it expires.
+    pub(crate) deadline: Option<ClusterTime>,
+}
+
+impl Node {
+    /// A node that is created at index `index`.
+    pub(crate) fn new(content: &Content, index: u64, deadline: Option<ClusterTime>) -> Self {
+        let value = match content {
+            Content::Value(value) => Some(Value::from(&value[..])),
+            Content::Directory => None,
+        };
+        Self {
+            value,
+            created: index,
+            modified: index,
+            deadline,
+        }
+    }
+
+    /// A directory that is created at index `index`, without a deadline.
+    pub(crate) fn directory(index: u64) -> Self {
+        Self::new(&Content::Directory, index, None)
+    }
+
+    /// Whether it is a directory.
+    pub(crate) fn is_directory(&self) -> bool {
+        self.value.is_none()
+    }
+
+    /// The hash of the node at `path`. The formula is a part of the peer protocol.
+    pub(crate) fn hash(&self, path: &Path) -> u64 {
+        hash::numbers([
+            hash::bytes(path.text().as_bytes()),
+            self.value.as_ref().map_or(0, |value| hash::bytes(value)),
+            self.deadline.map_or(u64::MAX, ClusterTime::as_nanos),
+            self.created,
+            self.modified,
+        ])
+    }
+
+    /// The node as shown in answers and events at the time `now`.
+    pub(crate) fn view(&self, path: &Path, now: ClusterTime) -> NodeView {
+        NodeView {
+            path: path.clone(),
+            value: self.value.clone(),
+            directory: self.is_directory(),
+            deadline: self.deadline,
+            ttl: self
+                .deadline
+                .map_or(0, |deadline| seconds_left(deadline, now)),
+            modified: self.modified,
+            created: self.created,
+        }
+    }
+
+    /// The node as shown in the event that removed it at index `index`.
+    pub(crate) fn view_removed(&self, path: &Path, index: u64) -> NodeView {
+        NodeView {
+            path: path.clone(),
+            value: None,
+            directory: self.is_directory(),
+            deadline: None,
+            ttl: 0,
+            modified: index,
+            created: self.created,
+        }
+    }
+}
+
+/// Whole seconds from `now` to `deadline`, rounded up; negative after it.
+fn seconds_left(deadline: ClusterTime, now: ClusterTime) -> i64 {
+    let (left, over) = (deadline.since(now), now.since(deadline));
+    let left = left.as_secs() + u64::from(left.subsec_nanos() > 0);
+    left.cast_signed() - over.as_secs().cast_signed()
+}

@@ -1,0 +1,71 @@
+//! Files of the data directory whose content is opaque here; each is read and replaced as a whole.
+
+use crate::wal::disk::replace::replace;
+use crate::wal::disk::{Disk, read_file, remove_if_there};
+use crate::wal::error::StorageError;
+
+/// The longest content, in bytes; the rest of a longer one is not read.
+const BYTES_MAX: usize = 1 << 20;
+
+/// One of these files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// The members of the cluster, while this host is a standby.
+    Standby,
+    /// The members of the cluster, while this host is one: where a member finds the others if its log is damaged.
+    Members,
+    /// Exists after `-force-new-cluster` until a start without it: left in a configuration, the option acts once.
+    Forced,
+}
+
+/// All files, and the names under which they are written.
+pub(crate) const NOTE_FILES: [&str; 6] = [
+    "standby",
+    "standby.tmp",
+    "members",
+    "members.tmp",
+    "forced",
+    "forced.tmp",
+];
+
+impl Note {
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Standby => (NOTE_FILES[0], NOTE_FILES[1]),
+            Self::Members => (NOTE_FILES[2], NOTE_FILES[3]),
+            Self::Forced => (NOTE_FILES[4], NOTE_FILES[5]),
+        }
+    }
+
+    /// The content of the file; none if there is none.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`]: the disk failed.
+    pub fn load<D: Disk>(self, disk: &D) -> Result<Option<Vec<u8>>, StorageError> {
+        let (name, _) = self.names();
+        read_file(disk, name, BYTES_MAX).map_err(StorageError::io(disk, "read", name))
+    }
+
+    /// Replace the file durably.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`]: the disk failed.
+    pub fn save<D: Disk>(self, disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
+        let (name, next) = self.names();
+        replace(disk, name, next, bytes).map_err(StorageError::io(disk, "write", name))
+    }
+
+    /// Remove the file if it exists.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`]: the disk failed.
+    pub fn remove<D: Disk>(self, disk: &D) -> Result<(), StorageError> {
+        let (name, _) = self.names();
+        remove_if_there(disk, name)
+            .and_then(|()| disk.sync_folder(""))
+            .map_err(StorageError::io(disk, "remove", name))
+    }
+}

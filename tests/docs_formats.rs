@@ -1,4 +1,4 @@
-//! The samples in `docs/disk-format.md` and `docs/peer-protocol.md` against the program: what the pages
+//! The samples in `docs/development/disk-format.md` and `docs/development/peer-protocol.md` against the program: what the pages
 //! show is what it writes, or what it reads.
 //!
 //! A sample is the fenced block after `<!-- sample: NAME -->`. In a hex dump each line is an offset, bytes,
@@ -54,7 +54,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 fn sample(page: &str, name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("docs")
+        .join("docs/development")
         .join(page);
     let text = fs::read_to_string(path).expect("the page");
     let marker = format!("<!-- sample: {name} -->\n");

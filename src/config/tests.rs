@@ -344,7 +344,7 @@ fn the_help_lists_every_flag_and_variable() {
 
 #[test]
 fn the_pages_list_every_option() {
-    let page = include_str!("../../docs/operations.md");
+    let page = include_str!("../../docs/configuration.md");
     let row = |option: &super::options::Opt| {
         let flag = match option.form {
             Form::Switch => option.flag(),
@@ -364,7 +364,7 @@ fn the_pages_list_every_option() {
     let rows = rows.join("\n");
     assert!(
         page.contains(&rows),
-        "docs/operations.md needs these rows:\n{rows}"
+        "docs/configuration.md needs these rows:\n{rows}"
     );
 }
 

@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_page_lists_every_metric() {
-        let page = include_str!("../../docs/metrics.md");
+        let page = include_str!("../../docs/monitoring.md");
         let row = |metric: &Metric| {
             let labels = metric.labels.iter().map(|label| format!("`{label}`"));
             let labels = labels.collect::<Vec<_>>().join(", ");
@@ -195,7 +195,7 @@ mod tests {
             let rows = table.iter().map(row).collect::<Vec<_>>().join("\n");
             assert!(
                 page.contains(&rows),
-                "docs/metrics.md needs these rows:\n{rows}"
+                "docs/monitoring.md needs these rows:\n{rows}"
             );
         }
     }

@@ -246,10 +246,10 @@ case_credentials() {
   is "" host_run h3 'find /var/lib/etcd ! -user etcd'
   within 20 has_no_leader h1
   # The command asks before each of its two steps.
-  printf 'y\ny\n' | host_run h1 script -qec "$(print_block docs/operations.md "A lost quorum" 1)" /dev/null
+  printf 'y\ny\n' | host_run h1 script -qec "$(print_block docs/troubleshooting.md "A lost quorum" 1)" /dev/null
   within 20 has_voters h1 1
-  printf 'y\ny\n' | host_run h2 script -qec "$(print_block docs/operations.md "A lost quorum" 2)" /dev/null
-  host_run h3 "$(print_block docs/operations.md "A lost quorum" 2) --yes"
+  printf 'y\ny\n' | host_run h2 script -qec "$(print_block docs/troubleshooting.md "A lost quorum" 2)" /dev/null
+  host_run h3 "$(print_block docs/troubleshooting.md "A lost quorum" 2) --yes"
   for number in 1 2 3; do
     within 20 has_voters "h$number" 3
     host_run "h$number" 'test ! -e /run/systemd/system/etcd.service.d/99-recover.conf'
@@ -641,24 +641,24 @@ case_readme() {
   mkdir "$(host_disk h2)/root/packaging"
   ln -s /usr/bin/true "$(host_disk h2)/root/packaging/build"
   host_run h2 "set -e; cd /root; export PAGER=cat; $(print_block README.md "Install it" 1)
-    $(print_block docs/operations.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
+    $(print_block docs/install.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
     { cat "$HOSTS_STATE/h2/apt" >&2; fail "not installed"; }
   within 20 is_active h2 etcd
-  host_run h2 "set -e; export PAGER=cat; $(print_block docs/operations.md "Install it" 2)" >/dev/null
+  host_run h2 "set -e; export PAGER=cat; $(print_block docs/install.md "Install it" 2)" >/dev/null
   # The first member, then this one.
   install h1
   print_peers_config 1 >"$(host_disk h1)/etc/default/etcd"
   host_run h1 systemctl restart etcd
-  host_run h2 "set -e; $(print_block docs/operations.md "Install it" 3)"
+  host_run h2 "set -e; $(print_block docs/install.md "Install it" 3)"
   within 30 has_voters h2 2
   is "h1 n2" print_names h2
   within 10 host_run h2 'systemctl status etcd | grep -q "follower of h1\|leader of 2"'
-  host_run h2 "set -e; $(print_block docs/operations.md "Backups" 1)" | grep -q '\.' || fail "no backup"
+  host_run h2 "set -e; $(print_block docs/backup.md "Backups" 1)" | grep -q '\.' || fail "no backup"
   # All units and paths in it exist.
-  for unit in $(print_section docs/operations.md "Install it" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
+  for unit in $(print_section docs/install.md "Install it" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
-  for path in $(print_section docs/operations.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
+  for path in $(print_section docs/install.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
     case $path in /var/lib/cloud/* | /var/lib/etcd-before-oxetcd) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"

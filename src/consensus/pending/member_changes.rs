@@ -51,7 +51,7 @@ struct Proposed {
 /// A change that is ready to be proposed.
 pub(crate) struct Proposal {
     pub(crate) command: Command,
-    pub(crate) steps: Vec<Step>,
+    pub(in crate::consensus) steps: Vec<Step>,
     change: Change,
     answer: Option<Answer>,
 }

@@ -1,5 +1,6 @@
 //! The host: signals, the service manager, logging, and exit statuses.
 //!
+//! - [`atomic_file`]: atomic replacement of files.
 //! - [`block_device`]: whether a disk responds.
 //! - [`exit`]: why a program fails, its exit status, and what a panic does.
 //! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
@@ -11,6 +12,7 @@
 //! - [`systemd`]: notifications, inherited sockets, and unit files.
 //! - [`target`]: files that root writes where users may have links.
 
+pub mod atomic_file;
 pub mod block_device;
 pub mod exit;
 pub mod log_limit;

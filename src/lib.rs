@@ -23,6 +23,7 @@
 //! - [`ctl`]: the commands of `etcdctl`.
 //! - [`hook`]: commands that run on changes, and the files that configure them.
 //! - [`cloud_config`]: `etcd-cloudinit`, which configures a host from a cloud-config document.
+//! - `yaml`: YAML with positions, for cloud-configs and hook files. Pure.
 //! - [`discovery`]: the discovery service, `etcd-discovery`.
 //!
 //! Who uses whom: the programs use `server`, `discovery`, `ctl` and `cloud_config`; `server` uses `http`,
@@ -66,6 +67,7 @@ pub mod server;
 pub mod store;
 pub mod transport;
 pub mod wal;
+mod yaml;
 
 // The simulated disk in tests/ names this crate as a dependency would; the unit tests include it.
 #[cfg(test)]

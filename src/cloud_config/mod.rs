@@ -19,19 +19,13 @@ pub mod form;
 pub mod hook_record;
 pub mod interfaces;
 pub mod merge;
-pub mod node;
 pub mod paths;
 pub mod plan;
 mod prepare;
 pub mod quote;
-pub mod read;
-pub mod report;
-mod scalar;
 pub mod sources;
 pub mod substitute;
-mod tag;
 
-#[cfg(test)]
-mod read_tests;
-
+use crate::yaml::scalar;
+pub use crate::yaml::{node, read, report};
 pub use prepare::{Context, Outcome, prepare};

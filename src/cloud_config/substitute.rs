@@ -5,10 +5,7 @@
 //! so `x$private_ipv4y` contains one; `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
 
 use super::addresses::{Addresses, Kind};
-
-/// Replaces the dollar of a variable whose address is not known. It is a private-use character, so documents
-/// do not contain it by chance; in a section that is used it is an error.
-const UNKNOWN: char = '\u{e000}';
+use crate::yaml::report::UNKNOWN;
 
 /// The document with the addresses in place of the variables.
 pub fn substitute(text: &str, addresses: &Addresses) -> String {
@@ -54,15 +51,10 @@ pub fn find_unknown(text: &str) -> Option<Kind> {
     })
 }
 
-/// A part of a substituted text as it was written, for a message.
-pub(super) fn restore(text: &str) -> String {
-    // In quotes it is escaped.
-    text.replace(UNKNOWN, "$").replace("\\u{e000}", "$")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::yaml::report::restore;
 
     fn addresses() -> Addresses {
         let mut addresses = Addresses::default();

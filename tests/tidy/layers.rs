@@ -212,7 +212,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/membership",
     "src/client",
     "src/hook",
-    "src/cloud_config/read.rs",
+    "src/yaml/read.rs",
     "src/ctl",
     "src/config",
 ];

@@ -46,13 +46,13 @@ pub enum Value {
 
 /// One entry of a mapping whose keys are scalars.
 #[derive(Clone, Debug)]
-pub(super) struct Entry<'n> {
+pub(crate) struct Entry<'n> {
     /// The key, with `-` replaced by `_`: both spellings are equivalent.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The line of the key.
-    pub(super) position: Position,
+    pub(crate) position: Position,
     /// The value.
-    pub(super) value: &'n Node,
+    pub(crate) value: &'n Node,
 }
 
 impl Node {
@@ -69,7 +69,7 @@ impl Node {
     }
 
     /// Whether the node is a mapping.
-    pub(super) fn is_map(&self) -> bool {
+    pub(crate) fn is_map(&self) -> bool {
         matches!(self.value, Value::Map(_))
     }
 
@@ -83,7 +83,7 @@ impl Node {
 
     /// The entries of a mapping, those merged by `<<` first, so that the mapping's own entries override
     /// them. A node of another kind is reported and has no entries.
-    pub(super) fn entries(&self, what: &str, report: &mut Report) -> Vec<Entry<'_>> {
+    pub(crate) fn entries(&self, what: &str, report: &mut Report) -> Vec<Entry<'_>> {
         let mut entries = Vec::new();
         let Value::Map(pairs) = &self.value else {
             self.report_kind(what, "a mapping", report);
@@ -119,7 +119,7 @@ impl Node {
     }
 
     /// The items of a list. A node of another kind is reported and has no items.
-    pub(super) fn items(&self, what: &str, report: &mut Report) -> &[Self] {
+    pub(crate) fn items(&self, what: &str, report: &mut Report) -> &[Self] {
         match &self.value {
             Value::List(items) => items,
             Value::Null
@@ -134,7 +134,7 @@ impl Node {
     }
 
     /// The text of a scalar. A node of another kind is reported.
-    pub(super) fn text(&self, what: &str, report: &mut Report) -> Option<String> {
+    pub(crate) fn text(&self, what: &str, report: &mut Report) -> Option<String> {
         match &self.value {
             Value::Scalar { text, .. } => Some(text.clone()),
             Value::Null | Value::Bytes(_) | Value::Invalid(_) | Value::List(_) | Value::Map(_) => {
@@ -145,7 +145,7 @@ impl Node {
     }
 
     /// The bytes of a scalar, text or binary. A node of another kind is reported.
-    pub(super) fn bytes(&self, what: &str, report: &mut Report) -> Option<Vec<u8>> {
+    pub(crate) fn bytes(&self, what: &str, report: &mut Report) -> Option<Vec<u8>> {
         match &self.value {
             Value::Bytes(bytes) => Some(bytes.clone()),
             Value::Null
@@ -157,7 +157,7 @@ impl Node {
     }
 
     /// A boolean, written without quotes. Any other value is reported.
-    pub(super) fn bool(&self, what: &str, report: &mut Report) -> Option<bool> {
+    pub(crate) fn bool(&self, what: &str, report: &mut Report) -> Option<bool> {
         const EXPECTED: &str = "true or false, without quotes";
         match &self.value {
             Value::Scalar { text, plain: true } => parse_bool(text).or_else(|| {
@@ -203,7 +203,7 @@ impl Node {
 }
 
 /// The key in a text such as `name:n1`, which YAML reads as one text and not as a key and a value.
-pub(super) fn key_without_space(text: &str) -> Option<&str> {
+pub(crate) fn key_without_space(text: &str) -> Option<&str> {
     let text = text.trim_start();
     let text = text.strip_prefix("- ").unwrap_or(text).trim_start();
     let (key, value) = text.split_once(':')?;
@@ -215,7 +215,7 @@ pub(super) fn key_without_space(text: &str) -> Option<&str> {
 }
 
 /// The message about a missing space.
-pub(super) fn missing_space(key: &str) -> String {
+pub(crate) fn missing_space(key: &str) -> String {
     format!("missing space after the colon of {key}; write {key}: VALUE")
 }
 
@@ -258,7 +258,7 @@ fn note_duplicates(entries: &[Entry<'_>], report: &mut Report) {
 
 impl Entry<'_> {
     /// The text of the value, with the position of the key. Any other value is reported.
-    pub(super) fn text(&self, what: &str, report: &mut Report) -> Option<Located<String>> {
+    pub(crate) fn text(&self, what: &str, report: &mut Report) -> Option<Located<String>> {
         let value = self.value.text(what, report)?;
         Some(Located {
             value,
@@ -267,7 +267,7 @@ impl Entry<'_> {
     }
 
     /// A list of texts, each with its own position. Any other value is reported.
-    pub(super) fn texts(&self, what: &str, report: &mut Report) -> Vec<Located<String>> {
+    pub(crate) fn texts(&self, what: &str, report: &mut Report) -> Vec<Located<String>> {
         let mut texts = Vec::new();
         let item_of = format!("an item of {what}");
         for item in self.value.items(what, report) {
@@ -281,7 +281,7 @@ impl Entry<'_> {
 
     /// Reports a key that is not known. It is an error if it resembles a known one: without the value that it was
     /// meant to set, this host would found a cluster of its own.
-    pub(super) fn refuse_misspelled(&self, what: &str, known: &[&str], report: &mut Report) {
+    pub(crate) fn refuse_misspelled(&self, what: &str, known: &[&str], report: &mut Report) {
         let suggestion = suggestion(&self.name, known.iter().copied());
         if suggestion.is_empty() {
             return self.report_unknown(what, known, report);
@@ -294,7 +294,7 @@ impl Entry<'_> {
     }
 
     /// Reports a key that is not known, with the nearest known one.
-    pub(super) fn report_unknown(&self, what: &str, known: &[&str], report: &mut Report) {
+    pub(crate) fn report_unknown(&self, what: &str, known: &[&str], report: &mut Report) {
         let suggestion = suggestion(&self.name, known.iter().copied());
         let name = quoted(&self.name);
         report.warning(

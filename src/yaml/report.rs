@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::substitute;
+/// Stand-in for the `$` of a variable that could not be substituted; findings show it as `$`. It is a private-use
+/// character, so documents do not contain it by chance.
+pub(crate) const UNKNOWN: char = '\u{e000}';
 
 /// Maximum number of findings kept; further ones are only counted.
 const FINDINGS_MAX: usize = 1000;
@@ -80,7 +82,7 @@ impl Report {
     }
 
     /// Adds an error where a value was expected, and returns `None` in its place.
-    pub(super) fn reject<T>(
+    pub(crate) fn reject<T>(
         &mut self,
         position: Position,
         message: impl Into<String>,
@@ -116,7 +118,7 @@ impl Report {
     }
 
     fn add(&mut self, position: Position, severity: Severity, message: String) {
-        let message = substitute::restore(&message);
+        let message = restore(&message);
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(Finding {
                 position,
@@ -193,6 +195,12 @@ impl fmt::Display for FilePosition<'_> {
     }
 }
 
+/// Returns a part of a substituted text as it was written.
+pub(crate) fn restore(text: &str) -> String {
+    // In quotes it is escaped.
+    text.replace(UNKNOWN, "$").replace("\\u{e000}", "$")
+}
+
 /// Escapes control characters, which a quoted part of a document may contain, so that a finding is one line.
 fn escape_controls(message: &str) -> String {
     let escape = |c: char| match c.is_control() {
@@ -203,7 +211,7 @@ fn escape_controls(message: &str) -> String {
 }
 
 /// `; did you mean WORD?` with the known word nearest to a misspelled one; empty if none is near.
-pub(super) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     // A key longer than any known one is not compared: it could be a megabyte.
     if word.len() > 64 {
         return String::new();
@@ -215,7 +223,7 @@ pub(super) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str
 }
 
 /// A key or value of the document in quotes, shortened to fit on a line.
-pub(super) fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     if text.chars().count() <= CHARS_MAX {
         return format!("{text:?}");

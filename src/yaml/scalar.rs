@@ -16,18 +16,18 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// # Errors
 ///
 /// A character outside the alphabet, missing padding, or an incomplete last group.
-pub(super) fn decode_base64(text: &str) -> Result<Vec<u8>, DecodeError> {
+pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, DecodeError> {
     let bytes = text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n'));
     BASE64.decode(bytes.collect::<Vec<u8>>())
 }
 
 /// Whether an untagged scalar without quotes is null.
-pub(super) fn is_null(text: &str) -> bool {
+pub(crate) fn is_null(text: &str) -> bool {
     matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
 
 /// A boolean as YAML 1.1 writes it.
-pub(super) fn parse_bool(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Some(true),
         "false" | "no" | "off" | "n" => Some(false),
@@ -37,7 +37,7 @@ pub(super) fn parse_bool(text: &str) -> Option<bool> {
 
 /// An integer as YAML 1.1 writes it: with `_` in it, or hexadecimal, octal or binary. In quotes it is
 /// decimal.
-pub(super) fn parse_integer(text: &str, plain: bool) -> Option<i64> {
+pub(crate) fn parse_integer(text: &str, plain: bool) -> Option<i64> {
     if !plain {
         return text.parse().ok();
     }
@@ -62,7 +62,7 @@ pub(super) fn parse_integer(text: &str, plain: bool) -> Option<i64> {
 
 /// A decimal fraction, possibly with an exponent, and with `_` in it if it is not in quotes. Infinities and
 /// NaN are not accepted.
-pub(super) fn parse_float(text: &str, plain: bool) -> Option<f64> {
+pub(crate) fn parse_float(text: &str, plain: bool) -> Option<f64> {
     let bare = match plain {
         true => text.replace('_', ""),
         false => String::from(text),

@@ -2,7 +2,7 @@
 
 import { readStatus } from './api.js';
 import {
-  byId, element, formatCount, formatNumber, formatSeconds, setText,
+  byId, element, formatCount, formatNumber, formatSeconds, setText, showMessage,
 } from './dom.js';
 import { Plot } from './plot.js';
 
@@ -50,6 +50,7 @@ export class Cluster {
     } catch {
       this.#plots.latency.add(null);
       this.#previous = null;
+      showMessage(byId('quorum'), null);
       this.#actions.fail(this.#members);
     }
   }
@@ -63,6 +64,8 @@ export class Cluster {
       const leader = status.leader ? '' : 'No leader. ';
       setText(byId('position'), `${leader}Term ${formatCount(status.term)}, index ${formatCount(status.etcdIndex)}`);
       byId('position').classList.toggle('problem', !status.leader);
+      showMessage(byId('quorum'), status.leader ? null : `No quorum: ${own} has no leader, and reaches ${known.length} of `
+        + `${members.length} members. Writes fail, and the keys shown may be out of date.`);
     }
   }
 
@@ -82,6 +85,8 @@ export class Cluster {
       element('span', { class: 'who' }, who),
       element('span', { class: 'role' }, status ? (status.votes ? status.state : 'learner') : ''),
       ...facts.map((fact) => element('span', { class: 'fact' }, fact)),
+      element('span', { class: 'address' }, clientURL),
+      element('span', { class: 'error' }, error),
     );
   }
 
@@ -99,7 +104,7 @@ export class Cluster {
 
 function describeLag(status, last) {
   if (status.diverged) return 'differs';
-  if (status.state === 'leader') return '';
+  if (status.state === 'leader' || !status.leader) return '';
   const lag = last - status.raftIndex;
   return lag > 0 ? `${formatCount(lag)} behind` : 'in sync';
 }

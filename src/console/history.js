@@ -22,6 +22,8 @@ export class History {
   #waiting = [];
   #last = 0;
   #count = 0;
+  /** The oldest index of the member's history; null until the history was read. */
+  #first = null;
 
   /** Show the events of `key`, whose latest change is that with `latestIndex`, if known. */
   async load(key, latestIndex = Infinity) {
@@ -31,6 +33,7 @@ export class History {
     this.#waiting = [];
     this.#last = 0;
     this.#count = 0;
+    this.#first = null;
     byId('history').replaceChildren();
     setText(byId('history-note'), 'Reading the history.');
     let timer;
@@ -67,14 +70,15 @@ export class History {
     }
     if (this.#loading !== loading) return;
     this.#loading = null;
-    this.#add(this.#waiting);
-    this.#describe(first);
+    this.#first = first;
+    this.add(this.#waiting);
   }
 
   /** Add new events. */
   add(events) {
     if (this.#loading) this.#waiting.push(...events);
     else this.#add(events);
+    if (this.#first !== null) this.#describe(this.#first);
   }
 
   /** Show events, the latest first. */

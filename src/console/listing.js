@@ -5,7 +5,7 @@ import {
   byId, element, formatPlural, formatSeconds, setText,
 } from './dom.js';
 import {
-  fromHash, isBelow, isHidden, nameOf, parentOf, relativeTo, toHash,
+  fromHash, isBelow, isHidden, join, nameOf, parentOf, relativeTo, toHash,
 } from './paths.js';
 import { Rows } from './rows.js';
 
@@ -105,7 +105,8 @@ export class Listing {
     const recursive = this.#search !== '';
     const options = { recursive, hidden: byId('hidden').checked, signal: loading.signal };
     try {
-      const { node, index } = await read(directory, options);
+      // With the trailing slash, the right to read `/dir/*` is enough.
+      const { node, index } = await read(join(directory, ''), options);
       if (!node.dir) throw new Error(`${directory} is not a directory.`);
       this.#directory = directory;
       this.#index = index;

@@ -27,9 +27,9 @@ export class LiveChanges {
   #isWhole = true;
 
   /**
-   * `actions.receive(events)` is called for changes, `actions.show(state)` when the stream is 'live' or 'interrupted',
-   * and `actions.restart()` when events were lost: it reads the page's contents again and returns their index.
-   * `actions.directory()` is the directory that is shown.
+   * `actions.receive(events)` is called for changes, `actions.show(state)` when the stream is 'live', 'interrupted'
+   * or 'denied', and `actions.restart()` when events were lost: it reads the page's contents again and returns their
+   * index. `actions.directory()` is the directory that is shown.
    */
   constructor(actions) {
     this.#actions = actions;
@@ -70,6 +70,7 @@ export class LiveChanges {
   /** One connection; returns whether it was established. */
   async #connect() {
     let established = false;
+    let state = 'interrupted';
     this.#connection = new AbortController();
     try {
       await watch(this.#isWhole ? '/' : this.#actions.directory(), {
@@ -83,13 +84,17 @@ export class LiveChanges {
         receive: (events) => this.#receive(events),
       });
     } catch (error) {
-      if (error.status === UNAUTHORIZED) this.#isWhole = false;
+      if (error.status === UNAUTHORIZED && this.#isWhole) {
+        this.#isWhole = false;
+        return this.#connect();
+      }
+      if (error.status === UNAUTHORIZED) state = 'denied';
       if (error.code === HISTORY_CLEARED) {
         const index = await this.#actions.restart().catch(() => null);
         if (index !== null) this.#next = index + 1;
       }
     }
-    if (!this.#isPaused) this.#actions.show('interrupted');
+    if (!this.#isPaused) this.#actions.show(state);
     return established;
   }
 

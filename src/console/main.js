@@ -22,6 +22,8 @@ let lastIndex = null;
 let mayRead = [];
 /** Whether the page has asked for a password. */
 let hasAsked = false;
+/** Whether the user may list the directory that the URL names. */
+let isListed = false;
 
 const live = new LiveChanges({
   receive: (events) => {
@@ -34,8 +36,8 @@ const live = new LiveChanges({
     await panel.reload();
     return index;
   },
-  directory: () => listing.directory ?? '/',
-  show: (state) => showConnection(state, { live: 'Live', interrupted: 'Reconnecting' }[state]),
+  directory: () => (isListed ? join(listing.directory, '') : panel.key ?? '/'),
+  show: (state) => showConnection(state, { live: 'Live', interrupted: 'Reconnecting', denied: 'No access' }[state]),
 });
 
 const cluster = new Cluster({
@@ -105,25 +107,34 @@ async function route() {
   if (!key) panel.close();
   drawBreadcrumbs(directory);
   try {
-    await listing.show(directory, key);
-    live.move();
-    byId('remove-directory').hidden = !canEdit || directory === '/';
+    isListed = await listing.show(directory, key).then(() => true, (error) => {
+      // A user may have the right to read a key, and none for its directory.
+      if (key && error.status === 401) return false;
+      throw error;
+    });
+    byId('remove-directory').hidden = !canEdit || !isListed || directory === '/';
     if (key) await panel.open(key);
+    live.move();
     if (byId('notice').dataset.about === 'directory') showNotice(null);
   } catch (error) {
     if (error.name === 'AbortError') return;
-    const message = `${key ?? directory} cannot be read: ${error.message}.`;
-    showNotice('directory', message, ...(error.status === 401 ? suggestKeys() : []));
+    if (error.status !== 401) {
+      showNotice('directory', `${key ?? directory} cannot be read: ${error.message}.`);
+      return;
+    }
+    await cluster.update();
+    const start = mayRead.length === 1 ? hashOfPattern(mayRead[0]) : '#/';
+    if (!key && directory === '/' && start !== '#/') window.location.replace(start);
+    else showNotice('directory', `You have no access to ${key ?? directory}.`, ...suggestKeys());
   }
 }
 
+/** Returns the URL of the key or directory that a pattern of a role names. */
+const hashOfPattern = (pattern) => toHash(pattern.replace(/\/?\*$/, '') || '/', pattern.endsWith('*'));
+
 /** Links to the keys and directories that the user may read. */
 function suggestKeys() {
-  const links = mayRead.map((pattern) => {
-    const isDirectory = pattern.endsWith('*');
-    const key = pattern.replace(/\/?\*$/, '') || '/';
-    return element('a', { href: toHash(key, isDirectory) }, pattern);
-  });
+  const links = mayRead.map((pattern) => element('a', { href: hashOfPattern(pattern) }, pattern));
   return links.length > 0 ? [' You may read ', ...separate(links, ', '), '.'] : [];
 }
 
@@ -141,7 +152,7 @@ function drawBreadcrumbs(directory) {
 }
 
 function closeKey() {
-  if (panel.key) window.location.hash = toHash(listing.directory, true);
+  if (panel.key) window.location.hash = toHash(listing.directory ?? '/', true);
   byId('rows').focus();
 }
 

@@ -6,6 +6,7 @@
 mod graph;
 mod layers;
 mod once;
+mod public_paths;
 mod source;
 
 fn report(complaints: &[String]) {

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Member, TIMEOUT};
-use crate::sync::{can_trace, slow_down};
+use crate::sync::slow_down;
 
 /// Maximum time from the end of a leader to the next acknowledged write.
 const OUTAGE_MAX: Duration = Duration::from_millis(1_200);
@@ -153,10 +153,8 @@ fn damage_to_the_last_write_is_noticed() {
 
 /// A leader whose disk hangs hands the lead over and says what is wrong; keys expire in time.
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_with_a_hung_disk_gives_way() {
-    if !can_trace() {
-        return;
-    }
     let cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader(0);
     let other = (leader + 1) % 3;

@@ -18,25 +18,16 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mount one at `path`; none, with a reason, where this process may not.
-    fn mount(path: &Path) -> Option<Self> {
+    /// Mounts one at `path`.
+    fn mount(path: &Path) -> Self {
         fs::create_dir(path).expect("a directory");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", SIZE, "tmpfs"])
             .arg(path)
-            .output();
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self { path: path.into() }),
-            Ok(output) => {
-                let why = String::from_utf8_lossy(&output.stderr);
-                println!("skipped, no file system can be mounted: {why}");
-                None
-            }
-            Err(error) => {
-                println!("skipped, mount cannot be run: {error}");
-                None
-            }
-        }
+            .output()
+            .expect("mount runs");
+        assert!(mounted.status.success(), "{mounted:?}");
+        Self { path: path.into() }
     }
 
     /// Use up all space.
@@ -67,11 +58,10 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root, to mount a file system"]
 fn a_full_disk_stops_writes_and_nothing_else() {
     let mut cluster = Cluster::prepare(1, &["-snapshot-count=100"]);
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("m0.etcd")) else {
-        return;
-    };
+    let disk = SmallDisk::mount(&cluster.directory().join("m0.etcd"));
     cluster.members[0].start();
     cluster.wait_for(0, |member| {
         let put = member.put("/v2/keys/kept", "value=1");
@@ -144,11 +134,10 @@ fn a_full_disk_stops_writes_and_nothing_else() {
 
 /// The member fills its small disk itself. Deletes are enough for it to go on.
 #[test]
+#[ignore = "needs root, to mount a file system"]
 fn deletes_make_room_on_a_disk_that_is_full_of_keys() {
     let mut cluster = Cluster::prepare(1, &["-snapshot-count=100", "-watch-history-bytes=100000"]);
-    let Some(_disk) = SmallDisk::mount(&cluster.directory().join("m0.etcd")) else {
-        return;
-    };
+    let _disk = SmallDisk::mount(&cluster.directory().join("m0.etcd"));
     cluster.members[0].start();
     cluster.wait_for(0, |member| member.get("/v2/keys/").is_ok());
     let member = &cluster.members[0];

@@ -133,10 +133,8 @@ fn it_waits_for_a_leader_if_configured() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_stuck_disk_stops_the_keep_alives() {
-    if !crate::sync::can_trace() {
-        return;
-    }
     let mut cluster = Cluster::prepare(1, &[]);
     let mut manager = MockManager::beside(&cluster);
     manager.start(&mut cluster, 0, &["WATCHDOG_USEC=900000"]);

@@ -14,10 +14,8 @@ const DELAY: Duration = Duration::from_millis(300);
 const SOONEST: Duration = Duration::from_millis(280);
 
 #[test]
+#[ignore = "needs strace"]
 fn one_member_answers_after_its_sync() {
-    if !can_trace() {
-        return;
-    }
     let mut cluster = Cluster::prepare(
         1,
         &[
@@ -43,10 +41,8 @@ fn one_member_answers_after_its_sync() {
 
 /// Two of three disks are slow: every quorum has one of them.
 #[test]
+#[ignore = "needs strace"]
 fn a_cluster_answers_after_a_quorum_of_syncs() {
-    if !can_trace() {
-        return;
-    }
     let timing = [
         "-peer-election-timeout=3000",
         "-peer-heartbeat-interval=300",
@@ -116,16 +112,4 @@ pub fn slow_down(member: &Member, delay: Duration) -> Tracer {
     said.read_line(&mut line).expect("a line");
     assert!(line.contains("attached"), "{line}");
     Tracer(tracer)
-}
-
-/// Whether strace is installed and may trace; prints a message if not.
-pub fn can_trace() -> bool {
-    let traced = Command::new("strace")
-        .args(["-o", "/dev/null", "true"])
-        .status();
-    let can = traced.is_ok_and(|status| status.success());
-    if !can {
-        println!("skipped: strace is missing or not permitted");
-    }
-    can
 }

@@ -18,6 +18,7 @@
 //! - [`metrics`]: the table of metrics, and the types that count.
 //! - [`host`]: signals, the service manager, logging, and exit statuses.
 //! - [`config`]: one table of options; from flags, variables and a file to a validated [`config::Config`].
+//! - `user_file`: reads the files that users write.
 //! - [`backup`]: reads the file of a backup, and restores it.
 //! - [`client`]: the HTTP client of the v2 API.
 //! - [`ctl`]: the commands of `etcdctl`.
@@ -66,6 +67,7 @@ pub mod net;
 pub mod server;
 pub mod store;
 pub mod transport;
+mod user_file;
 pub mod wal;
 mod yaml;
 

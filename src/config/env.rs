@@ -123,12 +123,14 @@ fn find_option(variable: &str) -> Option<&'static Opt> {
 
 /// The host name, or the machine id of a host that has the name of every new host; none if both are not set.
 pub fn hostname() -> Option<String> {
-    let read = |path: &str| {
-        let text = std::fs::read_to_string(path).ok()?;
-        let line = text.trim();
-        (!line.is_empty() && line != "(none)").then(|| String::from(line))
-    };
-    let name = read("/proc/sys/kernel/hostname").or_else(|| read("/etc/hostname"));
+    let is_set = |name: &String| !name.is_empty() && name != "(none)";
+    let read =
+        |path: &str| Some(std::fs::read_to_string(path).ok()?.trim().to_owned()).filter(is_set);
+    // Not from /proc/sys, which the unit hides.
+    let name = nix::unistd::gethostname()
+        .ok()
+        .and_then(|name| name.into_string().ok());
+    let name = name.filter(is_set).or_else(|| read("/etc/hostname"));
     let is_own = |name: &String| !matches!(name.as_str(), "localhost" | "localhost.localdomain");
     name.clone()
         .filter(is_own)

@@ -1,7 +1,7 @@
 //! The configuration file: TOML, with `[peer]` and `[cluster]`.
 
 use std::ffi::OsString;
-use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use toml::Spanned;
@@ -15,12 +15,14 @@ use super::old;
 use super::options::{FileKey, Key, Kind, OPTIONS, Opt};
 use super::source::Source;
 use super::unknown::Unknown;
+use super::variable_line;
+use crate::user_file::{self, SIZE_MAX, excerpt};
 
 /// The configuration file that is read by default, if it exists.
 pub const SYSTEM_PATH: &str = "/etc/etcd/etcd.conf";
 
-/// Maximum length of a file, in bytes; a longer one is an error.
-const BYTES_MAX: u64 = 1 << 20;
+/// Maximum number of warnings about a file; one with more is not a configuration of etcd.
+const WARNINGS_MAX: usize = 100;
 
 /// Read the file at `path`. Unknown keys are warnings in the layer.
 ///
@@ -29,19 +31,15 @@ const BYTES_MAX: u64 = 1 << 20;
 /// - [`Error::File`]: the file cannot be read, is too long, or is not UTF-8.
 /// - Those of [`parse`].
 pub fn read(path: &str) -> Result<Layer, Error> {
-    let unreadable = |why: FileError| Error::File {
+    let text = user_file::read(Path::new(path), SIZE_MAX).map_err(|error| Error::File {
         path: String::from(path),
-        why,
-    };
-    let length = fs::metadata(path).map_err(|error| unreadable(error.into()))?;
-    if length.len() > BYTES_MAX {
-        return Err(unreadable(FileError::TooLong(BYTES_MAX)));
-    }
-    let bytes = fs::read(path).map_err(|error| unreadable(error.into()))?;
-    match str::from_utf8(&bytes) {
-        Ok(text) => parse(path, text),
-        Err(_) => Err(unreadable(FileError::NotUtf8)),
-    }
+        why: if error.kind() == ErrorKind::FileTooLarge {
+            FileError::TooLong(SIZE_MAX)
+        } else {
+            error.into()
+        },
+    })?;
+    parse(path, &text)
 }
 
 /// Read the file at [`SYSTEM_PATH`]; an empty layer if it does not exist.
@@ -65,7 +63,7 @@ pub fn read_system() -> Result<Layer, Error> {
 /// - [`Error::Invalid`]: a value has the wrong type.
 pub fn parse(path: &str, text: &str) -> Result<Layer, Error> {
     let mut layer = Layer::default();
-    let text = &read_variables(path, text, &mut layer);
+    let text = &read_variables(path, text, &mut layer)?;
     let table = DeTable::parse(text).map_err(|error| {
         let (line, column) = find_position(text, error.span().map_or(0, |span| span.start));
         Error::Syntax {
@@ -73,7 +71,7 @@ pub fn parse(path: &str, text: &str) -> Result<Layer, Error> {
             line,
             column,
             message: match find_unquoted(text, line) {
-                Some(value) => format!("text must be in quotes: \"{value}\""),
+                Some(value) => format!("text must be in quotes: \"{}\"", excerpt(value)),
                 // The message of the parser can have several lines.
                 None => error
                     .message()
@@ -100,14 +98,19 @@ pub fn parse(path: &str, text: &str) -> Result<Layer, Error> {
 
 /// Set the options of lines such as `ETCD_ADDR="10.0.0.1:4001"`, as in the file of that name in Fedora, and return the
 /// text with empty lines in their place.
-fn read_variables(path: &str, text: &str, layer: &mut Layer) -> String {
+fn read_variables(path: &str, text: &str, layer: &mut Layer) -> Result<String, Error> {
     let mut rest = String::with_capacity(text.len());
     for (index, line) in text.split_inclusive('\n').enumerate() {
-        let Some((name, value)) = parse_variable(line) else {
+        let assignment = variable_line::parse(line).filter(|(name, _)| name.starts_with("ETCD_"));
+        let Some((name, value)) = assignment else {
             rest.push_str(line);
             continue;
         };
         rest.push('\n');
+        let name = &excerpt(name);
+        let value =
+            value.map_err(|problem| line_error(path, index + 1, format!("{name}: {problem}")))?;
+        check_warnings(layer, path, index + 1)?;
         let source = Source::File {
             path: String::from(path),
             line: index + 1,
@@ -128,26 +131,24 @@ fn read_variables(path: &str, text: &str, layer: &mut Layer) -> String {
             }
         }
     }
-    rest
+    Ok(rest)
 }
 
-/// The name and the value of a line such as `ETCD_ADDR="10.0.0.1:4001"`.
-fn parse_variable(line: &str) -> Option<(&str, &str)> {
-    let line = line.trim();
-    let (name, value) = line
-        .strip_prefix("export ")
-        .unwrap_or(line)
-        .split_once('=')?;
-    let (name, value) = (name.trim(), value.trim());
-    let is_name = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
-    if !name.starts_with("ETCD_") || !name.bytes().all(is_name) {
-        return None;
+fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(), Error> {
+    if layer.notes().len() <= WARNINGS_MAX {
+        return Ok(());
     }
-    let quoted = ['"', '\''].into_iter().find_map(|quote| {
-        let (value, _) = value.strip_prefix(quote)?.split_once(quote)?;
-        Some(value)
-    });
-    Some((name, quoted.unwrap_or(value)))
+    let message = format!("more than {WARNINGS_MAX} unknown options; etcd -h lists the known ones");
+    Err(line_error(path, line, message))
+}
+
+fn line_error(path: &str, line: usize, message: String) -> Error {
+    Error::Syntax {
+        path: String::from(path),
+        line,
+        column: 1,
+        message,
+    }
 }
 
 /// The valid sections.
@@ -168,9 +169,10 @@ impl Parser<'_> {
     ) -> Result<(), Error> {
         let file_key = FileKey {
             section,
-            key: key.get_ref().to_string(),
+            key: excerpt(key.get_ref()),
         };
         let (line, _) = find_position(self.text, key.span().start);
+        check_warnings(&self.layer, self.path, line)?;
         let source = Source::File {
             path: String::from(self.path),
             line,
@@ -292,7 +294,7 @@ fn describe_unknown(source: &Source, key: &FileKey) -> Unknown {
 fn find_position(text: &str, offset: usize) -> (usize, usize) {
     let before = text.get(..offset).unwrap_or(text);
     let line_start = before.rfind('\n').map_or(0, |at| at + 1);
-    let line = before.bytes().filter(|byte| *byte == b'\n').count() + 1;
+    let line = before.matches('\n').count() + 1;
     (line, before[line_start..].chars().count() + 1)
 }
 

@@ -32,6 +32,7 @@ mod tls;
 mod unknown;
 mod validated;
 mod value;
+pub(crate) mod variable_line;
 
 #[cfg(test)]
 mod source_tests;

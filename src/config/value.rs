@@ -1,11 +1,11 @@
 //! Parsing and validating the text of a value.
 
 use std::fmt;
-use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::{Address, InvalidAddress};
+use crate::user_file::{self, excerpt};
 
 /// Maximum length of a name, in bytes: with `.etcd` appended it is still a valid file name.
 pub(super) const NAME_MAX: usize = 250;
@@ -196,7 +196,7 @@ pub(super) fn parse_addresses(text: &str) -> Result<Vec<Address>, InvalidValue> 
     let mut addresses = Vec::new();
     for item in split_list(text)? {
         let address = Address::parse(item).or_else(|error| {
-            let what = format!("contains {item:?}, which {}", error.what);
+            let what = format!("contains {:?}, which {}", excerpt(item), error.what);
             invalid(what, error.expected)
         })?;
         if address.port == 0 {
@@ -215,25 +215,30 @@ pub(super) fn parse_addresses(text: &str) -> Result<Vec<Address>, InvalidValue> 
 /// without an address is an error, since a cluster would be founded by mistake.
 pub(super) fn read_addresses(file: &str) -> Result<Vec<Address>, InvalidValue> {
     const EXPECTED: &str = "a file with addresses such as 10.0.0.1:7001";
-    const BYTES_MAX: u64 = 1 << 20;
     if file.is_empty() {
         return Ok(Vec::new());
     }
-    let read = || {
-        let mut text = String::new();
-        std::fs::File::open(file)?
-            .take(BYTES_MAX)
-            .read_to_string(&mut text)?;
-        Ok::<_, std::io::Error>(text)
-    };
-    let text = read().or_else(|error| invalid(format!("cannot be read: {error}"), EXPECTED))?;
-    let list: Vec<&str> = text.split_whitespace().collect();
-    let addresses =
-        parse_addresses(&list.join(",")).or_else(|error| invalid(error.what, EXPECTED))?;
-    match addresses.is_empty() {
-        true => invalid("contains no address", EXPECTED),
-        false => Ok(addresses),
+    let text = user_file::read(Path::new(file), user_file::SIZE_MAX)
+        .or_else(|error| invalid(format!("cannot be read: {error}"), EXPECTED))?;
+    let mut addresses = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let items = user_file::strip_comment(line).split(|c: char| c == ',' || c.is_whitespace());
+        for item in items.filter(|item| !item.is_empty()) {
+            let parsed = parse_addresses(item);
+            addresses.extend(
+                parsed.or_else(|error| {
+                    invalid(format!("{} (line {number})", error.what), EXPECTED)
+                })?,
+            );
+            if addresses.len() > LIST_MAX {
+                return invalid("has too many items", "at most 1000 items");
+            }
+        }
     }
+    if addresses.is_empty() {
+        return invalid("contains no address", EXPECTED);
+    }
+    Ok(addresses)
 }
 
 /// Parse a comma-separated list of CORS origins, possibly empty.
@@ -246,7 +251,7 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, InvalidValue> {
         if item != "*" && item != "null" && (host.is_empty() || host.contains('/') || !is_printable)
         {
             return invalid(
-                format!("contains {item:?}, which is not a valid origin"),
+                format!("contains {:?}, which is not a valid origin", excerpt(item)),
                 EXPECTED,
             );
         }
@@ -271,7 +276,7 @@ pub(super) fn parse_hosts(text: &str) -> Result<Vec<String>, InvalidValue> {
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         if item != "*" && !is_name {
-            let what = format!("contains {item:?}, which is not a host name");
+            let what = format!("contains {:?}, which is not a host name", excerpt(item));
             return invalid(
                 what,
                 "* or host names such as etcd.example.com, without a port",
@@ -289,7 +294,10 @@ pub(super) fn parse_names(text: &str) -> Result<Vec<String>, InvalidValue> {
     for item in split_list(text)? {
         let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_".contains(&byte);
         if !item.bytes().all(is_part) {
-            let what = format!("contains {item:?}, which is not a host name or IP address");
+            let what = format!(
+                "contains {:?}, which is not a host name or IP address",
+                excerpt(item)
+            );
             return invalid(what, EXPECTED);
         }
         names.push(String::from(item));

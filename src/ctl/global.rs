@@ -175,10 +175,7 @@ fn credentials(matches: &ArgMatches) -> Result<Option<(String, String)>, Exit> {
         return Ok(Some((name.to_owned(), password.to_owned())));
     }
     let password = match file {
-        Some(path) => std::fs::read_to_string(path)
-            .map_err(|error| Exit::usage(format!("cannot read {}: {error}", path.display())))?
-            .trim_end_matches(['\n', '\r'])
-            .to_owned(),
+        Some(path) => password::read_file(path)?,
         None => password::ask("Password: ")?,
     };
     Ok(Some((given.to_owned(), password)))

@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::cluster::secret::{InvalidSecrets, Secret};
+use crate::user_file;
 
 /// The longest file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -92,10 +93,10 @@ fn read(path: &Path) -> Result<Vec<Secret>, SecretsError> {
     if file.metadata().map_err(unreadable)?.mode() & OTHERS != 0 {
         return Err(SecretsError::OpenToAll(path.to_path_buf()));
     }
-    let mut text = String::new();
-    let mut file = file.take(FILE_BYTES_MAX);
-    file.read_to_string(&mut text).map_err(unreadable)?;
-    Secret::parse_list(&text).map_err(|error| SecretsError::Content(path.to_path_buf(), error))
+    let text = user_file::read_from(file, FILE_BYTES_MAX).map_err(unreadable)?;
+    let lines: Vec<&str> = text.lines().map(user_file::strip_comment).collect();
+    Secret::parse_list(&lines.join("\n"))
+        .map_err(|error| SecretsError::Content(path.to_path_buf(), error))
 }
 
 #[cfg(test)]

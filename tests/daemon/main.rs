@@ -39,4 +39,5 @@ mod standby;
 mod sync;
 mod tls;
 mod transactions;
+mod user_files;
 mod writers;

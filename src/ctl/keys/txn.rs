@@ -1,6 +1,5 @@
 //! `etcdctl txn`.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
@@ -10,6 +9,10 @@ use serde::Deserialize;
 use crate::client::{Answer, Body, Event, Request};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global, Output, session};
+use crate::user_file;
+
+/// The size limit of a transaction, in bytes; no member accepts a larger request.
+const SIZE_MAX: u64 = 64 * user_file::MIB;
 
 /// The exit status if a comparison did not hold.
 const NOT_SUCCEEDED: u8 = 4;
@@ -51,14 +54,10 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let file = matches.get_one::<PathBuf>("file");
     let file = file.filter(|file| file.as_path() != Path::new("-"));
     let json = match file {
-        Some(file) => std::fs::read(file)
+        Some(file) => user_file::read(file, SIZE_MAX)
             .map_err(|error| Exit::usage(format!("cannot read {}: {error}", file.display())))?,
-        None => {
-            let mut json = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut json);
-            read.map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?;
-            json
-        }
+        None => user_file::read_from(std::io::stdin(), SIZE_MAX)
+            .map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?,
     };
     session::run(global, async |session| {
         let request = Request {

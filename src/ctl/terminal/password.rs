@@ -1,41 +1,69 @@
-//! Asking for a password.
+//! Reads a password from a file, a pipe or the terminal.
 
-use std::io::{self, IsTerminal, Write, stderr, stdin};
+use std::io::{self, BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::path::Path;
 
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 use crate::ctl::Exit;
 use crate::host::stderr;
+use crate::user_file;
 
-/// Read a password from stdin: from a terminal with a prompt, and without showing what is typed.
+/// The size limit of a password file, in bytes.
+const SIZE_MAX: u64 = 16 << 10;
+
+/// Reads the password on the first line of a file. Further lines must be blank or comments.
+pub(crate) fn read_file(path: &Path) -> Result<String, Exit> {
+    let text = user_file::read(path, SIZE_MAX)
+        .map_err(|error| Exit::usage(format!("cannot read {}: {error}", path.display())))?;
+    let mut lines = text.lines().zip(1..);
+    let (password, _) = lines.next().unwrap_or_default();
+    match lines.find(|(line, _)| !user_file::strip_comment(line).trim().is_empty()) {
+        Some((_, number)) => Err(Exit::usage(format!(
+            "{}:{number}: unexpected text; the password must be alone on the first line",
+            path.display()
+        ))),
+        None => Ok(password.trim_end_matches('\r').to_owned()),
+    }
+}
+
+/// Reads a password from stdin: on a terminal with a prompt and without echo.
 ///
 /// # Errors
 ///
 /// Stdin cannot be read, or ends before the password.
 pub(crate) fn ask(prompt: &str) -> Result<String, Exit> {
-    let mut line = String::new();
     let read = if stdin().is_terminal() {
-        // Without a terminal for messages the prompt is not needed.
-        let _ = write!(stderr(), "{prompt}");
-        let read = read_hidden(&mut line);
-        stderr::line("");
-        read
+        read_hidden(prompt)
     } else {
-        stdin().read_line(&mut line)
+        read_line()
     };
     match read {
-        Ok(0) => Err(Exit::usage("cannot read the password: stdin is empty")),
-        Ok(_) => Ok(line.trim_end_matches(['\n', '\r']).to_owned()),
+        Ok(line) if line.is_empty() => Err(Exit::usage("cannot read the password: stdin is empty")),
+        Ok(line) => Ok(line.trim_end_matches(['\n', '\r']).to_owned()),
         Err(error) => Err(Exit::usage(format!("cannot read the password: {error}"))),
     }
 }
 
-fn read_hidden(line: &mut String) -> io::Result<usize> {
+/// Reads one line and no more: a value may follow it.
+fn read_line() -> io::Result<String> {
+    let mut line = Vec::new();
+    stdin()
+        .lock()
+        .take(SIZE_MAX + 1)
+        .read_until(b'\n', &mut line)?;
+    user_file::read_from(line.as_slice(), SIZE_MAX)
+}
+
+fn read_hidden(prompt: &str) -> io::Result<String> {
     let shown = tcgetattr(stdin())?;
     let mut hidden = shown.clone();
     hidden.local_flags.remove(LocalFlags::ECHO);
     tcsetattr(stdin(), SetArg::TCSAFLUSH, &hidden)?;
-    let read = stdin().read_line(line);
+    // Without a terminal for messages the prompt is not needed.
+    let _ = write!(stderr(), "{prompt}");
+    let read = read_line();
+    stderr::line("");
     tcsetattr(stdin(), SetArg::TCSAFLUSH, &shown)?;
     read
 }

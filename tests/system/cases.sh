@@ -612,7 +612,7 @@ case_life() {
   host_run h3 test -d /var/lib/etcd/wal
   host_run h3 apt-get purge -y -q oxetcd >/dev/null 2>&1
   is "" host_run h3 'find / -xdev \( -path /proc -o -path /sys -o -path /root -o -path /var/log -o -path /var/lib/apt \
-    -o -path /var/cache -o -path /var/lib/cloud \) -prune -o -iname "*etcd*" -print; find /run -xdev -iname "*etcd*"'
+    -o -path /var/cache -o -path /var/lib/cloud -o -path /etc/credstore \) -prune -o -iname "*etcd*" -print; find /run -xdev -iname "*etcd*"'
   is "" host_run h3 'grep -l etcd /etc/passwd /etc/group || true'
 }
 

@@ -707,10 +707,16 @@ case_rpm() {
   disk=$(host_disk h1)
   install_debian h1 rpm
   cp "$rpm" "$disk/root/oxetcd.rpm"
+  rpm -qp --requires "$rpm" | grep -x 'systemd >= 251' >/dev/null
+  # A policy that also overrides the preset of the package.
+  mkdir -p "$disk/etc/systemd/system-preset"
+  echo 'disable *' >"$disk/etc/systemd/system-preset/00-none.preset"
+  user_data h1 <<<$'#cloud-config\ncoreos: {etcd: {name: configured}}'
   host_boot h1
   # Without dependencies, since Debian's systemd is not in the database of rpm.
   host_run h1 rpm -i --nodeps /root/oxetcd.rpm
-  host_run h1 systemctl start etcd
+  host_run h1 systemctl enable --now --quiet etcd
+  is configured host_run h1 curl -s http://127.0.0.1:7001/name
   host_run h1 etcdctl set /message hello
   is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
   before=$(host_run h1 systemctl show -P MainPID etcd)
@@ -727,8 +733,8 @@ case_rpm() {
 # With Debian's cloud-init, which applies its part of the document.
 case_cloud_init() {
   local disk seed
+  HOSTS_BASE=$(hosts_cloud_base)
   install_on_disk h1
-  install_debian h1 cloud-init
   disk=$(host_disk h1)
   seed=$disk/var/lib/cloud/seed/nocloud
   mkdir -p "$seed"

@@ -43,6 +43,27 @@ hosts_base() {
   echo "$base"
 }
 
+# hosts_cloud_base: create a copy of the minimal Debian with cloud-init and nginx once, and print its path. Hosts are
+# made of it if HOSTS_BASE is that path. cloud-init reads local seeds only.
+hosts_cloud_base() (
+  minimal=$(hosts_base) || exit 1
+  base=$minimal-cloud-1
+  exec 9>"$base.lock" && flock 9
+  if [ ! -e "$base/.cloud" ]; then
+    rm -rf "$base"
+    cp -a "$minimal" "$base"
+    printf '#!/bin/sh\nexit 101\n' | command install /dev/stdin "$base/usr/sbin/policy-rc.d"
+    chroot "$base" sh -ec 'apt-get update -q
+      DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends cloud-init nginx-light
+      apt-get clean; systemctl disable nginx; rm /usr/sbin/policy-rc.d' >"$base.log" 2>&1 ||
+      { tail -n 5 "$base.log" >&2; exit 1; }
+    printf '%s\n' 'datasource_list: [NoCloud]' 'network: {config: disabled}' 'cloud_init_modules: [write-files]' \
+      'cloud_config_modules: [runcmd]' 'cloud_final_modules: [scripts-user]' >"$base/etc/cloud/cloud.cfg.d/99-test.cfg"
+    touch "$base/.cloud"
+  fi
+  echo "$base"
+)
+
 # host_disk NAME: print the path of its root.
 host_disk() { echo "$HOSTS_STATE/$1/root"; }
 
@@ -52,7 +73,7 @@ host_address() { echo "$HOSTS_NET.$((10 + ${1##*[!0-9]}))"; }
 # host_make NAME: create its disk and network without booting it. A name is letters and a number from 0 to 99.
 host_make() {
   local name=$1 base disk folder=$HOSTS_STATE/$1
-  base=$(hosts_base) || return 1
+  base=${HOSTS_BASE:-$(hosts_base)} || return 1
   disk=$(host_disk "$name")
   mkdir -p "$folder"
   mount -t tmpfs -o mode=0755,size=2g "oxetcd-$name" "$folder"
@@ -101,12 +122,14 @@ host_groups() {
 }
 
 # host_boot NAME: boot it and wait until it is up. It is started again after a reboot.
-host_boot() {
+host_boot() { host_start "$1" && host_wait "$1"; }
+
+# host_start NAME: boot it without waiting.
+host_start() {
   local name=$1
   setsid bash -c "$(declare -f host_groups host_container host_disk); $(declare -p HOSTS_STATE HOSTS_BRIDGE)
     host_container $name" </dev/null >/dev/null 2>&1 &
   echo $! >"$HOSTS_STATE/$name/runner"
-  host_wait "$name"
 }
 
 # host_container NAME: run its container, again after exit status 133, which means reboot.

@@ -1,0 +1,97 @@
+# Cases of tests/system/run: first boots, upgrades, removal, and the system extension.
+#
+# shellcheck shell=bash
+
+# print_listeners HOST: print the TCP addresses that a host listens on, except that of sshd.
+print_listeners() { host_run "$1" ss -Hltn | awk '$4 !~ /:22$/ { print $4 }' | sort | xargs; }
+print_property() { host_run "$1" systemctl show -P "$3" "$2"; }
+has_state() { [ "$(print_property "$1" "$2" ActiveState)" = "$3" ]; }
+has_restarted() { [ "$(print_property "$1" "$2" InvocationID)" != "$3" ]; }
+
+# print_hook_config OPTIONS: print a cloud-config with these options of etcd and a hook that creates /run/seen.
+print_hook_config() {
+  cat <<END
+#cloud-config
+coreos:
+  etcd: {$1}
+  exec-watch: [{name: seen, key: /seen, command: touch /run/seen}]
+END
+}
+
+# check_hook_runs HOST: check that the hook of print_hook_config runs.
+check_hook_runs() {
+  within 30 is_active "$1" etcd-hooks
+  host_run "$1" 'rm -f /run/seen && etcdctl set /seen yes' >/dev/null
+  within 20 host_run "$1" test -e /run/seen
+}
+
+# The first boot of an image applies presets. Later the package is removed, installed again and purged.
+case_first_boot() {
+  install_on_disk h1
+  echo uninitialized >"$(host_disk h1)/etc/machine-id"
+  print_hook_config 'name: first' | user_data h1
+  # No preset names this unit, so it shows that presets were applied.
+  printf '[Service]\nExecStart=true\n[Install]\nWantedBy=multi-user.target\n' >"$(host_disk h1)/etc/systemd/system/probe.service"
+  host_boot h1
+  is enabled host_run h1 systemctl is-enabled probe
+  within 20 is_active h1 etcd
+  is "127.0.0.1:4001 127.0.0.1:7001" print_listeners h1
+  is "etcd-cloudinit.service etcd.service" \
+    host_run h1 "systemctl list-unit-files --no-legend --state=enabled 'etcd*' | cut -d' ' -f1 | xargs"
+  is "systemd (<< 251)" dpkg-deb -f "$SYSTEM_DEB" Breaks
+  is "" dpkg-deb -f "$SYSTEM_DEB" Provides
+
+  host_run h1 'systemctl enable --now --quiet etcd-backup.timer && dpkg -r oxetcd' >/dev/null
+  has_state h1 etcd-hooks inactive
+  host_run h1 'mount --bind /var/lib/etcd /var/lib/etcd && dpkg -i /root/oxetcd.deb' >/dev/null
+  within 20 is_active h1 etcd-backup.timer
+  check_hook_runs h1
+
+  host_run h1 'touch /etc/etcd/hooks.d/mine.yaml && dpkg -P oxetcd' >/dev/null 2>&1
+  is "" host_run h1 ls -A /var/lib/etcd
+  is mine.yaml host_run h1 ls /etc/etcd/hooks.d
+  is etcd.peer-secret host_run h1 ls /etc/credstore
+}
+
+# Debian's etcd replaces oxetcd, which is then purged.
+case_replaced() {
+  install_on_disk h1
+  install_debian h1 --download-only etcd-server etcd-client
+  host_boot h1
+  within 20 is_active h1 etcd
+  host_run h1 'apt-get install -y -q --no-download --no-install-recommends etcd-server etcd-client' >/dev/null 2>&1
+  within 30 host_run h1 etcdctl put kept value
+  host_run h1 dpkg -P oxetcd >/dev/null 2>&1
+  is default host_run h1 ls /var/lib/etcd
+  is enabled host_run h1 systemctl is-enabled etcd
+  host_run h1 systemctl restart etcd
+  is value host_run h1 etcdctl get --print-value-only kept
+}
+
+# seed HOST: give the document on stdin to the cloud-init of a disk that is not booted.
+seed() {
+  local folder
+  folder=$(host_disk "$1")/var/lib/cloud/seed/nocloud
+  mkdir -p "$folder"
+  echo "instance-id: $1" >"$folder/meta-data"
+  cat >"$folder/user-data"
+}
+
+# The image is unpacked, since a container has no loop devices.
+case_sysext() {
+  local disk
+  host_make h1
+  disk=$(host_disk h1)
+  mkdir -p "$disk/var/lib/extensions"
+  unsquashfs -quiet -no-progress -dest "$disk/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
+  print_hook_config 'name: merged' >"$disk/etc/credstore/etcd.cloud-config"
+  host_boot h1
+  host_run h1 "set -e; $(print_block docs/install.md "System extension" 1)" 2>/dev/null
+  host_run h1 test ! -w /usr/bin
+  check_hook_runs h1
+  host_reboot h1
+  within 30 is_active h1 etcd
+  is merged host_run h1 curl -s http://127.0.0.1:7001/name
+  is yes host_run h1 etcdctl get /seen
+  check_hook_runs h1
+}

@@ -28,6 +28,9 @@ const OPTIONS: ConnectOptions = ConnectOptions {
 /// The number of idle connections that are kept; one more is closed.
 const IDLE_MAX: usize = 128;
 
+/// The timeout of a request that precedes the real one.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
 type Sender = SendRequest<Full<Bytes>>;
 
 /// Receives the error of a connection when it has ended; none if it ended regularly.
@@ -41,20 +44,44 @@ pub(super) struct Pool {
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
     pub(super) authorization: Option<HeaderValue>,
+    /// The servers that are sent `authorization`.
+    trusted: Mutex<Vec<Address>>,
 }
 
-impl Default for Pool {
-    fn default() -> Self {
+impl Pool {
+    /// Creates an empty pool that sends credentials to the `trusted` servers.
+    pub(super) fn new(trusted: Vec<Address>) -> Self {
         Self {
+            trusted: Mutex::new(trusted),
             idle: Mutex::default(),
             tls: Connector::default(),
             body_bytes_max: BODY_BYTES_MAX,
             authorization: None,
         }
     }
-}
 
-impl Pool {
+    /// Returns whether `server` is sent the credentials.
+    pub(super) fn trusts(&self, server: &Address) -> bool {
+        lock(&self.trusted).contains(server)
+    }
+
+    /// Sends the credentials to `member` from now on.
+    pub(super) fn trust(&self, member: &Address) {
+        if !self.trusts(member) {
+            lock(&self.trusted).push(member.clone());
+        }
+    }
+
+    /// Reads a small endpoint of a server, without following redirects.
+    pub(super) async fn probe(&self, server: &Address, path: &str) -> Result<Response, Cause> {
+        let request = Request {
+            timeout: Some(PROBE_TIMEOUT),
+            ..Request::page(path)
+        };
+        let response = self.exchange(server, path, &request).await;
+        response.map_err(|failure| failure.cause)
+    }
+
     /// Send a request to a member and read the whole response.
     ///
     /// # Errors
@@ -162,7 +189,9 @@ impl Pool {
             .method(request.method.clone())
             .uri(target)
             .header(HOST, host);
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = &self.authorization
+            && self.trusts(member)
+        {
             message = message.header(AUTHORIZATION, authorization);
         }
         if let Some(key) = &request.idempotency_key {

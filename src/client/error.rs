@@ -10,6 +10,9 @@ use crate::net::ConnectError;
 /// The API's error code for events that are no longer in the event history.
 const HISTORY_CLEARED: u64 = 401;
 
+/// The API's error code for missing rights or a wrong password.
+const UNAUTHORIZED: u64 = 110;
+
 /// Why a request has no successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
@@ -104,6 +107,11 @@ impl Failure {
 }
 
 impl Error {
+    /// Returns whether the API refused the caller (110).
+    pub(crate) fn is_unauthorized(&self) -> bool {
+        matches!(self, Self::Api(error) if error.error_code == UNAUTHORIZED)
+    }
+
     /// Whether the API reports that the requested events are no longer in its history (401).
     pub fn is_history_cleared(&self) -> bool {
         match self {

@@ -8,6 +8,8 @@ mod api_error;
 mod connection;
 mod download;
 mod error;
+mod local;
+mod redirect;
 mod request;
 mod response;
 mod sync;
@@ -24,7 +26,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use hyper::header::{HeaderValue, LOCATION};
+use hyper::header::HeaderValue;
 use ring::rand::{SecureRandom, SystemRandom};
 
 pub use answer::{Answer, Event, Node};
@@ -40,9 +42,6 @@ use connection::Pool;
 use error::Failure;
 use response::Response;
 use sync::lock;
-
-/// The number of redirects that are followed; one more is an error.
-const REDIRECTS_MAX: usize = 5;
 
 /// How often a write with an idempotency key is sent to all members again if its response was lost.
 const REPEATS_MAX: usize = 3;
@@ -67,8 +66,8 @@ pub struct Client {
     /// Those it was made with.
     configured: Vec<Address>,
     members: Mutex<Vec<Address>>,
-    /// When the members were fetched last; none if that was not asked for.
-    synced: Mutex<Option<Instant>>,
+    /// The time to fetch the members again; none if that was not asked for.
+    sync_due: Mutex<Option<Instant>>,
     /// The index of the member that responded last; it is tried first.
     preferred: AtomicUsize,
     pool: Pool,
@@ -81,6 +80,10 @@ pub struct Client {
     has_keys: bool,
     /// Whether the last response came from a member of this project, which knows these keys.
     knows_keys: AtomicBool,
+    /// Whether a member has responded at a unix socket, where it knows the caller's user id.
+    is_local: AtomicBool,
+    /// Whether a redirect has led to a server that is not known to be a member.
+    has_left_cluster: AtomicBool,
 }
 
 impl Client {
@@ -88,15 +91,17 @@ impl Client {
     pub fn new(members: Vec<Address>) -> Self {
         Self {
             configured: members.clone(),
+            pool: Pool::new(members.clone()),
             members: Mutex::new(members),
-            synced: Mutex::default(),
+            sync_due: Mutex::default(),
             preferred: AtomicUsize::new(0),
-            pool: Pool::default(),
             observer: |_| {},
             timeout: None,
             cluster_id: Mutex::new(None),
             has_keys: false,
             knows_keys: AtomicBool::new(false),
+            is_local: AtomicBool::new(false),
+            has_left_cluster: AtomicBool::new(false),
         }
     }
 
@@ -153,7 +158,8 @@ impl Client {
         self
     }
 
-    /// Send the name and the password of a user with each request.
+    /// Sends the name and the password of a user with each request to a member. Other targets of a redirect do not
+    /// get them.
     #[must_use]
     pub fn with_credentials(mut self, name: &str, password: &str) -> Self {
         let encoded = STANDARD.encode(format!("{name}:{password}"));
@@ -258,7 +264,7 @@ impl Client {
             match self.send_to_any(&request).await {
                 // It may still have been executed before.
                 Err(Error::NoMember(_)) => {}
-                Ok(answer) if answer.status >= 500 => {}
+                Ok(answer) if is_inconclusive(&answer) => {}
                 repeated => result = repeated,
             }
         }
@@ -284,11 +290,15 @@ impl Client {
 
     /// Whether the members apply a request once, however often it is sent.
     fn is_applied_once(&self, request: &Request) -> bool {
-        request.idempotency_key.is_some() && self.repeats_writes()
+        // Changes of members, settings, users and roles ignore the key.
+        let is_for_keys = ["/v2/keys", "/v2/txn"]
+            .iter()
+            .any(|path| request.target.starts_with(path));
+        is_for_keys && request.idempotency_key.is_some() && self.repeats_writes()
     }
 
     async fn send_to_any(&self, request: &Request) -> Result<Answer, Error> {
-        let first = self.preferred.load(Ordering::Relaxed);
+        let first = self.preferred();
         let (mut tried, mut lost) = (Vec::new(), None);
         let members = self.members();
         for offset in 0..members.len() {
@@ -303,7 +313,7 @@ impl Client {
             }
             match outcome {
                 // The refusal of a repetition says nothing about the first attempt.
-                Ok(answer) if lost.is_some() && answer.status >= 500 => {}
+                Ok(answer) if lost.is_some() && is_inconclusive(&answer) => {}
                 Ok(answer) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok(answer);
@@ -327,8 +337,7 @@ impl Client {
     }
 
     fn note_cluster_id(&self, response: &Response) {
-        let id = response.headers.get("x-etcd-cluster-id");
-        if let Some(id) = id.and_then(|id| id.to_str().ok()) {
+        if let Some(id) = response.cluster_id() {
             let mut known = lock(&self.cluster_id);
             if known.as_deref() != Some(id) {
                 *known = Some(String::from(id));
@@ -336,45 +345,32 @@ impl Client {
         }
     }
 
-    /// The index of the member to try first.
+    /// Returns the index of the member to try first.
     fn preferred(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
+        self.unused_socket()
+            .unwrap_or_else(|| self.preferred.load(Ordering::Relaxed))
     }
 
-    /// Send a request to one member, and follow its redirects.
+    /// Sends a request to one member, and follows its redirects.
     async fn send_to(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
-        let mut member = member.clone();
-        let mut target = request.target.clone();
+        self.check_same_rights(member).await?;
         let mut request = request.clone();
         request.timeout = request.timeout.map(|limit| self.timeout.unwrap_or(limit));
-        for _ in 0..=REDIRECTS_MAX {
-            let response = self.pool.exchange(&member, &target, &request).await?;
-            let location = response
-                .headers
-                .get(LOCATION)
-                .and_then(|value| value.to_str().ok());
-            match location.filter(|_| response.is_redirect()) {
-                Some(location) => {
-                    let Some(next) = resolve(&member, location) else {
-                        let location = location.to_owned();
-                        return Err(Failure::unsent(Cause::BadRedirect(location)));
-                    };
-                    if member.tls && !next.0.tls {
-                        let location = location.to_owned();
-                        return Err(Failure::unsent(Cause::InsecureRedirect(location)));
-                    }
-                    (member, target) = next;
-                }
-                None => {
-                    self.note_cluster_id(&response);
-                    let answer = Answer::new(member, response);
-                    self.knows_keys.store(answer.is_oxetcd, Ordering::Relaxed);
-                    return Ok(answer);
-                }
-            }
+        let (responder, response) = self.follow_redirects(member, &request).await?;
+        if member.is_socket() && response.status.is_success() {
+            self.is_local
+                .store(responder.is_socket(), Ordering::Relaxed);
         }
-        Err(Failure::unsent(Cause::TooManyRedirects))
+        self.note_cluster_id(&response);
+        let answer = Answer::new(responder, response);
+        self.knows_keys.store(answer.is_oxetcd, Ordering::Relaxed);
+        Ok(answer)
     }
+}
+
+/// Returns whether a repeated write was refused before the member looked for its first attempt.
+fn is_inconclusive(answer: &Answer) -> bool {
+    matches!(answer.status, 401 | 408 | 413 | 429 | 500..)
 }
 
 /// A random idempotency key; none if the system has no random numbers.
@@ -382,18 +378,4 @@ pub(crate) fn random_key() -> Option<String> {
     let mut bytes = [0; 16];
     SystemRandom::new().fill(&mut bytes).ok()?;
     Some(format!("{:032x}", u128::from_le_bytes(bytes)))
-}
-
-/// The member and the target of a `Location`.
-fn resolve(member: &Address, location: &str) -> Option<(Address, String)> {
-    if location.starts_with('/') {
-        return Some((member.clone(), String::from(location)));
-    }
-    let (scheme, rest) = location.split_once("://")?;
-    let split = rest.find('/').unwrap_or(rest.len());
-    let (authority, path) = rest.split_at_checked(split)?;
-    let port = if scheme == "https" { 443 } else { 80 };
-    let address = Address::parse_with_port(&format!("{scheme}://{authority}"), port).ok()?;
-    let path = if path.is_empty() { "/" } else { path };
-    Some((address, String::from(path)))
 }

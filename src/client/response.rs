@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::{HeaderMap, StatusCode};
+use hyper::header::LOCATION;
+use hyper::{HeaderMap, Method, StatusCode};
 
 use super::error::{Cause, Failure};
 
@@ -18,10 +19,19 @@ pub(super) struct Response {
 }
 
 impl Response {
-    /// Whether the request is to be sent to the `Location`. To 301 and 302 a client may react with GET, which
-    /// would be wrong for a write; 303 is not used by the API.
-    pub(super) fn is_redirect(&self) -> bool {
-        matches!(self.status.as_u16(), 301 | 302 | 307 | 308)
+    /// Returns the `Location` to which the request is to be sent again. The method never changes: a write that became
+    /// a GET would seem to succeed.
+    pub(super) fn redirect(&self, method: &Method) -> Option<&str> {
+        let status = self.status.as_u16();
+        let is_redirect =
+            matches!(status, 301 | 302 | 307 | 308) || status == 303 && method == Method::GET;
+        let location = self.headers.get(LOCATION).filter(|_| is_redirect)?;
+        str::from_utf8(location.as_bytes()).ok()
+    }
+
+    /// Returns the id of the sender's cluster.
+    pub(super) fn cluster_id(&self) -> Option<&str> {
+        self.headers.get("x-etcd-cluster-id")?.to_str().ok()
     }
 
     /// Read a response to its end, with a body of at most `bytes_max`.

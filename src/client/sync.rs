@@ -26,7 +26,7 @@ impl Client {
     ///
     /// [`Error::NoMember`] with a cause for each member if none returned the list.
     pub async fn sync(&self) -> Result<Vec<Address>, Error> {
-        *lock(&self.synced) = Some(Instant::now());
+        *lock(&self.sync_due) = Some(Instant::now() + SYNC_INTERVAL);
         let (mut known, mut tried) = (self.members(), Vec::new());
         let first = self.preferred() % known.len().max(1);
         known.rotate_left(first);
@@ -49,13 +49,14 @@ impl Client {
                 }
             }
         }
+        *lock(&self.sync_due) = Some(Instant::now());
         Err(Error::NoMember(tried))
     }
 
     /// Fetch the list again if it was fetched a while ago: members join and leave while a program runs.
     pub async fn sync_again(&self) {
-        let synced = *lock(&self.synced);
-        if synced.is_some_and(|at| at.elapsed() >= SYNC_INTERVAL) {
+        let due = *lock(&self.sync_due);
+        if due.is_some_and(|due| due <= Instant::now()) {
             // The next attempt may succeed.
             let _ = self.sync().await;
         }
@@ -73,7 +74,11 @@ impl Client {
         if !answer.is_success() {
             return Err(Cause::NoMembers(answer.status));
         }
-        parse_members(&String::from_utf8_lossy(&answer.body))
+        let members = parse_members(&String::from_utf8_lossy(&answer.body))?;
+        if self.pool.trusts(&answer.member) {
+            members.iter().for_each(|member| self.pool.trust(member));
+        }
+        Ok(members)
     }
 }
 
@@ -83,7 +88,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The members of a `/v2/machines` page: URLs separated by commas.
-fn parse_members(page: &str) -> Result<Vec<Address>, Cause> {
+pub(super) fn parse_members(page: &str) -> Result<Vec<Address>, Cause> {
     page.split(',')
         .map(|url| {
             let url = url.trim();

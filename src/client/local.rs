@@ -1,0 +1,44 @@
+//! Failover between the unix socket of this host's member and the other members.
+//!
+//! At the socket root needs no password. Over the network the same caller is a guest, who may see fewer keys without
+//! any error. So the client leaves the socket only for a member that gives it the same rights.
+
+use std::sync::atomic::Ordering;
+
+use serde_json::Value;
+
+use super::Client;
+use super::error::{Cause, Failure};
+use super::sync::lock;
+use crate::cluster::Address;
+
+impl Client {
+    /// Returns whether the member of this host has responded at its unix socket.
+    pub(crate) fn is_local(&self) -> bool {
+        self.is_local.load(Ordering::Relaxed)
+    }
+
+    /// Returns the index of a unix socket at which no member has responded yet.
+    pub(super) fn unused_socket(&self) -> Option<usize> {
+        let socket = lock(&self.members).iter().position(Address::is_socket);
+        socket.filter(|_| !self.is_local())
+    }
+
+    /// Fails if `member` would give this caller other rights than the unix socket did.
+    pub(super) async fn check_same_rights(&self, member: &Address) -> Result<(), Failure> {
+        if member.is_socket() || !self.is_local() || self.pool.authorization.is_some() {
+            return Ok(());
+        }
+        let response = self.pool.probe(member, "/v2/auth/enable").await;
+        let response = response.map_err(Failure::unsent)?;
+        let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let cause = match json["enabled"].as_bool() {
+            Some(false) => return Ok(()),
+            Some(true) => {
+                Cause::Connection("access control is on, and no user is configured".to_owned())
+            }
+            None => Cause::Status(response.status.as_u16()),
+        };
+        Err(Failure::unsent(cause))
+    }
+}

@@ -160,7 +160,9 @@ impl Pages {
                 route::client(&path).or_else(|| route::peer(&path))
             }
             Port::Client => route::client(&path),
-            Port::Peer(_) => route::peer(&path),
+            Port::Peer(_) => route::peer(&path).or_else(|| {
+                ops::relay::parse_at_peer_port(self, source, &path).map(Page::Monitoring)
+            }),
             Port::Monitoring => route::monitoring(&path),
         };
         let Some(page) = page else {
@@ -198,6 +200,7 @@ impl Pages {
             }
             Page::Version => v2::about::version(),
             Page::Monitoring(page) => ops::monitoring::member(self, page, request).await,
+            Page::Relay(id, page) => Box::pin(ops::relay::respond(self, id, page, request)).await,
             Page::Backup => v2::backup::answer(self),
             Page::Alarms => v2::alarms::answer(self, request.method()).await,
             Page::Leader => v2::about::leader(self),

@@ -445,6 +445,17 @@ pub(super) fn metrics(text: String, content_type: &'static str) -> Reply {
     page(StatusCode::OK, HeaderValue::from_static(content_type), text)
 }
 
+/// Passes on the response of another member.
+pub(super) fn relayed(response: crate::transport::http::Answer) -> Reply {
+    let content_type = response.headers.get(CONTENT_TYPE).cloned();
+    page(response.status, content_type.unwrap_or(TEXT), response.body)
+}
+
+/// Reports that another member did not respond.
+pub(super) fn bad_gateway(why: String) -> Reply {
+    message(StatusCode::BAD_GATEWAY, why)
+}
+
 /// A backup, with its pieces as the body.
 pub(super) fn backup(position: Position, pieces: Body) -> Reply {
     let mut reply = indexed(StatusCode::OK, position, pieces);

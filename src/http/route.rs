@@ -5,9 +5,11 @@ use std::borrow::Cow;
 use hyper::Method;
 
 use super::ops::monitoring::MonitoringPage;
+use super::ops::relay;
 use super::v2::auth::AuthPage;
 use super::v2::params::{Rejection, percent_decode};
 use crate::access::Need;
+use crate::cluster::MemberId;
 use crate::membership::api::PeerPage;
 use crate::store::count_names;
 
@@ -22,6 +24,8 @@ pub(super) enum Page<'a> {
     Version,
     /// A page for monitoring.
     Monitoring(MonitoringPage),
+    /// Metrics or health of the member with this id.
+    Relay(MemberId, MonitoringPage),
     /// A backup of the whole store.
     Backup,
     /// The active alarms.
@@ -117,7 +121,14 @@ pub(super) fn client(path: &str) -> Option<Page<'_>> {
         "/v2/stats/leader" | "/v1/stats/leader" => Some(Page::LeaderStats),
         "/v2/members" | "/v2/members/" => Some(Page::MemberList),
         "/v2/members/leader" => Some(Page::MemberLeader),
+        "/v2/cluster/config" => Some(Page::Peer(PeerPage::Settings)),
         _ => monitoring(path)
+            .or_else(|| relay::parse(path).map(|(id, page)| Page::Relay(id, page)))
+            .or_else(|| {
+                part(path, "/v2/cluster/machines/", "")
+                    .map(PeerPage::Member)
+                    .map(Page::Peer)
+            })
             .or_else(|| auth(path).map(Page::Auth))
             .or_else(|| part(path, "/v2/members/", "").map(Page::Member)),
     }
@@ -160,6 +171,7 @@ impl Page<'_> {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
             Self::Version
             | Self::Monitoring(_)
+            | Self::Relay(..)
             | Self::Leader
             | Self::Machines
             | Self::SelfStats
@@ -203,6 +215,7 @@ impl Page<'_> {
             Self::Transaction => (*method == Method::POST, "POST, OPTIONS"),
             Self::Version
             | Self::Monitoring(_)
+            | Self::Relay(..)
             | Self::Backup
             | Self::Leader
             | Self::Machines

@@ -5,6 +5,7 @@ pub(super) mod health;
 pub(super) mod metrics;
 pub(super) mod monitoring;
 pub(super) mod observed;
+pub(super) mod relay;
 pub(super) mod requests;
 pub(super) mod server_metrics;
 pub(super) mod status;

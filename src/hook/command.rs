@@ -38,6 +38,16 @@ const CODE_SIGNALLED: i32 = 128;
 /// Variables of systemd's notification protocol; a command does not inherit them.
 const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
+/// The credentials of this process; a command that runs as another user does not inherit them.
+const CREDENTIALS: [&str; 6] = [
+    "ETCDCTL_USERNAME",
+    "ETCDCTL_PASSWORD_FILE",
+    "ETCDCTL_CERT_FILE",
+    "ETCDCTL_KEY_FILE",
+    "ETCDCTL_CONFIG",
+    "CREDENTIALS_DIRECTORY",
+];
+
 /// The command of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommandSpec {
@@ -251,6 +261,9 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     }
     if let Some(user) = &spec.user {
         command.envs(user.environment());
+        for name in CREDENTIALS.iter().filter(|_| user.is_other) {
+            command.env_remove(name);
+        }
     }
     command.envs(input.context);
     command.envs(spec.environment.iter().map(|(name, value)| (name, value)));

@@ -1,5 +1,7 @@
 //! The environment variables that describe a change, or the hook, to a command.
 
+use std::path::Path;
+
 use crate::client::Client;
 use crate::client::watch::Change;
 use crate::cluster::Address;
@@ -47,7 +49,13 @@ pub(super) fn variables(change: &Change) -> Variables {
 
 /// The variables for any command of a hook: its name, the members, and the cluster's id if a member has told it.
 pub(super) fn hook_variables(name: &str, client: &Client) -> Vec<(&'static str, String)> {
-    let members: Vec<String> = client.members().iter().map(Address::url).collect();
+    let mut members = client.members();
+    members.retain(|member| {
+        !member.is_socket() || client.is_local() || Path::new(&member.host).exists()
+    });
+    // etcdctl prefers a socket at any position; scripts expect the first URL to be HTTP.
+    members.sort_by_key(Address::is_socket);
+    let members: Vec<String> = members.iter().map(Address::url).collect();
     vec![
         ("ETCD_HOOK_NAME", String::from(name)),
         ("ETCDCTL_PEERS", members.join(",")),

@@ -52,7 +52,7 @@ impl Notify {
     }
 
     /// Change the status of one watch.
-    pub(super) fn update(&self, name: &str, change: impl FnOnce(&mut HookStatus)) {
+    pub(super) fn update<T>(&self, name: &str, change: impl FnOnce(&mut HookStatus) -> T) -> T {
         let mut hooks = self.hooks.borrow_mut();
         let status = hooks.entry(String::from(name)).or_insert_with(|| {
             let id = std::process::id();
@@ -61,8 +61,8 @@ impl Notify {
                 ..HookStatus::default()
             }
         });
-        change(status);
         self.changed.borrow_mut().insert(String::from(name));
+        change(status)
     }
 
     /// Remove the status of a hook that no longer exists.
@@ -92,7 +92,8 @@ impl Notify {
 
     /// Report what changed.
     pub(super) fn report(&self) {
-        let line = self.line();
+        // A cause may quote a server, and a second line would be another message to systemd.
+        let line = self.line().replace('\n', " ");
         if *self.sent.borrow() != line {
             send(&[NotifyState::Status(&line)]);
             self.sent.replace(line);
@@ -117,6 +118,11 @@ impl Notify {
     fn line(&self) -> String {
         let hooks = self.hooks.borrow();
         match hooks.get(EXEC_WATCH) {
+            Some(HookStatus {
+                key,
+                cut_off_by: Some(cause),
+                ..
+            }) => format!("not watching {key}: {cause}"),
             Some(HookStatus { key, index, .. }) => {
                 let index = index.unwrap_or_default();
                 format!("watching {key}, handled up to index {index}")

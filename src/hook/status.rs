@@ -24,8 +24,10 @@ pub(crate) struct HookStatus {
     pub(crate) key: String,
     /// The index up to which changes are handled; none before the cluster was reached.
     pub(crate) index: Option<u64>,
-    /// Whether no member can be reached, so that changes may be unknown.
+    /// Whether the keys are not being watched, so that changes may be unknown.
     pub(crate) is_cut_off: bool,
+    /// The error that keeps it from its keys.
+    pub(crate) cut_off_by: Option<String>,
     /// When the command that has run longest was started; none if no command runs.
     pub(crate) running_since: Option<u64>,
     /// Why the last attempt failed; none if it succeeded.
@@ -58,7 +60,7 @@ pub(crate) struct Failing {
 pub(crate) enum Condition {
     /// No process runs it.
     NotRunning,
-    /// No member can be reached, or none was yet.
+    /// It cannot reach or read its keys, or has not yet.
     Waiting,
     /// Its last attempt failed.
     Failing,
@@ -105,6 +107,18 @@ impl HookStatus {
         }
     }
 
+    /// Records that the keys cannot be reached or read. Returns whether they could until now.
+    pub(super) fn block(&mut self, cause: &str) -> bool {
+        self.is_cut_off = true;
+        self.cut_off_by.replace(cause.to_owned()).is_none()
+    }
+
+    /// Records that the keys are being watched. Returns whether an error prevented that until now.
+    pub(super) fn unblock(&mut self) -> bool {
+        self.is_cut_off = false;
+        self.cut_off_by.take().is_some()
+    }
+
     /// A command or an attempt has succeeded.
     pub(super) fn succeed(&mut self, now: u64) {
         self.successes += 1;
@@ -127,7 +141,7 @@ impl HookStatus {
 
     /// What there is to say about it besides its condition.
     pub(crate) fn detail(&self, now: u64) -> String {
-        let mut parts = Vec::new();
+        let mut parts = Vec::from_iter(self.cut_off_by.clone());
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
@@ -181,12 +195,15 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         Condition::NotRunning,
         Condition::UpToDate,
     ] {
-        let count = hooks
-            .values()
-            .filter(|hook| hook.condition() == condition)
-            .count();
+        let mut such = hooks.values().filter(|hook| hook.condition() == condition);
+        let count = such.clone().count();
         if count > 0 {
-            parts.push(format!("{count} {}", condition.name()));
+            let cause = such.find_map(|hook| Some(format!(" ({})", hook.cut_off_by.as_ref()?)));
+            parts.push(format!(
+                "{count} {}{}",
+                condition.name(),
+                cause.unwrap_or_default()
+            ));
         }
     }
     parts.join(", ")

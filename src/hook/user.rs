@@ -15,7 +15,7 @@ pub(crate) struct User {
     home: String,
     shell: String,
     /// Whether it is not the user of this process.
-    is_other: bool,
+    pub(super) is_other: bool,
 }
 
 /// Why a command cannot run as a user.

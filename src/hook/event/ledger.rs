@@ -7,10 +7,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use twox_hash::XxHash3_64;
+
+use crate::client::Node;
 use crate::client::watch::Change;
 
-/// The keys that exist, each with the index of its last change.
-pub(crate) type KnownKeys = BTreeMap<String, u64>;
+/// The keys that exist, each as it was handled.
+pub(crate) type KnownKeys = BTreeMap<String, Version>;
+
+/// One state of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Version {
+    /// The index of its last change; 0 if that was in another cluster.
+    pub(crate) index: u64,
+    /// The digest of its value; none for a directory, and in state files of earlier releases.
+    pub(crate) digest: Option<u64>,
+}
+
+impl Version {
+    /// Returns the version of a node.
+    pub(crate) fn of(node: &Node) -> Self {
+        let value = node.value.as_deref().unwrap_or_default();
+        Self {
+            index: node.modified_index,
+            digest: (!node.dir).then(|| XxHash3_64::oneshot(value.as_bytes())),
+        }
+    }
+}
+
+impl From<u64> for Version {
+    fn from(index: u64) -> Self {
+        Self {
+            index,
+            digest: None,
+        }
+    }
+}
 
 /// The handled changes of one watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +64,8 @@ pub(crate) struct Ledger {
 /// The effect of a change on the keys that exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyUpdate {
-    /// The key exists; the index of its last change.
-    Set(String, u64),
+    /// The key exists in this version.
+    Set(String, Version),
     /// The key and all keys below it were removed.
     Removed(String),
 }
@@ -45,7 +77,7 @@ impl KeyUpdate {
         let key = event.node.key.clone();
         match event.action.as_str() {
             "delete" | "expire" | "compareAndDelete" => Self::Removed(key),
-            _ => Self::Set(key, event.node.modified_index),
+            _ => Self::Set(key, Version::of(&event.node)),
         }
     }
 }
@@ -87,18 +119,21 @@ impl Ledger {
         matches!((self.cluster(), cluster), (Some(own), Some(other)) if own != other)
     }
 
-    /// Continue in the cluster with this id, from its beginning: each existing key counts as changed. Every change
-    /// that was taken must be handled.
-    pub(crate) fn move_to(&mut self, cluster: String) {
+    /// Continues in another store, from its beginning. Every known key counts as changed, except those in `kept`. Every
+    /// change that was taken must be handled.
+    pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
         self.restart_at(0);
-        self.cluster = Some(cluster);
-        self.known.values_mut().for_each(|index| *index = 0);
+        self.cluster = cluster;
+        self.known
+            .values_mut()
+            .for_each(|version| *version = Version::default());
+        self.known.extend(kept);
     }
 
     /// Whether keys are known from the cluster before, and not handled in this one. No event tells which of them are
     /// gone.
     pub(crate) fn has_keys_of_another(&self) -> bool {
-        self.known.values().any(|index| *index == 0)
+        self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
 
     /// Every change up to this index is handled.
@@ -162,11 +197,36 @@ impl Ledger {
         self.advance();
     }
 
+    /// Adds the digests that a state file of an earlier release lacks. Returns whether it lacked any.
+    pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
+        listed.retain(|key, version| {
+            version.digest.is_some() && self.known.get(key) == Some(&version.index.into())
+        });
+        let is_changed = !listed.is_empty();
+        self.known.extend(listed);
+        is_changed
+    }
+
+    /// Returns the update that makes the directory of a removed key known, if it is within `watched`. No event shows a
+    /// directory that was created with its first key, and once it is empty a listing would take it for a new one.
+    pub(crate) fn unknown_parent(&self, change: &Change, watched: &str) -> Option<KeyUpdate> {
+        let KeyUpdate::Removed(key) = KeyUpdate::from_change(change) else {
+            return None;
+        };
+        let (parent, _) = key.rsplit_once('/')?;
+        let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
+        // A removal from a listing has no previous node, and its directory may be gone too.
+        let is_unknown =
+            is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
+        is_unknown
+            .then(|| KeyUpdate::Set(parent.to_owned(), change.event.node.modified_index.into()))
+    }
+
     /// Update the keys that exist.
     pub(crate) fn apply(&mut self, update: &KeyUpdate) {
         match update {
-            KeyUpdate::Set(key, index) => {
-                self.known.insert(key.clone(), *index);
+            KeyUpdate::Set(key, version) => {
+                self.known.insert(key.clone(), *version);
             }
             KeyUpdate::Removed(key) => {
                 self.known.remove(key);

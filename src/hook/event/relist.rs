@@ -10,10 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::ledger::KnownKeys;
+use super::ledger::{KnownKeys, Version};
 use super::queue::Item;
 use crate::client::watch::Change;
 use crate::client::{Event, Node};
+
+/// The lowest index of a store that was restored or recovered.
+const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The keys that exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,9 +72,43 @@ impl Listing {
     pub(crate) fn known_at(&self, index: u64) -> KnownKeys {
         let nodes = self.nodes.iter();
         nodes
-            .map(|(key, listed)| (key.clone(), listed.node.modified_index))
-            .filter(|(_, changed)| *changed <= index)
+            .map(|(key, listed)| (key.clone(), Version::of(&listed.node)))
+            .filter(|(_, version)| version.index <= index)
             .collect()
+    }
+
+    /// Returns the keys that were handled in another store and do not differ in this one.
+    ///
+    /// A restored store may have an earlier write of the handled value. In an unrelated store the same index says
+    /// nothing, so the digest must be known.
+    pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
+        let is_restored = self.index >= RESTORED_INDEX_MIN;
+        let kept = self.nodes.iter().filter_map(|(key, listed)| {
+            let (before, now) = (*known.get(key)?, Version::of(&listed.node));
+            let is_earlier = now.digest == before.digest && now.index < before.index;
+            let is_kept = listed.has_children
+                || now == before
+                || is_restored && (is_earlier || before == now.index.into());
+            is_kept.then(|| (key.clone(), now))
+        });
+        kept.collect()
+    }
+
+    /// Returns the values up to index `handled` that no event has shown, because the hook was not allowed to read them.
+    pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
+        let mut items = self.changes(known, Selection::Changed);
+        items.retain(|item| {
+            let Event { action, node, .. } = &item.change.event;
+            // A refresh raises the index without an event.
+            let differs = |known: &Version| {
+                known.digest.is_some() && known.digest != Version::of(node).digest
+            };
+            action == "set"
+                && !node.dir
+                && node.modified_index <= handled
+                && known.get(&node.key).is_none_or(differs)
+        });
+        items
     }
 
     /// The changes, in order: removed keys from the leaves up, then existing keys by age.
@@ -87,7 +124,9 @@ impl Listing {
             .filter(|listed| !listed.has_children)
             .map(|listed| &listed.node)
             .filter(|node| match selection {
-                Selection::Changed => known.get(&node.key) != Some(&node.modified_index),
+                Selection::Changed => !known
+                    .get(&node.key)
+                    .is_some_and(|known| is_handled(node, *known)),
                 Selection::All => true,
             })
             .collect();
@@ -128,6 +167,15 @@ impl Listing {
             }),
         }
     }
+}
+
+/// Returns whether a node is as it was handled.
+fn is_handled(node: &Node, known: Version) -> bool {
+    if node.dir {
+        // It may be known from the removal of a child, which came later.
+        return node.modified_index <= known.index;
+    }
+    known == Version::of(node) || known == node.modified_index.into()
 }
 
 /// A node in the API's JSON form.

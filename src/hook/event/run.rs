@@ -16,6 +16,7 @@ use super::saver::{Saved, Saver};
 use super::state::{self, Loaded, State, StateError};
 use crate::client::watch::{Watch, WatchEvent, WatchSubject};
 use crate::client::{Client, Error};
+use crate::cluster::Address;
 use crate::hook::PrintLine;
 use crate::hook::command::{self, Input, Outcome};
 use crate::hook::environment;
@@ -76,8 +77,10 @@ struct Run {
     running: JoinSet<(String, Outcome)>,
     /// The exit code, once no more commands are started.
     exit_code: Option<u8>,
-    /// Whether the last line about the members reported them as lost.
-    lost: bool,
+    /// Whether the watch that is being established follows a listing.
+    has_listed: bool,
+    /// Whether the keys are to be compared with the ledger: the rights of the hook may have changed.
+    needs_audit: bool,
 }
 
 /// Watch, and run the command for each change, until the shutdown or a failure that ends the watch. Returns the
@@ -114,7 +117,8 @@ pub(crate) async fn run(
         backlog: VecDeque::new(),
         running: JoinSet::new(),
         exit_code: None,
-        lost: false,
+        has_listed: false,
+        needs_audit: false,
     };
     if let Err(missing) = run.plan.spec.check() {
         run.print(&format!("warning: {missing}"));
@@ -126,7 +130,7 @@ pub(crate) async fn run(
         _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => return Ok(0),
     }
     run.notify.mark_started(run.hook_name());
-    run.update_status(|_| {});
+    run.update_status(|status| status.is_cut_off = true);
     run.run_until_stopped(stage).await
 }
 
@@ -169,7 +173,7 @@ impl Run {
             }
         }
         let listing = self.list(self.ledger.taken()).await?;
-        self.note_cluster();
+        self.note_store(&listing);
         if self.plan.initial {
             self.enqueue_listing(&listing, Selection::All);
         } else if !resumes {
@@ -205,8 +209,10 @@ impl Run {
                 event = next(&mut self.source), if accepts_events => {
                     self.handle_event(event).map_err(RunError::Cluster)?;
                 }
-                listing = list_until_success(&self.client, &self.plan, self.ledger.taken(), self.print),
+                listing = list_until_success(&self.client, &self.plan, self.ledger.taken(), &self.notify, self.print),
                     if self.may_relist() => self.handle_listing(listing),
+                listing = listing::read(&self.client, &self.plan.subject, self.ledger.taken()),
+                    if self.may_audit() => self.audit(listing),
                 () = sleep_until(due), if self.exit_code.is_none() => {}
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if self.exit_code.is_none() => {
                     self.exit_code = Some(0);
@@ -247,15 +253,24 @@ impl Run {
 
     /// Whether another event may be taken now.
     fn accepts_events(&self) -> bool {
-        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.has_room()
+        self.exit_code.is_none()
+            && self.backlog.is_empty()
+            && self.queue.has_room()
+            && !self.may_audit()
+    }
+
+    /// Returns whether every change that was taken is handled, and more may be started.
+    fn is_idle(&self) -> bool {
+        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
+    }
+
+    fn may_audit(&self) -> bool {
+        self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
     }
 
     /// Whether the tree is to be read now.
     fn may_relist(&self) -> bool {
-        matches!(self.source, Source::Relist)
-            && self.exit_code.is_none()
-            && self.backlog.is_empty()
-            && self.queue.is_empty()
+        matches!(self.source, Source::Relist) && self.is_idle()
     }
 
     fn handle_event(&mut self, event: Option<Result<WatchEvent, Error>>) -> Result<(), Error> {
@@ -276,28 +291,7 @@ impl Run {
                 index,
                 since,
                 ..
-            })) => {
-                if std::mem::take(&mut self.lost) {
-                    self.print(&format!("watch re-established at {member}"));
-                }
-                self.update_status(|status| status.is_cut_off = false);
-                if self
-                    .ledger
-                    .is_of_another(self.client.cluster_id().as_deref())
-                {
-                    self.print(&format!(
-                        "{member} is of another cluster than before; reading all keys"
-                    ));
-                    self.source = Source::Relist;
-                } else if index.saturating_add(1) < since {
-                    self.print(&format!(
-                        "{member} is at index {index}, below {since}: its store may have been replaced"
-                    ));
-                    self.source = Source::Relist;
-                } else {
-                    self.note_cluster();
-                }
-            }
+            })) => self.handle_established(&member, index, since),
             Some(Ok(WatchEvent::Lost { cause })) => {
                 self.mark_lost(&format!("watch interrupted ({cause}); trying all members"));
             }
@@ -309,42 +303,98 @@ impl Run {
                 self.mark_lost(&format!("no member can be watched ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
             }
+            Some(Err(error)) if error.is_unauthorized() && self.plan.name.is_some() => {
+                self.mark_lost(&format!("may not read the keys ({error}); retrying"));
+                self.source = Source::Retry(Instant::now() + RETRY_AFTER);
+            }
             Some(Err(error)) => return Err(error),
         }
         Ok(())
     }
 
-    /// Report once that no member can be watched.
-    fn mark_lost(&mut self, text: &str) {
-        self.update_status(|status| status.is_cut_off = true);
-        if !std::mem::replace(&mut self.lost, true) {
+    fn handle_established(&mut self, member: &Address, index: u64, since: u64) {
+        if self.notify.update(self.hook_name(), HookStatus::unblock) {
+            self.print(&format!("watch re-established at {member}"));
+        }
+        if self.is_in_another_cluster() {
+            self.print(&format!(
+                "{member} is of another cluster than before; reading all keys"
+            ));
+            self.source = Source::Relist;
+        } else if index.saturating_add(1) < since {
+            self.print(&format!(
+                "{member} is at index {index}, below {since}: its store may have been replaced"
+            ));
+            self.source = Source::Relist;
+        } else {
+            self.note_cluster();
+            self.needs_audit = !std::mem::take(&mut self.has_listed) && self.plan.name.is_some();
+        }
+    }
+
+    /// Reports that the keys cannot be watched; logs it once.
+    fn mark_lost(&self, text: &str) {
+        if self
+            .notify
+            .update(self.hook_name(), |status| status.block(text))
+        {
             self.print(text);
         }
     }
 
-    /// Note the cluster that the last response came from. If it is another one than before, nothing of it is handled.
+    fn is_in_another_cluster(&self) -> bool {
+        self.ledger
+            .is_of_another(self.client.cluster_id().as_deref())
+    }
+
+    /// Records the cluster of the last response, if the ledger has none.
     fn note_cluster(&mut self) {
-        let Some(cluster) = self.client.cluster_id() else {
-            return;
-        };
-        if self.ledger.is_of_another(Some(&cluster)) {
-            self.ledger.move_to(cluster);
-        } else if self.ledger.cluster().is_none() {
-            let ledger = std::mem::take(&mut self.ledger);
-            self.ledger = ledger.in_cluster(Some(cluster));
-        } else {
-            return;
+        if self.ledger.cluster().is_none() {
+            self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
+            self.saver.request_rewrite();
         }
-        self.saver.request_rewrite();
+    }
+
+    /// Moves the ledger to the store of a listing, if that is another one than before.
+    fn note_store(&mut self, listing: &Listing) {
+        let is_another = self.is_in_another_cluster();
+        let is_replaced = !is_another && listing.index < self.ledger.taken();
+        if is_replaced {
+            self.print("the store was replaced: its index is lower than before");
+        }
+        if is_another || is_replaced {
+            let kept = listing.kept(self.ledger.known());
+            self.ledger.move_to(self.client.cluster_id(), kept);
+        }
+        self.note_cluster();
+        self.has_listed = true;
+    }
+
+    /// Queues the values that have become readable since the watch passed their index.
+    fn audit(&mut self, listing: Result<Listing, Error>) {
+        self.needs_audit = false;
+        let handled = self.ledger.handled();
+        match listing {
+            Ok(listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+                if self.ledger.add_digests(listing.known_at(handled)) {
+                    self.saver.request_rewrite();
+                }
+                let missed = listing.missed(self.ledger.known(), handled).into_iter();
+                self.backlog = missed
+                    .map(|item| Item {
+                        position: handled,
+                        ..item
+                    })
+                    .collect();
+            }
+            // In both cases the watch fails too, and the next one is audited.
+            Ok(_) => {}
+            Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
+        }
     }
 
     fn handle_listing(&mut self, listing: Listing) {
-        self.note_cluster();
-        if listing.index < self.ledger.taken() {
-            self.print("the store was replaced: its index is lower than before");
-            // Until all of the listing is handled, no position of the new store may count as handled.
-            self.ledger.restart_at(0);
-        }
+        self.note_store(&listing);
         self.enqueue_listing(&listing, Selection::Changed);
         let count = self.backlog.len();
         self.print(&format!(
@@ -383,7 +433,14 @@ impl Run {
     /// The keys that exist. A hook retries until they can be read; `exec-watch` reports the error.
     async fn list(&self, at_least: u64) -> Result<Listing, Error> {
         if self.plan.name.is_some() {
-            return Ok(list_until_success(&self.client, &self.plan, at_least, self.print).await);
+            return Ok(list_until_success(
+                &self.client,
+                &self.plan,
+                at_least,
+                &self.notify,
+                self.print,
+            )
+            .await);
         }
         listing::read(&self.client, &self.plan.subject, at_least).await
     }
@@ -436,6 +493,13 @@ impl Run {
             let update = KeyUpdate::from_change(&item.change);
             self.ledger.complete(item.position, &update);
             lines.push_str(&state::format_change(item.position, &update, &self.ledger));
+            if let Some(parent) = self
+                .ledger
+                .unknown_parent(&item.change, &self.plan.subject.key)
+            {
+                self.ledger.apply(&parent);
+                lines.push_str(&state::format_change(item.position, &parent, &self.ledger));
+            }
         }
         if self.saver.is_off() {
             self.queue.settle(&key);
@@ -510,15 +574,16 @@ async fn list_until_success(
     client: &Client,
     plan: &Plan,
     at_least: u64,
+    notify: &Notify,
     print: PrintLine,
 ) -> Listing {
-    let mut printed = false;
+    let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
     loop {
         match listing::read(client, &plan.subject, at_least).await {
             Ok(listing) => return listing,
             Err(error) => {
-                if !std::mem::replace(&mut printed, true) {
-                    let text = format!("cannot read the keys ({error}); retrying");
+                let text = format!("cannot read the keys ({error}); retrying");
+                if notify.update(name, |status| status.block(&text)) {
                     print(plan.name.as_deref(), &text);
                 }
                 tokio::time::sleep(RETRY_AFTER).await;

@@ -4,6 +4,9 @@
 //! change is handled and the positions above it, then there is one line per existing key. This part is written to a
 //! new file, synced, and renamed over the old one. Each handled change appends a line, synced before the
 //! change leaves the queue. An incomplete last line was never synced and is ignored.
+//!
+//! The line of a value is followed by `{"key":"xxh3:DIGEST"}`. Earlier releases refuse unknown fields and skip a key
+//! without `at`, so in this form the file survives a downgrade.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -13,12 +16,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{KeyUpdate, KnownKeys, Ledger};
+use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use crate::host::atomic_file;
 
 /// The format and its version, in the first line.
 const FORMAT: &str = "etcdctl exec-watch 1";
 
-/// The file is rewritten when it has this many lines more than twice the number of existing keys.
+/// The prefix of the digest of a value. No key begins like this.
+const DIGEST: &str = "xxh3:";
+
+/// The file is rewritten when it has this many lines more than four times the number of existing keys.
 const SPARE_LINES: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -187,7 +194,7 @@ impl State {
 
     /// Whether the file should be [rewritten](State::replace) rather than appended to.
     pub(crate) fn is_long(&self, ledger: &Ledger) -> bool {
-        self.file.is_none() || self.lines > SPARE_LINES + 2 * ledger.known().len()
+        self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
     }
 
     /// Replace the file. Blocks until the new one is synced.
@@ -227,18 +234,7 @@ impl State {
 ///
 /// The system's error if the new file cannot be written, synced or renamed; the old file is still there.
 pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
-    let mut beside = OsString::from(path);
-    beside.push(".new");
-    let mut file = File::create(&beside)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&beside, path)?;
-    let directory = match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    File::open(directory)?.sync_all()?;
-    Ok(file)
+    atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
 }
 
 /// The whole text of a state file.
@@ -257,13 +253,14 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         ..Line::default()
     };
     push(&mut text, &handled);
-    for (key, index) in ledger.known() {
+    for (key, version) in ledger.known() {
         let line = Line {
             key: Some(key.clone()),
-            at: Some(*index),
+            at: Some(version.index),
             ..Line::default()
         };
         push(&mut text, &line);
+        push_digest(&mut text, *version);
     }
     text
 }
@@ -271,7 +268,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
 /// The line for a handled change, which `ledger` already includes.
 pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) -> String {
     let (key, at, gone) = match update {
-        KeyUpdate::Set(key, index) => (Some(key.clone()), Some(*index), None),
+        KeyUpdate::Set(key, version) => (Some(key.clone()), Some(version.index), None),
         KeyUpdate::Removed(key) => (None, None, Some(key.clone())),
     };
     let handled = ledger.handled();
@@ -285,6 +282,9 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
         gone,
     };
     push(&mut text, &line);
+    if let KeyUpdate::Set(_, version) = update {
+        push_digest(&mut text, *version);
+    }
     text
 }
 
@@ -297,6 +297,16 @@ pub(crate) fn format_handled(ledger: &Ledger) -> String {
     };
     push(&mut text, &line);
     text
+}
+
+fn push_digest(text: &mut String, version: Version) {
+    if let Some(digest) = version.digest {
+        let line = Line {
+            key: Some(format!("{DIGEST}{digest:016x}")),
+            ..Line::default()
+        };
+        push(text, &line);
+    }
 }
 
 fn push(text: &mut String, line: &impl Serialize) {
@@ -324,14 +334,20 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     }
     let (mut handled, mut above, mut cluster) = (0, Vec::new(), None);
     let mut ledger = Ledger::new(0, [], KnownKeys::new());
+    let mut previous = None;
     for (index, line) in lines {
         let line: Line = serde_json::from_str(line)
             .map_err(|error| StateError::Damaged(path.to_owned(), index + 1, error))?;
         handled = line.handled.unwrap_or(handled);
         cluster = line.cluster.or(cluster);
         above.extend(line.above);
-        if let (Some(key), Some(at)) = (line.key, line.at) {
-            ledger.apply(&KeyUpdate::Set(key, at));
+        let digest = line.key.as_ref().and_then(|key| key.strip_prefix(DIGEST));
+        let digest = digest.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        if digest.is_none() {
+            previous = line.key.zip(line.at);
+        }
+        if let Some((key, index)) = previous.clone() {
+            ledger.apply(&KeyUpdate::Set(key, Version { index, digest }));
         }
         if let Some(key) = line.gone {
             ledger.apply(&KeyUpdate::Removed(key));

@@ -20,7 +20,7 @@ use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
-use crate::hook::status;
+use crate::hook::status::{self, HookStatus};
 
 /// The delay before a watch is started again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -155,6 +155,9 @@ impl Run {
         match ended {
             Ok(Ended::Prepared(Ok(_))) if is_stopping => None,
             Ok(Ended::Prepared(Ok(prepared))) => {
+                if !self.lost {
+                    self.notify.update(&self.plan.name, HookStatus::unblock);
+                }
                 self.start_applying(prepared);
                 None
             }
@@ -163,8 +166,10 @@ impl Run {
                 if tries == 1 {
                     self.print(&format!("cannot read the keys ({error}); retrying"));
                 }
-                self.notify
-                    .update(&self.plan.name, |status| status.index = None);
+                self.notify.update(&self.plan.name, |status| {
+                    status.index = None;
+                    status.block(&format!("cannot read the keys ({error})"));
+                });
                 None
             }
             Ok(Ended::Applied(applied)) => self.handle_applied(*applied),
@@ -288,8 +293,7 @@ impl Run {
                 }
                 self.seen = index;
                 self.notify.mark_started(&self.plan.name);
-                self.notify
-                    .update(&self.plan.name, |status| status.is_cut_off = false);
+                self.notify.update(&self.plan.name, HookStatus::unblock);
             }
             Some(Ok(WatchEvent::Lost { cause })) => {
                 self.mark_lost(&format!("watch interrupted ({cause}); trying all members"));
@@ -302,6 +306,10 @@ impl Run {
                 self.mark_lost(&format!("no member can be watched ({error}); retrying"));
                 self.restart_watch(now + RETRY_AFTER);
             }
+            Some(Err(error)) if error.is_unauthorized() => {
+                self.mark_lost(&format!("may not read the keys ({error}); retrying"));
+                self.restart_watch(now + RETRY_AFTER);
+            }
             Some(Err(error)) => return Err(error),
         }
         Ok(())
@@ -310,7 +318,7 @@ impl Run {
     /// Report once that no member can be watched.
     fn mark_lost(&mut self, text: &str) {
         self.notify
-            .update(&self.plan.name, |status| status.is_cut_off = true);
+            .update(&self.plan.name, |status| status.block(text));
         if !std::mem::replace(&mut self.lost, true) {
             self.print(text);
         }

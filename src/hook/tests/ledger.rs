@@ -10,17 +10,17 @@ fn above(ledger: &Ledger) -> Vec<u64> {
 /// The first key of most clusters has the same index.
 #[test]
 fn in_another_cluster_every_key_counts_as_changed() {
-    let known = KnownKeys::from([("/a".to_owned(), 3), ("/b".to_owned(), 4)]);
+    let known = KnownKeys::from([("/a".to_owned(), 3.into()), ("/b".to_owned(), 4.into())]);
     let mut ledger = Ledger::new(9, [12], known).in_cluster(Some("1f".to_owned()));
     assert!(!ledger.is_of_another(Some("1f")) && !ledger.is_of_another(None));
     assert!(ledger.is_of_another(Some("20")));
-    ledger.move_to("20".to_owned());
+    ledger.move_to(Some("20".to_owned()), KnownKeys::new());
     assert_eq!((ledger.handled(), ledger.above().count()), (0, 0));
-    assert_eq!(ledger.known().get("/a"), Some(&0));
+    assert_eq!(ledger.known().get("/a"), Some(&0.into()));
     assert!(ledger.is_of_another(Some("1f")));
     ledger.take(30);
     ledger.take(30);
-    ledger.complete(30, &KeyUpdate::Set("/a".into(), 3));
+    ledger.complete(30, &KeyUpdate::Set("/a".into(), 3.into()));
     assert!(ledger.has_keys_of_another());
     ledger.complete(30, &KeyUpdate::Removed("/b".into()));
     assert!(!ledger.has_keys_of_another());
@@ -33,13 +33,13 @@ fn handled_rises_with_the_oldest_change() {
         assert!(ledger.take(position));
     }
     assert_eq!(ledger.handled(), 11);
-    ledger.complete(15, &KeyUpdate::Set("/b".into(), 15));
+    ledger.complete(15, &KeyUpdate::Set("/b".into(), 15.into()));
     assert_eq!((ledger.handled(), above(&ledger)), (11, vec![15]));
-    ledger.complete(12, &KeyUpdate::Set("/a".into(), 12));
+    ledger.complete(12, &KeyUpdate::Set("/a".into(), 12.into()));
     assert_eq!((ledger.handled(), above(&ledger)), (19, vec![]));
     ledger.complete(20, &KeyUpdate::Removed("/a".into()));
     assert_eq!((ledger.handled(), ledger.taken()), (20, 20));
-    assert_eq!(ledger.known(), &KnownKeys::from([("/b".into(), 15)]));
+    assert_eq!(ledger.known(), &KnownKeys::from([("/b".into(), 15.into())]));
 }
 
 #[test]
@@ -50,9 +50,9 @@ fn handled_changes_are_not_taken_again_after_a_restart() {
     assert!(ledger.take(16));
     assert!(!ledger.take(17));
     assert!(!ledger.take(11));
-    ledger.complete(12, &KeyUpdate::Set("/a".into(), 12));
+    ledger.complete(12, &KeyUpdate::Set("/a".into(), 12.into()));
     assert_eq!(ledger.handled(), 15);
-    ledger.complete(16, &KeyUpdate::Set("/a".into(), 16));
+    ledger.complete(16, &KeyUpdate::Set("/a".into(), 16.into()));
     assert_eq!(ledger.handled(), 17);
 }
 
@@ -61,9 +61,9 @@ fn a_shared_position_is_handled_with_its_last_change() {
     let mut ledger = Ledger::new(5, [], KnownKeys::new());
     ledger.take(30);
     ledger.take(30);
-    ledger.complete(30, &KeyUpdate::Set("/a".into(), 7));
+    ledger.complete(30, &KeyUpdate::Set("/a".into(), 7.into()));
     assert_eq!((ledger.handled(), above(&ledger)), (29, vec![]));
-    ledger.complete(30, &KeyUpdate::Set("/b".into(), 8));
+    ledger.complete(30, &KeyUpdate::Set("/b".into(), 8.into()));
     assert_eq!(ledger.handled(), 30);
 }
 
@@ -79,7 +79,7 @@ fn handled_rises_without_changes() {
 
 #[test]
 fn a_removed_directory_removes_the_keys_below() {
-    let known = ["/d", "/d/a", "/d/b/c", "/da"].map(|key| (key.to_owned(), 1));
+    let known = ["/d", "/d/a", "/d/b/c", "/da"].map(|key| (key.to_owned(), 1.into()));
     let mut ledger = Ledger::new(1, [], KnownKeys::from(known));
     ledger.apply(&KeyUpdate::from_change(&removed_directory("/d", 2).change));
     ledger.apply(&KeyUpdate::from_change(&set("/e", 3).change));
@@ -97,7 +97,7 @@ proptest! {
         }
         let mut open: Vec<u64> = (1..30).collect();
         for position in order {
-            ledger.complete(position, &KeyUpdate::Set("/a".into(), position));
+            ledger.complete(position, &KeyUpdate::Set("/a".into(), position.into()));
             open.retain(|other| *other != position);
             prop_assert_eq!(ledger.handled(), open.first().map_or(29, |first| first - 1));
             let expected: Vec<u64> =

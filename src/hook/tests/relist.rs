@@ -28,7 +28,7 @@ fn shown(listing: &Listing, known: &KnownKeys, selection: Selection) -> Vec<Stri
 
 fn known(keys: &[(&str, u64)]) -> KnownKeys {
     keys.iter()
-        .map(|(key, index)| ((*key).to_owned(), *index))
+        .map(|(key, index)| ((*key).to_owned(), (*index).into()))
         .collect()
 }
 
@@ -85,7 +85,7 @@ fn without_recursive_only_the_key_itself_is_listed() {
 #[test]
 fn later_keys_are_not_known() {
     let listing = Listing::new(50, Some(tree()), true);
-    assert_eq!(listing.known_at(10), known(&[("/w", 3), ("/w/b", 5)]));
+    assert!(listing.known_at(10).keys().eq(["/w", "/w/b"]));
 }
 
 #[test]

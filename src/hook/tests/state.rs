@@ -13,7 +13,8 @@ fn subject(key: &str) -> Subject {
 }
 
 fn ledger() -> Ledger {
-    let known = [("/a", 7), ("/d", 8), ("/d/k", 8)].map(|(key, index)| (key.to_owned(), index));
+    let known =
+        [("/a", 7), ("/d", 8), ("/d/k", 8)].map(|(key, index)| (key.to_owned(), index.into()));
     Ledger::new(20, [], KnownKeys::from(known)).in_cluster(Some("1f".to_owned()))
 }
 
@@ -51,7 +52,7 @@ fn the_state_is_restored() {
     ledger.take(25);
     for (index, update) in [
         (25, KeyUpdate::Removed("/d".into())),
-        (22, KeyUpdate::Set("/n".into(), 22)),
+        (22, KeyUpdate::Set("/n".into(), 22.into())),
     ] {
         ledger.complete(index, &update);
         state

@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of the {{ $labels.port }} port of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          action: "Renew it, then: systemctl reload etcd."
+          action: "Renew it, then on one member at a time: systemctl restart etcd."
 
       - alert: EtcdDescriptors
         expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
@@ -143,9 +143,17 @@ groups:
           action: "The log of the member names the client and the option of the limit."
 
       - alert: EtcdHookFailing
-        expr: oxetcd_hook_failing == 1 or oxetcd_hook_up == 0
+        expr: oxetcd_hook_failing == 1 or oxetcd_hook_waiting == 1 or oxetcd_hook_up == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The hook {{ $labels.hook }} of {{ $labels.instance }} fails, or does not run."
+          summary: "The hook {{ $labels.hook }} of {{ $labels.instance }} fails, cannot read its keys, or does not run."
           action: "etcdctl hook status, on that host, has the reason."
+
+      - alert: EtcdBackupFailing
+        expr: oxetcd_backup_failing == 1 or oxetcd_backup_overdue == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup on {{ $labels.instance }} failed, or the next one is overdue."
+          action: "journalctl -u etcd-backup, on that host, has the reason. Then: systemctl start etcd-backup."

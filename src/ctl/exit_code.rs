@@ -4,7 +4,8 @@ use std::io;
 
 use serde_json::json;
 
-use crate::client::{Answer, ApiError, Error};
+use crate::client::{Answer, ApiError, Cause, Error};
+use crate::net::ConnectError;
 
 /// Invalid arguments.
 const USAGE: u8 = 1;
@@ -17,6 +18,9 @@ const UNAUTHENTICATED: u8 = 3;
 
 /// The cluster refused the request, or sent no response.
 const REFUSED: u8 = 4;
+
+/// A check of the cluster failed, as in etcdctl 2.
+const UNHEALTHY: u8 = 5;
 
 /// The beginning of a line for people, with two spaces as in 0.4.
 const PREFIX: &str = "Error:  ";
@@ -52,6 +56,18 @@ impl Exit {
     /// The cluster refused the request, or a required argument is missing.
     pub fn refused(message: impl Into<String>) -> Self {
         Self::error(REFUSED, message)
+    }
+
+    /// Fails if a check of the cluster did; the output has the reason.
+    pub(super) fn unless_healthy(is_healthy: bool) -> Result<(), Self> {
+        is_healthy
+            .then_some(())
+            .ok_or_else(|| Self::plain(UNHEALTHY, ""))
+    }
+
+    /// More than one cluster responded.
+    pub(super) fn split(message: impl Into<String>) -> Self {
+        Self::error(UNHEALTHY, message)
     }
 
     /// A line without the prefix `Error:`.
@@ -104,11 +120,19 @@ impl Exit {
 impl From<Error> for Exit {
     fn from(error: Error) -> Self {
         match error {
-            // The line of 0.4; --debug shows the causes.
-            Error::NoMember(_) => Self::refused(
-                "501: All the given peers are not reachable \
-                 (Tried to connect to each peer twice and failed) [0]",
-            ),
+            // The line of 0.4, which says enough about a closed port.
+            Error::NoMember(tried) => {
+                let causes = tried
+                    .iter()
+                    .filter(|(_, cause)| *cause != Cause::Connect(ConnectError::Refused));
+                let causes: String = causes
+                    .map(|(member, cause)| format!("\n{}: {cause}", member.url()))
+                    .collect();
+                Self::refused(format!(
+                    "501: All the given peers are not reachable \
+                     (Tried to connect to each peer twice and failed) [0]{causes}"
+                ))
+            }
             Error::Api(error) => Self {
                 api: Some(error.clone()),
                 ..Self::refused(error.to_string())

@@ -4,20 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
-use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use jiff::SignedDuration;
 
-use super::terminal::password;
+use super::client_config::ClientConfig;
 use super::{Exit, Output, args};
 use crate::cluster::Address;
-use crate::config::TlsFiles;
 use crate::net::tls::Connector;
 
 /// The port of a member URL without one.
 pub const PORT: u16 = 4001;
-
-/// The default of `--peers`.
-const DEFAULT_PEER: &str = "http://127.0.0.1:4001";
 
 /// The longest `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
@@ -42,9 +38,10 @@ pub struct Global {
 }
 
 /// The flags.
-pub(super) fn flags() -> [Arg; 11] {
+pub(super) fn flags() -> [Arg; 15] {
     [
         peers(),
+        file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
         args::switch(
             "no-sync",
             "Use only the members of --peers; do not fetch the list of members.",
@@ -64,9 +61,18 @@ pub(super) fn flags() -> [Arg; 11] {
         args::option(
             "timeout",
             "SECONDS",
-            "Timeout for a response, in seconds (default: 30). Does not apply to watches.",
+            "Timeout for a response, in seconds or with a unit, as in 500ms (default: 30). Does not apply to watches.",
         )
-        .value_parser(value_parser!(f64)),
+        .value_parser(parse_seconds),
+        args::option(
+            "total-timeout",
+            "SECONDS",
+            "Timeout for the whole command (default: none). Does not apply to watches, locks and hooks.",
+        )
+        .value_parser(parse_seconds),
+        // Flags of etcdctl 2. The first is refused with advice; the second only modifies it.
+        args::option("discovery-srv", "DOMAIN", "").short('D').hide(true),
+        args::switch("insecure-discovery", "").hide(true),
         file(
             "ca-file",
             "ETCDCTL_CA_FILE",
@@ -79,10 +85,10 @@ pub(super) fn flags() -> [Arg; 11] {
             "USER[:PASSWORD]",
             "User for access control; asks for the password if it is omitted.",
         )
-        .short('u'),
-        args::option("password-file", "PATH", "File with the password of --username.")
-            .value_parser(value_parser!(PathBuf))
-            .value_hint(ValueHint::FilePath),
+        .short('u')
+        .env("ETCDCTL_USERNAME")
+        .hide_env_values(true),
+        file("password-file", "ETCDCTL_PASSWORD_FILE", "File with the password of --username."),
         Arg::new("version")
             .short('v')
             .long("version")
@@ -107,7 +113,7 @@ fn peers() -> Arg {
         .env("ETCDCTL_PEERS")
         .hide_env_values(true)
         .help("Client URLs of members, comma-separated; http:// and port 4001 may be omitted (default: 127.0.0.1). \
-             unix:///run/etcd/client.sock is the member on this host.")
+             unix:///run/etcd/client.sock is the member on this host, and the default for root.")
 }
 
 fn file(name: &'static str, variable: &'static str, help: &'static str) -> Arg {
@@ -119,104 +125,75 @@ fn file(name: &'static str, variable: &'static str, help: &'static str) -> Arg {
 }
 
 impl Global {
-    /// Read the flags.
+    /// Reads the flags, the variables and the configuration file, given the matches of the whole command line.
     ///
     /// # Errors
     ///
-    /// A member is not a valid URL; the timeout is out of range; a file of TLS cannot be read or is not valid; a
-    /// certificate is given without its key, or a key without its certificate.
+    /// A setting is not valid, or a file that it names cannot be read.
     pub(super) fn read(matches: &ArgMatches) -> Result<Self, Exit> {
+        let verb = matches.subcommand_name().unwrap_or_default();
+        let uses_cluster = uses_cluster(matches);
+        let matches = innermost(matches);
+        let mut config = ClientConfig::from_flags(matches, uses_cluster)?;
+        if uses_cluster {
+            config = config.or_file(matches)?;
+        }
         Ok(Self {
-            members: members(matches)?,
+            members: config.endpoints(verb)?,
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
-            sync: !matches.get_flag("no-sync"),
-            timeout: timeout(matches)?,
-            tls: connector(matches)?,
-            credentials: credentials(matches)?,
+            sync: !config.no_sync,
+            timeout: timeout(matches, "timeout")?,
+            tls: config.connector()?,
+            credentials: config.credentials()?,
         })
     }
 }
 
-/// Variables of etcdctl 2 for the members.
-const VARIABLES_2: [&str; 2] = ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT"];
+/// Returns `--total-timeout`, unless the command runs until it is stopped.
+pub(super) fn total_timeout(matches: &ArgMatches) -> Result<Option<Duration>, Exit> {
+    let inner = innermost(matches);
+    let is_endless = match matches.subcommand_name() {
+        Some("watch" | "lock" | "announce") => true,
+        Some("status") => inner.get_flag("watch"),
+        _ => false,
+    };
+    Ok(timeout(inner, "total-timeout")?.filter(|_| !is_endless))
+}
 
-fn members(matches: &ArgMatches) -> Result<Vec<Address>, Exit> {
-    let given = matches.get_many::<String>("peers").into_iter().flatten();
-    let mut given = given.cloned().collect::<Vec<_>>().join(",");
-    if given.is_empty() {
-        let variables = VARIABLES_2.iter().map(std::env::var);
-        given = variables.flatten().next().unwrap_or_default();
+/// Returns whether a command sends requests to the cluster. The others work with a broken client configuration too.
+fn uses_cluster(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("completion" | "man" | "secret" | "tls" | "discovery" | "recover", _)) => false,
+        Some(("snapshot", inner)) => inner.subcommand_name() == Some("save"),
+        Some(("hook", inner)) => matches!(inner.subcommand_name(), Some("run" | "check")),
+        _ => true,
     }
-    let given = given.split(',').map(str::trim);
-    let given: Vec<&str> = given.filter(|text| !text.is_empty()).collect();
-    let named = if given.is_empty() {
-        vec![DEFAULT_PEER]
-    } else {
-        given
-    };
-    let parse = |text: &&str| {
-        Address::parse_server(text, PORT)
-            .map_err(|problem| Exit::usage(format!("--peers: {text:?} {problem}")))
-    };
-    named.iter().map(parse).collect()
 }
 
-/// The name and the password of `--username`.
-fn credentials(matches: &ArgMatches) -> Result<Option<(String, String)>, Exit> {
-    let file = matches.get_one::<PathBuf>("password-file");
-    let Some(given) = args::text(matches, "username").filter(|given| !given.is_empty()) else {
-        return match file {
-            Some(_) => Err(Exit::usage("--password-file needs --username")),
-            None => Ok(None),
-        };
-    };
-    if let Some((name, password)) = given.split_once(':') {
-        return Ok(Some((name.to_owned(), password.to_owned())));
+/// Returns the matches of the innermost command, which include the global flags from any position.
+fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
     }
-    let password = match file {
-        Some(path) => password::read_file(path)?,
-        None => password::ask("Password: ")?,
-    };
-    Ok(Some((given.to_owned(), password)))
+    matches
 }
 
-/// The path in a flag or its variable. An empty variable is as good as none.
-fn path(matches: &ArgMatches, name: &str) -> Result<Option<PathBuf>, Exit> {
-    let path = matches.get_one::<PathBuf>(name);
-    let path = path.filter(|path| !path.as_os_str().is_empty());
-    if path.is_none() && matches.value_source(name) == Some(ValueSource::CommandLine) {
-        return Err(Exit::usage(format!("--{name}: the path is empty")));
-    }
-    Ok(path.cloned())
+/// Parses a number of seconds, or a duration with units as in etcdctl 2.
+fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+    text.parse()
+        .or_else(|_| text.parse().map(|time: SignedDuration| time.as_secs_f64()))
+        .map_err(|_| "expected a number of seconds, or a duration such as 500ms or 1m30s")
 }
 
-fn connector(matches: &ArgMatches) -> Result<Connector, Exit> {
-    let identity = match (path(matches, "cert-file")?, path(matches, "key-file")?) {
-        (Some(cert), Some(key)) => Some(TlsFiles {
-            cert,
-            key,
-            ca: None,
-        }),
-        (None, None) => None,
-        (Some(_), None) | (None, Some(_)) => {
-            return Err(Exit::usage(
-                "--cert-file and --key-file must be given together",
-            ));
-        }
-    };
-    let connector = Connector::of_client(path(matches, "ca-file")?, identity);
-    connector.map_err(|error| Exit::usage(error.to_string()))
-}
-
-fn timeout(matches: &ArgMatches) -> Result<Option<Duration>, Exit> {
-    let Some(seconds) = matches.get_one::<f64>("timeout").copied() else {
+fn timeout(matches: &ArgMatches, name: &str) -> Result<Option<Duration>, Exit> {
+    let Some(seconds) = matches.get_one::<f64>(name).copied() else {
         return Ok(None);
     };
     match Duration::try_from_secs_f64(seconds) {
         Ok(limit) if seconds <= TIMEOUT_MAX && !limit.is_zero() => Ok(Some(limit)),
-        _ => Err(Exit::usage(
-            "--timeout: expected a number of seconds above 0, at most 86400",
-        )),
+        _ => Err(Exit::usage(format!(
+            "--{name}: expected a number of seconds above 0, at most 86400"
+        ))),
     }
 }

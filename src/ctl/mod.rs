@@ -7,6 +7,7 @@
 mod args;
 mod backup;
 pub mod bench;
+mod client_config;
 mod cluster;
 mod exit_code;
 mod global;
@@ -127,7 +128,8 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
         terminal::output::print(&command.render_help().to_string())?;
         return Ok(());
     };
-    let global = Global::read(innermost(inner))?;
+    let global = Global::read(&matches)?;
+    session::TOTAL_TIMEOUT.set(global::total_timeout(&matches)?);
     match VERBS
         .iter()
         .find(|verb| (verb.command)().get_name() == name)
@@ -135,14 +137,6 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
         Some(verb) => (verb.run)(&global, inner),
         None => Err(Exit::usage(format!("unknown command {name}"))),
     }
-}
-
-/// The matches of the innermost command, which include the global flags from any position.
-fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
-    while let Some((_, inner)) = matches.subcommand() {
-        matches = inner;
-    }
-    matches
 }
 
 /// The whole command line, built.
@@ -162,7 +156,7 @@ fn command() -> Command {
              2  No member can be reached.\n  \
              3  A certificate was not accepted, by this host or by the server.\n  \
              4  The cluster refused the request or did not respond, or an argument is missing.\n  \
-             5  A member is unhealthy (cluster-health), or there is a problem (doctor).\n\n\
+             5  A member is unhealthy (cluster-health), there is a problem (doctor), or two clusters respond.\n\n\
              With -o json an error is an object on stderr, with its exitCode and message.",
         )
         .args(global::flags())

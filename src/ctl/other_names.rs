@@ -3,7 +3,7 @@
 /// (A name in other programs, the command of this one.) For misspelled names clap finds the nearest one.
 const OTHER_NAMES: &[(&str, &str)] = &[
     ("add", "mk"),
-    ("backup", "export"),
+    ("backup", "snapshot save"),
     ("cat", "get"),
     ("create", "mk"),
     ("cp", "set"),
@@ -21,7 +21,7 @@ const OTHER_NAMES: &[(&str, &str)] = &[
     ("put", "set"),
     ("read", "get"),
     ("remove", "rm"),
-    ("restore", "import"),
+    ("restore", "snapshot restore"),
     ("save", "export"),
     ("store", "set"),
     ("unset", "rm"),

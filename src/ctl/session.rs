@@ -1,5 +1,6 @@
 //! A command's session with the cluster: the list of members, requests, and the output of `--debug`.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,11 @@ use super::{Exit, Global, Output};
 use crate::client::{Answer, Body, Client, Error, Event, Request, Step};
 use crate::cluster::Address;
 use crate::host::stderr;
+
+thread_local! {
+    /// The `--total-timeout` of the command on this thread. [`Global`] is public, and cannot gain a field.
+    pub(super) static TOTAL_TIMEOUT: Cell<Option<Duration>> = const { Cell::new(None) };
+}
 
 /// A session with the cluster.
 pub(crate) struct Session {
@@ -31,8 +37,15 @@ where
 {
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
-        let session = Session::open(global).await?;
-        work(&session).await
+        let work = async { work(&Session::open(global).await?).await };
+        let Some(limit) = TOTAL_TIMEOUT.get() else {
+            return work.await;
+        };
+        tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+            Err(Exit::refused(
+                "--total-timeout has passed; a change may still be applied",
+            ))
+        })
     });
     // Do not wait for a pending name lookup.
     runtime.shutdown_timeout(Duration::ZERO);
@@ -58,11 +71,25 @@ impl Session {
     ///
     /// No member returns the list of members.
     pub(crate) async fn open(global: &Global) -> Result<Self, Exit> {
-        let client = client(global, global.members.clone());
+        let session = Self::new(global);
+        session.sync().await?;
+        Ok(session)
+    }
+
+    /// Creates a session without sending a request.
+    pub(crate) fn new(global: &Global) -> Self {
+        Self {
+            client: Arc::new(client(global, global.members.clone())),
+            output: global.output,
+            global: global.clone(),
+        }
+    }
+
+    /// Fetches the list of members, unless only the given endpoints are to be used.
+    pub(crate) async fn sync(&self) -> Result<(), Exit> {
+        let Self { client, global, .. } = self;
         let mut members = global.members.clone();
-        // Other members would not take this caller for a local one.
-        let uses_socket = members.iter().any(Address::is_socket);
-        if global.sync && !uses_socket {
+        if global.sync && !members.iter().all(Address::is_socket) {
             members = match client.sync().await {
                 Ok(members) => members,
                 Err(error) => {
@@ -74,23 +101,33 @@ impl Session {
         if global.debug {
             stderr::line(format_args!("Cluster-Peers: {}", urls(&members, " ")));
         }
-        Ok(Self {
-            client: Arc::new(client),
-            output: global.output,
-            global: global.clone(),
-        })
+        Ok(())
     }
 
-    /// A client of other members, with the same flags.
+    /// Returns the endpoints that the operator gave.
+    pub(crate) fn endpoints(&self) -> &[Address] {
+        &self.global.members
+    }
+
+    /// Creates a client of addresses that the cluster has named, with the same flags.
     pub(crate) fn client_of(&self, members: Vec<Address>) -> Client {
-        client(&self.global, members)
+        client(&self.derived_flags(), members)
+    }
+
+    /// Returns the flags for addresses from a response. Those named by a server outside the cluster get no password.
+    fn derived_flags(&self) -> Global {
+        let mut global = self.global.clone();
+        global
+            .credentials
+            .take_if(|_| !self.client.has_stayed_in_cluster());
+        global
     }
 
     /// A client of the same members whose requests `--debug` does not show.
     pub(crate) fn silent_client(&self) -> Client {
         let global = Global {
             debug: false,
-            ..self.global.clone()
+            ..self.derived_flags()
         };
         client(&global, self.client.members())
     }
@@ -153,10 +190,12 @@ fn urls(members: &[Address], between: &str) -> String {
 fn print_step(step: Step<'_>) {
     match step {
         Step::Request(member, request) => {
-            stderr::line(format_args!(
-                "Curl-Example: {}",
-                format_curl(&member.url(), request)
-            ));
+            let url = if member.is_socket() {
+                format!("--unix-socket {member} http://localhost")
+            } else {
+                member.url()
+            };
+            stderr::line(format_args!("Curl-Example: {}", format_curl(&url, request)));
         }
         Step::Failure(member, cause) => stderr::line(format_args!("{}: {cause}", member.url())),
     }

@@ -115,7 +115,7 @@ fn flags_are_read_at_any_position() {
         let words = words.split(' ').map(OsString::from);
         let words = argv::normalize(&command, words).expect("words");
         let matches = command.try_get_matches_from_mut(words).expect("good");
-        Global::read(innermost(&matches)).expect("flags")
+        Global::read(&matches).expect("flags")
     };
     for words in [
         "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",

@@ -149,12 +149,16 @@ pub static TABLE: &[Metric] = &[
 #[rustfmt::skip]
 pub static HOOK_TABLE: &[Metric] = &[
     row("oxetcd_hook_up", Gauge, Count, &["hook"], "Whether a process runs the hook."),
-    row("oxetcd_hook_failing", Gauge, Count, &["hook"], "Whether the last attempt failed and is not made good."),
+    row("oxetcd_hook_failing", Gauge, Count, &["hook"], "Whether the last attempt failed: to run the command, to write a file, or to read the keys."),
+    row("oxetcd_hook_waiting", Gauge, Count, &["hook"], "Whether the hook cannot reach the cluster or may not read its keys."),
     row("oxetcd_hook_running_seconds", Gauge, Seconds, &["hook"], "Time since the start of the command that has run longest; 0 if none runs."),
     row("oxetcd_hook_index", Gauge, Count, &["hook"], "Index up to which changes are handled; 0 before the cluster was reached."),
     row("oxetcd_hook_last_success_timestamp_seconds", Gauge, Seconds, &["hook"], "When an attempt succeeded last, in seconds since 1970; 0 for never."),
     row("oxetcd_hook_successes_total", Counter, Count, &["hook"], "Attempts that succeeded since the process of the hook was started."),
     row("oxetcd_hook_failures_total", Counter, Count, &["hook"], "Attempts that failed since then."),
+    row("oxetcd_backup_failing", Gauge, Count, &[], "Whether the last run of etcd-backup.service failed."),
+    row("oxetcd_backup_overdue", Gauge, Count, &[], "Whether the timer is on and the newest backup is too old."),
+    row("oxetcd_backup_last_success_timestamp_seconds", Gauge, Seconds, &[], "Time of the newest backup, in seconds since 1970; 0 for none."),
 ];
 
 #[cfg(test)]

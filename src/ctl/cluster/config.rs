@@ -7,6 +7,7 @@ use serde_json::{Map, Number, Value};
 
 use super::members;
 use crate::client::{Body, Request};
+use crate::ctl::health::survey;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, Global, Output, args, session};
@@ -97,6 +98,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
 /// Send a request for the settings or for a change, and print the settings in the response.
 async fn send(session: &Session, request: &Request, setting: Option<&str>) -> Result<(), Exit> {
     let all = members::list(session).await?;
+    survey::refuse_split(&survey::foreign_endpoints(session).await)?;
     let answer = members::send_admin(session, &all, request).await?;
     if answer.status == 404 {
         return Err(Exit::refused(

@@ -1,17 +1,14 @@
 //! `etcdctl member list` and `etcdctl member remove`.
 
-use std::slice;
-
 use clap::{Arg, ArgMatches, Command};
-use futures_util::future::join_all;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 
 use super::members::{self, Member};
-use crate::client::{Answer, ApiError, Request};
-use crate::ctl::health::metrics;
+use crate::client::{Answer, Request};
+use crate::ctl::health::survey::{self, Answered, Survey};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, Global, Output, args, session};
@@ -67,24 +64,23 @@ struct Row<'a> {
 }
 
 async fn list(session: &Session) -> Result<(), Exit> {
-    let members = members::list(session).await?;
-    let answers = members
+    let survey = Survey::take(session).await?;
+    let has_leader = survey.members.iter().any(|one| one.member.is_leader);
+    let rows = survey
+        .members
         .iter()
-        .map(async |member| metrics::request(session, member, "/version").await.is_ok());
-    let answers = join_all(answers).await;
-    let has_leader = members.iter().any(|member| member.is_leader);
-    let rows = members.iter().zip(answers).map(|(member, answers)| Row {
-        name: &member.name,
-        id: &member.id,
-        state: match (answers, has_leader, member.is_leader) {
-            (false, _, _) => "no answer",
-            (true, _, true) => "leader",
-            (true, true, false) => "follower",
-            (true, false, false) => "unknown",
-        },
-        client_urls: &member.client_urls,
-        peer_urls: &member.peer_urls,
-    });
+        .map(|Answered { member, answer }| Row {
+            name: &member.name,
+            id: &member.id,
+            state: match answer {
+                Err(absence) if absence.is_absent() => absence.state(),
+                _ if member.is_leader => "leader",
+                _ if has_leader => "follower",
+                _ => "unknown",
+            },
+            client_urls: &member.client_urls,
+            peer_urls: &member.peer_urls,
+        });
     match session.output {
         Output::Json => {
             let rows: Vec<Row<'_>> = rows.collect();
@@ -109,11 +105,12 @@ async fn list(session: &Session) -> Result<(), Exit> {
             output::print(&table::aligned(head, &rows))?;
         }
     }
-    Ok(())
+    survey::refuse_split(&survey.conflicts)
 }
 
 async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     let members = members::list(session).await?;
+    survey::refuse_split(&survey::foreign_endpoints(session).await)?;
     let Some(member) = members
         .iter()
         .find(|member| member.name == wanted || !member.id.is_empty() && member.id == wanted)
@@ -138,7 +135,7 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Send the removal to 0.4's page of the peer port, or to the client port of a later server.
+/// Sends the removal by name, or by id to etcd 2 and 3.
 async fn send_removal(
     session: &Session,
     members: &[Member],
@@ -148,25 +145,12 @@ async fn send_removal(
         method: Method::DELETE,
         ..Request::page(path)
     };
-    // Prefer the other members: the one to be removed may not respond.
-    let others: Vec<Member> = members
-        .iter()
-        .filter(|other| *other != member || members.len() == 1)
-        .cloned()
-        .collect();
+    // The member to be removed is tried last: it may not respond.
+    let mut members = members.to_vec();
+    members.sort_by_key(|other| other == member);
     let request = delete(&PeerPage::member_path(&member.name));
-    let mut answer = members::send_admin(session, &others, &request).await;
-    if !answer.as_ref().is_ok_and(Answer::is_success) {
-        // Only the member to be removed may be on this host.
-        answer = match members::send_admin(session, slice::from_ref(member), &request).await {
-            Ok(other) if other.is_success() || answer.is_err() => Ok(other),
-            Ok(_) | Err(_) => answer,
-        };
-    }
-    let answer = answer?;
-    let is_unsupported =
-        answer.status == 404 && serde_json::from_slice::<ApiError>(&answer.body).is_err();
-    if is_unsupported && !member.id.is_empty() {
+    let answer = members::send_admin(session, &members, &request).await?;
+    if members::is_unsupported(&answer) && !member.id.is_empty() {
         let id = utf8_percent_encode(&member.id, NON_ALPHANUMERIC);
         let request = delete(&format!("/v2/members/{id}"));
         return Ok(session.client.send(&request).await?);

@@ -1,14 +1,19 @@
 //! The list of members with names and URLs, from the page that the server has for it.
 
+use std::time::Duration;
+
 use serde::Deserialize;
 
-use crate::client::{Answer, Error, Get, Request};
+use crate::client::{Answer, ApiError, Error, Get, Request};
 use crate::cluster::Address;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 
 /// The port of a peer URL without one: the peer port of etcd 0.4.
 const PEER_PORT: u16 = 7001;
+
+/// The timeout for the request that identifies a peer port.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -102,33 +107,63 @@ async fn find_leader(session: &Session) -> Result<Option<String>, Exit> {
     Ok(url.map(String::from))
 }
 
-/// Send a request to an administration page: through the unix socket if that is used, else to the peer ports of
-/// `members`, the leader's first. Only a member on this host may accept it, so the others are tried until one does.
+/// Returns whether the server does not have the endpoint of a request.
+pub(crate) fn is_unsupported(answer: &Answer) -> bool {
+    answer.status == 404 && serde_json::from_slice::<ApiError>(&answer.body).is_err()
+}
+
+/// Sends a request for an endpoint below `/v2/admin`, through the connection that the operator gave if that accepts
+/// it, otherwise to the peer ports of `members`. It is sent again only after a refusal that certainly changed nothing.
 ///
 /// # Errors
 ///
-/// None of them has a valid peer URL, or none can be reached.
+/// No member can be reached, or one received the request and did not respond.
 pub(crate) async fn send_admin(
     session: &Session,
     members: &[Member],
     request: &Request,
 ) -> Result<Answer, Exit> {
-    if session.client.members().iter().any(Address::is_socket) {
-        return Ok(session.client.send(request).await?);
+    let is_final = |answer: &Answer| !is_unsupported(answer) && !matches!(answer.status, 401 | 403);
+    let at_client_port = Request {
+        target: request.target.replacen("/v2/admin/", "/v2/cluster/", 1),
+        ..request.clone()
+    };
+    let mut answer = session.client.send(&at_client_port).await?;
+    if answer.member.is_socket() && is_unsupported(&answer) {
+        answer = session.client.send(request).await?;
     }
-    let mut members: Vec<&Member> = members.iter().collect();
-    members.sort_by_key(|member| !member.is_leader);
+    if answer.member.is_socket() || is_final(&answer) {
+        return Ok(answer);
+    }
+    let probe = Request {
+        timeout: Some(PROBE_TIMEOUT),
+        ..Request::page("/version")
+    };
+    let (mut unreachable, mut has_responded) = (Vec::new(), !is_unsupported(&answer));
     let urls = members.iter().flat_map(|member| &member.peer_urls);
-    let peers = urls.filter_map(|url| Address::parse_with_port(url, PEER_PORT).ok());
-    let mut last = Err(Exit::refused("no member has a valid peer URL"));
-    for peer in peers {
-        match session.client_of(vec![peer]).send(request).await {
-            Ok(answer) if matches!(answer.status, 401 | 403) => last = Ok(answer),
-            Ok(answer) => return Ok(answer),
-            Err(error @ Error::NoMember(_)) if last.is_err() => last = Err(error.into()),
-            Err(Error::NoMember(_)) => {}
-            Err(error) => return Err(error.into()),
+    for peer in urls.filter_map(|url| Address::parse_with_port(url, PEER_PORT).ok()) {
+        let client = session.client_of(vec![peer]);
+        // A change is sent only to a port that responds, and never to another cluster.
+        if let Err(Error::NoMember(causes)) = client.send(&probe).await {
+            unreachable.extend(causes);
+        } else if client
+            .cluster_id()
+            .is_none_or(|id| Some(id) == session.client.cluster_id())
+        {
+            let next = client.send(request).await?;
+            has_responded = true;
+            if is_final(&next) {
+                return Ok(next);
+            }
+            if is_unsupported(&answer) {
+                answer = next;
+            }
         }
     }
-    last
+    // etcd 2 and 3 send a cluster id, and have no such endpoints on any port.
+    let needs_peer_port = answer.is_oxetcd || session.client.cluster_id().is_none();
+    if needs_peer_port && !has_responded {
+        return Err(Error::NoMember(unreachable).into());
+    }
+    Ok(answer)
 }

@@ -1,22 +1,14 @@
 //! `etcdctl cluster-health`.
 
-use std::time::Duration;
-
 use clap::{ArgMatches, Command};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Get, Request};
-use crate::cluster::Address;
-use crate::ctl::cluster::members::{self, Member};
+use super::survey::{self, Answered, Route, Survey};
+use crate::client::Get;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, PORT, session};
-
-/// The timeout for the response of one member.
-const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The exit code if a member is unhealthy, as in etcd 2.x.
-const UNHEALTHY: u8 = 5;
+use crate::ctl::{Exit, Global, Output, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -46,10 +38,8 @@ struct Page {
 /// Check the health of each member.
 pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let mut all = Vec::new();
-        for member in members::list(session).await? {
-            all.push(check(session, member).await);
-        }
+        let survey = Survey::take(session).await?;
+        let all = join_all(survey.members.iter().map(|one| check(session, one))).await;
         let healthy = all.iter().filter(|health| health.healthy).count();
         let text = match session.output {
             Output::Json => {
@@ -57,18 +47,17 @@ pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
                 let text = serde_json::to_string(&all).unwrap_or_default();
                 format!("{text}\n")
             }
-            Output::Simple | Output::Extended => format_table(&all, healthy),
+            Output::Simple | Output::Extended => {
+                format_table(&all, healthy, !survey.conflicts.is_empty())
+            }
         };
         output::print(&text)?;
-        if healthy == all.len() && healthy > 0 {
-            Ok(())
-        } else {
-            Err(Exit::plain(UNHEALTHY, ""))
-        }
+        survey::refuse_split(&survey.conflicts)?;
+        Exit::unless_healthy(healthy == all.len() && healthy > 0)
     })
 }
 
-fn format_table(all: &[Health], healthy: usize) -> String {
+fn format_table(all: &[Health], healthy: usize, is_split: bool) -> String {
     let word = |health: &Health| {
         if health.healthy {
             "healthy"
@@ -92,6 +81,7 @@ fn format_table(all: &[Health], healthy: usize) -> String {
         .collect();
     let table = table::aligned(["NAME", "HEALTH", "CLIENT", "REASON"], &rows);
     let cluster = match healthy {
+        _ if is_split => "unhealthy",
         0 => "unhealthy",
         some if some == all.len() => "healthy",
         _ => "degraded",
@@ -99,53 +89,45 @@ fn format_table(all: &[Health], healthy: usize) -> String {
     format!("{table}cluster is {cluster}\n")
 }
 
-async fn check(session: &Session, member: Member) -> Health {
-    let url = member.client_urls.first().cloned().unwrap_or_default();
-    let failure = match Address::parse_with_port(&url, PORT) {
-        Ok(address) => find_failure(session, address).await,
-        Err(problem) => Some(format!("its client URL {problem}")),
-    };
+async fn check(session: &Session, one: &Answered) -> Health {
+    let failure = find_failure(session, one).await;
     Health {
-        name: member.name,
+        name: one.member.name.clone(),
         healthy: failure.is_none(),
-        url,
+        url: one.member.client_urls.first().cloned().unwrap_or_default(),
         reason: failure.unwrap_or_default(),
     }
 }
 
-/// Why a member is unhealthy; none if it is healthy.
-async fn find_failure(session: &Session, member: Address) -> Option<String> {
-    let client = session.client_of(vec![member]);
-    let page = |path: &str| Request {
-        timeout: Some(TIMEOUT),
-        ..Request::page(path)
+/// Returns the reason why a member is unhealthy, if it is.
+async fn find_failure(session: &Session, one: &Answered) -> Option<String> {
+    if let Ok(report) = &one.answer
+        && report.route == Route::Summary
+    {
+        let is = |name| report.metrics.number_or_0(name) > 0.0;
+        let leaderless = (!is("etcd_server_has_leader")).then_some("there is no leader");
+        let diverged = is("oxetcd_alarm").then_some("the store differs from another member's");
+        return leaderless.or(diverged).map(String::from);
+    }
+    let page = match one.fetch(session, "/health").await {
+        Ok(answer) => serde_json::from_slice::<Page>(&answer.body).ok(),
+        Err(absence) if absence.is_absent() => return Some(absence.to_string()),
+        Err(_) => None,
     };
-    let answer = match client.send(&page("/health")).await {
-        Ok(answer) => answer,
-        Err(error) => return Some(error.to_string()),
-    };
-    if let Ok(page) = serde_json::from_slice::<Page>(&answer.body) {
+    if let Some(page) = page {
         let healthy = page.health == true || page.health == "true";
         let reason = Some(page.reason).filter(|reason| !reason.is_empty());
         return (!healthy)
             .then(|| reason.unwrap_or_else(|| String::from("reported by the member")));
     }
-    // 0.4 has no such page: a quorum read shows the same.
+    // 0.4 has no such endpoint: a quorum read shows the same.
     let get = Get {
         consistent: true,
         quorum: true,
         ..Get::default()
     };
-    let request = Request {
-        timeout: Some(TIMEOUT),
-        ..get.request("/")
-    };
-    match client
-        .send(&request)
-        .await
-        .and_then(|answer| answer.event())
-    {
-        Ok(_) => None,
-        Err(error) => Some(error.to_string()),
+    match one.fetch(session, &get.request("/").target).await {
+        Ok(answer) => answer.event().err().map(|error| error.to_string()),
+        Err(absence) => Some(absence.to_string()),
     }
 }

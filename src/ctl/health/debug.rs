@@ -1,17 +1,17 @@
 //! `etcdctl debug`: what one needs to know to find a fault, in one file.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::diagnosis::diagnose;
-use super::doctor::format_findings;
-use super::metrics::{ask_all, request};
+use super::doctor::{examine, format_findings};
+use super::survey::Survey;
 use crate::config::VERSION;
+use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, session};
@@ -84,15 +84,19 @@ async fn collect(session: &Session) -> Result<String, Exit> {
         // Writing to a string cannot fail.
         let _ = write!(text, "\n==> {title} <==\n{}\n", content.trim_end());
     };
-    let members = ask_all(session).await?;
-    add("etcdctl doctor", &format_findings(&diagnose(&members)));
-    for answered in &members {
+    let survey = Survey::take(session).await?;
+    add(
+        "etcdctl doctor",
+        &format_findings(&examine(&survey, Path::new(STATE_DIRECTORY))),
+    );
+    for answered in &survey.members {
         let member = &answered.member;
         for page in PAGES {
-            let content = request(session, member, page).await;
+            let content = answered.fetch(session, page).await;
+            let content = content.map(|answer| String::from_utf8_lossy(&answer.body).into_owned());
             add(
                 &format!("{} {page}", member.name),
-                &content.unwrap_or_else(|error| error),
+                &content.unwrap_or_else(|error| error.to_string()),
             );
         }
     }

@@ -1,9 +1,10 @@
 //! What is wrong with a cluster, decided from the metrics of its members. Pure.
 
-use super::metrics::{Answered, Metrics, Report};
+use super::metrics::Metrics;
+use super::survey::{Answered, Report, Route};
 
 /// How bad a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     /// Nothing is wrong.
     Good,
@@ -83,6 +84,16 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings.push(lag(&members));
     findings.push(clocks(&members));
     findings.push(versions(&members));
+    for (name, _) in members
+        .iter()
+        .filter(|(_, report)| report.route == Route::Summary)
+    {
+        let text = format!(
+            "{name}: only its Raft state is known from here; the checks below leave it out"
+        );
+        let advice = "upgrade it, or reach its client port: with TLS that needs --ca-file, --cert-file and --key-file";
+        findings.push(finding(Level::Warning, "metrics", text, advice));
+    }
     for (check, examine, good) in CHECKS {
         let before = findings.len();
         for (name, report) in &members {
@@ -97,7 +108,8 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings
 }
 
-fn finding(
+/// Creates a finding.
+pub(super) fn finding(
     level: Level,
     check: &'static str,
     text: impl Into<String>,
@@ -321,7 +333,7 @@ fn certificates(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     let first = expiry.min_by(|one, other| one.number.total_cmp(&other.number))?;
     let days = (first.number - now) / DAY;
     let port = first.label("port");
-    let advice = "renew it, then: systemctl reload etcd";
+    let advice = "renew it, then on one member at a time: systemctl restart etcd";
     match days {
         ..0.0 => {
             let text = format!("the certificate of the {port} port has expired");

@@ -1,5 +1,6 @@
 use super::*;
 use crate::ctl::cluster::members::Member;
+use crate::ctl::health::survey::Absence;
 
 fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
     Answered {
@@ -7,10 +8,12 @@ fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
             name: name.to_owned(),
             ..Member::default()
         },
-        answer: answer.map_err(String::from).map(|page| Report {
-            metrics: Metrics::parse(page),
-            clock_ahead: 0.0,
-        }),
+        answer: answer
+            .map_err(|cause| Absence::Unreachable(cause.into()))
+            .map(|page| Report {
+                metrics: Metrics::parse(page),
+                ..Report::default()
+            }),
     }
 }
 

@@ -1,24 +1,29 @@
 //! `etcdctl doctor`: the state of the cluster, checked, with what to do.
 
+use std::path::Path;
+
 use clap::{ArgMatches, Command};
 use serde::Serialize;
 
-use super::diagnosis::{Finding, Level, diagnose};
-use super::metrics::ask_all;
+use super::diagnosis::{Finding, Level, diagnose, finding};
+use super::host;
+use super::survey::{SPLIT_ADVICE, Survey};
+use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, session};
-
-/// The exit code if a problem was found, as that of `cluster-health`.
-const PROBLEM: u8 = 5;
+use crate::ctl::{Exit, Global, Output, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("doctor")
-        .about("Check the members, their hosts and their settings, and print what to do.")
+        .about("Check the members, and the hooks and backups of this host, and print what to do.")
         .after_help(
             "Example: etcdctl doctor\n\
              \n\
              The exit code is 5 if there is a problem; warnings do not change it.",
+        )
+        .arg(
+            args::option("state-dir", "DIRECTORY", "State directory of the hooks.")
+                .default_value(STATE_DIRECTORY),
         )
 }
 
@@ -32,9 +37,10 @@ struct FindingJson<'a> {
 }
 
 /// Check everything.
-pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let findings = diagnose(&ask_all(session).await?);
+        let hooks = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
+        let findings = examine(&Survey::take(session).await?, Path::new(hooks));
         let text = match session.output {
             Output::Json => {
                 let all: Vec<_> = findings.iter().map(to_json).collect();
@@ -44,14 +50,22 @@ pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
             Output::Simple | Output::Extended => format_findings(&findings),
         };
         output::print(&text)?;
-        match findings
-            .iter()
-            .any(|finding| finding.level == Level::Problem)
-        {
-            true => Err(Exit::plain(PROBLEM, "")),
-            false => Ok(()),
-        }
+        Exit::unless_healthy(
+            findings
+                .iter()
+                .all(|finding| finding.level != Level::Problem),
+        )
     })
+}
+
+/// Checks the cluster, and this host with the state directory of its hooks.
+pub(super) fn examine(survey: &Survey, hooks: &Path) -> Vec<Finding> {
+    let conflicts = survey.conflicts.iter();
+    conflicts
+        .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
+        .chain(diagnose(&survey.members))
+        .chain(host::diagnose(hooks))
+        .collect()
 }
 
 fn to_json(finding: &Finding) -> FindingJson<'_> {

@@ -1,19 +1,5 @@
 //! The metrics of members, as `/metrics` shows them.
 
-use std::time::{Duration, Instant};
-
-use futures_util::future::join_all;
-use jiff::Timestamp;
-
-use crate::client::Request;
-use crate::cluster::Address;
-use crate::ctl::cluster::members::{self, Member};
-use crate::ctl::session::Session;
-use crate::ctl::{Exit, PORT};
-
-/// The timeout for the answer of one member.
-const TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The values of a page.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics(Vec<Value>);
@@ -25,23 +11,6 @@ pub(crate) struct Value {
     labels: Vec<(String, String)>,
     /// The number.
     pub(crate) number: f64,
-}
-
-/// A member, and what it answered.
-pub(crate) struct Answered {
-    /// The member.
-    pub(crate) member: Member,
-    /// Its metrics, or why there are none.
-    pub(crate) answer: Result<Report, String>,
-}
-
-/// The metrics of a member at one moment.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Report {
-    /// Its metrics.
-    pub(crate) metrics: Metrics,
-    /// By how many seconds its clock is ahead of that of this host.
-    pub(crate) clock_ahead: f64,
 }
 
 impl Value {
@@ -57,6 +26,18 @@ impl Metrics {
     pub(crate) fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         Self(lines.filter_map(parse_line).collect())
+    }
+
+    /// Adds a value.
+    pub(crate) fn push(&mut self, name: &str, label: Option<(&str, &str)>, number: f64) {
+        let labels = label
+            .iter()
+            .map(|&(name, value)| (name.into(), value.into()));
+        self.0.push(Value {
+            name: name.to_owned(),
+            labels: labels.collect(),
+            number,
+        });
     }
 
     /// The number of a metric without labels, or of its first value.
@@ -78,61 +59,6 @@ impl Metrics {
     /// All values of a metric.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Value> {
         self.0.iter().filter(move |value| value.name == name)
-    }
-}
-
-/// Ask all members at once.
-///
-/// # Errors
-///
-/// No member returns a list of members.
-pub(crate) async fn ask_all(session: &Session) -> Result<Vec<Answered>, Exit> {
-    let members = members::list(session).await?;
-    let asked = members.into_iter().map(async |member| {
-        let answer = ask(session, &member).await;
-        Answered { member, answer }
-    });
-    Ok(join_all(asked).await)
-}
-
-async fn ask(session: &Session, member: &Member) -> Result<Report, String> {
-    let started = Instant::now();
-    let page = request(session, member, "/metrics").await?;
-    let now = Timestamp::now().as_duration().as_secs_f64();
-    let metrics = Metrics::parse(&page);
-    // It read its clock about half a round trip ago.
-    let there = metrics.number("oxetcd_clock_timestamp_seconds");
-    let here = now - started.elapsed().as_secs_f64() / 2.0;
-    let clock_ahead = there.map_or(0.0, |there| there - here);
-    Ok(Report {
-        metrics,
-        clock_ahead,
-    })
-}
-
-/// Request a page of one member.
-///
-/// # Errors
-///
-/// Why there is none, for people.
-pub(crate) async fn request(
-    session: &Session,
-    member: &Member,
-    page: &str,
-) -> Result<String, String> {
-    let url = member.client_urls.first().map_or("", String::as_str);
-    let address = Address::parse_with_port(url, PORT)
-        .map_err(|problem| format!("its client URL {problem}"))?;
-    let request = Request {
-        timeout: Some(TIMEOUT),
-        ..Request::page(page)
-    };
-    let answer = session.client_of(vec![address]).send(&request).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    match answer.status {
-        200 | 503 => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
-        404 => Err(format!("it has no {page}: not a member of oxetcd")),
-        status => Err(format!("{page}: response with status {status}")),
     }
 }
 

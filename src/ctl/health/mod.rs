@@ -1,8 +1,11 @@
 //! Commands that diagnose the cluster.
 
+pub(super) mod backups;
 pub(super) mod cluster_health;
 pub(super) mod debug;
 pub(super) mod diagnosis;
 pub(super) mod doctor;
+pub(super) mod host;
 pub(super) mod metrics;
 pub(super) mod status;
+pub(super) mod survey;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use serde::Serialize;
 
-use super::metrics::{Answered, Metrics, ask_all};
-use crate::ctl::session::Session;
+use super::metrics::Metrics;
+use super::survey::{self, Answered, Route, Survey};
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, Global, Output, args, session};
+use crate::host::stderr;
 
 /// The time between two updates of `--watch`.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -44,6 +45,9 @@ struct MemberStatus {
     /// Why there is no more.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// The state in the table if it has sent none.
+    #[serde(skip)]
+    absence: &'static str,
     #[serde(flatten)]
     state: Option<State>,
 }
@@ -71,19 +75,23 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let is_repeated = matches.get_flag("watch");
     session::run(global, async |session| {
         loop {
-            let text = describe(session).await?;
+            let survey = Survey::take(session).await?;
+            let text = describe(survey.members, session.output);
             let clear = is_repeated && io::stdout().is_terminal();
             output::print(&format!("{}{text}", if clear { CLEAR } else { "" }))?;
+            let outcome = survey::refuse_split(&survey.conflicts);
             if !is_repeated {
-                return Ok(());
+                return outcome;
+            }
+            if let Err(exit) = outcome {
+                stderr::line(exit.message);
             }
             tokio::time::sleep(INTERVAL).await;
         }
     })
 }
 
-async fn describe(session: &Session) -> Result<String, Exit> {
-    let answered = ask_all(session).await?;
+fn describe(answered: Vec<Answered>, format: Output) -> String {
     let indices = answered
         .iter()
         .filter_map(|one| Some(raft_index(&one.answer.as_ref().ok()?.metrics)));
@@ -92,24 +100,31 @@ async fn describe(session: &Session) -> Result<String, Exit> {
         .into_iter()
         .map(|one| to_status(one, last))
         .collect();
-    Ok(match session.output {
+    match format {
         // Numbers and strings always have a JSON form.
         Output::Json => format!("{}\n", serde_json::to_string(&all).unwrap_or_default()),
         Output::Simple | Output::Extended => format_table(&all),
-    })
+    }
 }
 
 fn to_status(answered: Answered, last: u64) -> MemberStatus {
     let Answered { member, answer } = answered;
+    let absence = answer.as_ref().err().map_or("", survey::Absence::state);
     let (state, error) = match answer {
+        Ok(report) if report.route == Route::Summary => {
+            let note =
+                "only its Raft state is known from here; sizes and alarms need its client port";
+            (Some(to_state(&report.metrics, last)), Some(note.to_owned()))
+        }
         Ok(report) => (Some(to_state(&report.metrics, last)), None),
-        Err(error) => (None, Some(error)),
+        Err(error) => (None, Some(error.to_string())),
     };
     MemberStatus {
         name: member.name,
         id: member.id,
         client_url: member.client_urls.into_iter().next().unwrap_or_default(),
         error,
+        absence,
         state,
     }
 }
@@ -167,7 +182,7 @@ fn format_table(all: &[MemberStatus]) -> String {
             let Some(state) = &member.state else {
                 let mut row: [String; 11] = Default::default();
                 row[0].clone_from(&member.name);
-                row[1] = "no answer".to_owned();
+                row[1] = member.absence.to_owned();
                 row[10].clone_from(&member.id);
                 return row;
             };
@@ -175,15 +190,22 @@ fn format_table(all: &[MemberStatus]) -> String {
                 true => "none".to_owned(),
                 false => state.alarms.join(","),
             };
+            let if_known = |text| {
+                if member.error.is_none() {
+                    text
+                } else {
+                    "-".to_owned()
+                }
+            };
             [
                 member.name.clone(),
                 state.state.to_owned(),
                 state.term.to_string(),
                 state.raft_index.to_string(),
                 state.lag.to_string(),
-                table::format_bytes(state.store_bytes),
-                table::format_bytes(state.disk_free_bytes),
-                alarms,
+                if_known(table::format_bytes(state.store_bytes)),
+                if_known(table::format_bytes(state.disk_free_bytes)),
+                if_known(alarms),
                 format_uptime(state.uptime),
                 state.version.clone(),
                 member.id.clone(),

@@ -7,17 +7,18 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_status;
+use crate::ctl::health::backups::BackupStatus;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, replaced};
-use crate::hook::status::{self, HookStatus, Statuses};
+use crate::hook::status::{self, Condition, HookStatus, Statuses};
 use crate::metrics::{Format, HOOK_TABLE, Sample};
 
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("metrics")
-        .about("Print the status of the hooks of this host as metrics for Prometheus.")
+        .about("Print the status of the hooks and backups of this host as metrics for Prometheus.")
         .long_about(
-            "Print the status of the hooks of this host as metrics for Prometheus, or write them to a file for the \
+            "Print the status of the hooks and backups of this host as metrics for Prometheus, or write them to a file for the \
              textfile collector of its node exporter.",
         )
         .after_help("Example: etcdctl hook metrics /var/lib/prometheus/node-exporter/etcd-hooks.prom")
@@ -32,7 +33,8 @@ pub(crate) fn command() -> Command {
 
 /// Print or write the metrics of the hooks in a state directory.
 pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
-    let text = encode(&hook_status::read(directory)?, status::now());
+    let (hooks, backup) = hook_status::read(directory)?;
+    let text = encode(&hooks, backup, status::now());
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Ok(output::print(&text)?);
     };
@@ -50,21 +52,36 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
     fs::rename(&beside, file)
 }
 
-fn encode(hooks: &Statuses, now: u64) -> String {
+fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
     let mut sample = Sample::of(HOOK_TABLE);
     for (name, hook) in hooks {
         for (metric, value) in values(hook, now) {
             sample.set_for(metric, [name], value);
         }
     }
+    if let Some(backup) = backup {
+        sample.set("oxetcd_backup_failing", backup.failure.is_some().into());
+        sample.set("oxetcd_backup_overdue", backup.is_overdue.into());
+        sample.set(
+            "oxetcd_backup_last_success_timestamp_seconds",
+            backup.succeeded_at.unwrap_or(0),
+        );
+    }
     sample.encode(Format::Prometheus)
 }
 
-fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 7] {
+fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 8] {
     let running = hook.running_since.filter(|_| hook.process.is_some());
     [
         ("oxetcd_hook_up", hook.process.is_some().into()),
-        ("oxetcd_hook_failing", hook.failing.is_some().into()),
+        (
+            "oxetcd_hook_failing",
+            (hook.failing.is_some() || hook.cut_off_by.is_some()).into(),
+        ),
+        (
+            "oxetcd_hook_waiting",
+            (hook.condition() == Condition::Waiting).into(),
+        ),
         (
             "oxetcd_hook_running_seconds",
             running.map_or(0, |since| now.saturating_sub(since)),
@@ -98,7 +115,7 @@ mod tests {
             ..hook.clone()
         };
         let hooks = Statuses::from([(String::from("a"), hook), (String::from("b"), ended)]);
-        let text = encode(&hooks, 100);
+        let text = encode(&hooks, None, 100);
         for line in [
             "oxetcd_hook_up{hook=\"a\"} 1\noxetcd_hook_up{hook=\"b\"} 0\n",
             "oxetcd_hook_running_seconds{hook=\"a\"} 40\noxetcd_hook_running_seconds{hook=\"b\"} 0\n",
@@ -107,7 +124,7 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line}\n{text}");
         }
-        for metric in HOOK_TABLE {
+        for metric in HOOK_TABLE.iter().filter(|metric| metric.labels == ["hook"]) {
             assert!(text.contains(&format!("\n{}{{", metric.name)), "{text}");
         }
     }

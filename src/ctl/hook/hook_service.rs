@@ -11,15 +11,12 @@ use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, Global};
 use crate::hook::{RunError, Shutdown};
 
-/// The delay before the members are tried again.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
 /// What to do if no member can be reached at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectRetry {
     /// Fail.
     Never,
-    /// Retry until one can be reached.
+    /// Start the watches, which retry and report that they wait.
     UntilReached,
 }
 
@@ -55,22 +52,16 @@ async fn connect(
     shutdown: &Shutdown,
 ) -> Result<Option<Arc<Client>>, Exit> {
     let connecting = async {
-        let mut printed = false;
-        loop {
-            match Session::open(global).await {
-                Ok(session) => return Ok(session.client),
-                Err(exit) if retry == ConnectRetry::Never => return Err(exit),
-                Err(exit) => {
-                    if !std::mem::replace(&mut printed, true) {
-                        print_line(
-                            None,
-                            &format!("{}; retrying", exit.message.replace('\n', "; ")),
-                        );
-                    }
-                    tokio::time::sleep(RETRY_AFTER).await;
-                }
-            }
+        let session = Session::new(global);
+        match session.sync().await {
+            Ok(()) => {}
+            Err(exit) if retry == ConnectRetry::Never => return Err(exit),
+            Err(exit) => print_line(
+                None,
+                &format!("{}; retrying", exit.message.replace('\n', "; ")),
+            ),
         }
+        Ok(session.client)
     };
     tokio::select! {
         client = connecting => client.map(Some),

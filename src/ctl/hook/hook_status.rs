@@ -1,10 +1,12 @@
 //! `etcdctl hook status`.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use clap::Command;
 use serde_json::json;
 
+use crate::ctl::health::backups::BackupStatus;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, Global, Output};
 use crate::hook::status::{self, HookStatus, Statuses};
@@ -22,23 +24,31 @@ pub(crate) fn command() -> Command {
 
 /// Print the statuses in a state directory.
 pub(crate) fn run(global: &Global, directory: &Path) -> Result<(), Exit> {
-    let hooks = read(directory)?;
+    let (hooks, backup) = read(directory)?;
     let now = status::now();
     let text = match global.output {
-        Output::Json => to_json(&hooks, now),
-        Output::Simple | Output::Extended => to_table(&hooks, now),
+        Output::Json => to_json(&hooks, backup, now),
+        Output::Simple | Output::Extended => {
+            let backup = backup.map(|backup| format!("\nbackups: {backup}\n"));
+            to_table(&hooks, now) + &backup.unwrap_or_default()
+        }
     };
     Ok(output::print(&text)?)
 }
 
-/// The statuses in a state directory.
-pub(crate) fn read(directory: &Path) -> Result<Statuses, Exit> {
-    status::read_all(directory).map_err(|error| {
-        let path = directory.display();
-        Exit::usage(format!(
-            "cannot read {path}: {error} (have the hooks run on this host?)"
-        ))
-    })
+/// Reads the statuses in a state directory, and that of the backups if this user may.
+pub(crate) fn read(directory: &Path) -> Result<(Statuses, Option<BackupStatus>), Exit> {
+    let backup = BackupStatus::read().ok().flatten();
+    match status::read_all(directory) {
+        Ok(hooks) => Ok((hooks, backup)),
+        Err(error) if error.kind() == ErrorKind::NotFound && backup.is_some() => {
+            Ok((Statuses::new(), backup))
+        }
+        Err(error) => Err(Exit::usage(format!(
+            "cannot read {}: {error} (have the hooks run on this host?)",
+            directory.display()
+        ))),
+    }
 }
 
 fn to_table(hooks: &Statuses, now: u64) -> String {
@@ -63,7 +73,7 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     format!("{}\n\n{table}", status::summarize(hooks, now))
 }
 
-fn to_json(hooks: &Statuses, now: u64) -> String {
+fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
     let hooks_json: serde_json::Map<_, _> = hooks
         .iter()
         .map(|(name, hook)| {
@@ -72,6 +82,9 @@ fn to_json(hooks: &Statuses, now: u64) -> String {
             (name.clone(), value)
         })
         .collect();
-    let all = json!({ "summary": status::summarize(hooks, now), "hooks": hooks_json });
+    let mut all = json!({ "summary": status::summarize(hooks, now), "hooks": hooks_json });
+    if let Some(backup) = backup {
+        all["backup"] = json!(backup);
+    }
     format!("{all}\n")
 }

@@ -5,6 +5,7 @@ mod every_change;
 mod failures;
 mod hooks;
 mod proxy;
+mod secured;
 mod state_file;
 mod templates;
 mod watch_forever;

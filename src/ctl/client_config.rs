@@ -1,0 +1,273 @@
+//! The client configuration: endpoints, certificates and user, from flags, variables and one file, in this order of
+//! precedence.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use serde::Deserialize;
+
+use super::terminal::password;
+use super::{Exit, PORT, args};
+use crate::cluster::Address;
+use crate::config::TlsFiles;
+use crate::host::stderr;
+use crate::net::tls::Connector;
+use crate::user_file;
+
+/// The default of `--config`.
+const FILE: &str = "/etc/etcd/client.conf";
+
+/// The unix socket of the packaged member.
+const SOCKET: &str = "/run/etcd/client.sock";
+
+/// The default of `--peers`.
+const LOOPBACK: &str = "http://127.0.0.1:4001";
+
+/// The settings of one source, or of all.
+#[derive(Default)]
+pub(super) struct ClientConfig {
+    peers: Vec<Address>,
+    ca: Option<PathBuf>,
+    identity: Option<TlsFiles>,
+    /// `USER` or `USER:PASSWORD`.
+    username: Option<String>,
+    password_file: Option<PathBuf>,
+    /// Whether only the configured endpoints are used.
+    pub(super) no_sync: bool,
+}
+
+/// The keys of the file.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Document {
+    #[serde(alias = "endpoints")]
+    peers: Option<Urls>,
+    ca_file: Option<PathBuf>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+    username: Option<String>,
+    password_file: Option<PathBuf>,
+    no_sync: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a list of URLs")]
+enum Urls {
+    Text(String),
+    List(Vec<String>),
+}
+
+impl ClientConfig {
+    /// Reads the flags and their variables. A user in variables counts only if the command `uses_cluster`.
+    pub(super) fn from_flags(matches: &ArgMatches, uses_cluster: bool) -> Result<Self, Exit> {
+        let given = matches.get_many::<String>("peers").into_iter().flatten();
+        let given = Some(given.cloned().collect::<Vec<_>>().join(","));
+        let peers = given
+            .filter(|text| !text.is_empty())
+            .or_else(|| variable("ETCDCTL_ENDPOINTS"))
+            .or_else(|| variable("ETCDCTL_ENDPOINT"));
+        let needs_srv =
+            uses_cluster && peers.is_none() && variable("ETCDCTL_DISCOVERY_SRV").is_some();
+        if needs_srv || matches.contains_id("discovery-srv") {
+            return Err(Exit::usage(format!(
+                "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: name the members with --peers, or in {FILE}"
+            )));
+        }
+        let is_flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
+        let username = args::text(matches, "username")
+            .filter(|name| !name.is_empty() && (uses_cluster || is_flag("username")));
+        // The password in the variable is not that of a user on the command line.
+        let has_password = is_flag("password-file") || uses_cluster && !is_flag("username");
+        Ok(Self {
+            peers: parse_peers(&peers.unwrap_or_default())
+                .map_err(|problem| Exit::usage(format!("--peers: {problem}")))?,
+            ca: path(matches, "ca-file")?,
+            identity: identity(path(matches, "cert-file")?, path(matches, "key-file")?)
+                .ok_or_else(|| Exit::usage("--cert-file and --key-file must be given together"))?,
+            username: username.map(String::from),
+            password_file: path(matches, "password-file")?.filter(|_| has_password),
+            no_sync: matches.get_flag("no-sync"),
+        })
+    }
+
+    /// Fills in what is not set from the file, unless that describes other endpoints than the ones given.
+    pub(super) fn or_file(mut self, matches: &ArgMatches) -> Result<Self, Exit> {
+        let file = match path(matches, "config")? {
+            Some(path) => Self::from_file(&path)?,
+            None if Path::new(FILE).exists() && may_read(Path::new(FILE)) => {
+                Self::from_file(Path::new(FILE))?
+            }
+            None => return Ok(self),
+        };
+        if self.peers.is_empty() {
+            self.peers.clone_from(&file.peers);
+        }
+        let is_listed = |peer| file.peers.contains(peer);
+        if !file.peers.is_empty() && !self.peers.iter().any(is_listed) {
+            return Ok(self);
+        }
+        self.no_sync |= file.no_sync;
+        self.ca = self.ca.or(file.ca);
+        if self.identity.is_none() {
+            self.identity = file.identity.filter(|files| may_read(&files.key));
+        }
+        if self.username.is_none() && self.password_file.is_some() {
+            self.username = file.username;
+        } else if self.username.is_none() && file.password_file.as_deref().is_none_or(may_read) {
+            (self.username, self.password_file) = (file.username, file.password_file);
+        }
+        Ok(self)
+    }
+
+    fn from_file(path: &Path) -> Result<Self, Exit> {
+        let shown = path.display();
+        let invalid = |problem: &str| Exit::usage(format!("{shown}: {problem}"));
+        let text = user_file::read(path, user_file::SIZE_MAX)
+            .map_err(|error| Exit::usage(format!("cannot read {shown}: {error}")))?;
+        // Not the parser's own report: it quotes the line, which may hold a password.
+        let document: Document = toml::from_str(&text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
+            invalid(&format!("line {line}: {}", error.message()))
+        })?;
+        let peers = match document.peers {
+            Some(Urls::Text(text)) => text,
+            Some(Urls::List(list)) => list.join(","),
+            None => String::new(),
+        };
+        let username = document.username.filter(|name| !name.is_empty());
+        if username.as_ref().is_some_and(|name| name.contains(':')) {
+            return Err(invalid(
+                "username must not contain a password; set password_file",
+            ));
+        }
+        let resolve = |file: Option<PathBuf>| {
+            let file = file.filter(|file| !file.as_os_str().is_empty())?;
+            Some(path.parent()?.join(file))
+        };
+        let password_file = resolve(document.password_file);
+        if password_file.is_some() && username.is_none() {
+            return Err(invalid("password_file needs username"));
+        }
+        Ok(Self {
+            peers: parse_peers(&peers).map_err(|problem| invalid(&format!("peers: {problem}")))?,
+            ca: resolve(document.ca_file),
+            identity: identity(resolve(document.cert_file), resolve(document.key_file))
+                .ok_or_else(|| invalid("cert_file and key_file must be given together"))?,
+            username,
+            password_file,
+            no_sync: document.no_sync,
+        })
+    }
+
+    /// Returns the endpoints for the command `verb`.
+    pub(super) fn endpoints(&self, verb: &str) -> Result<Vec<Address>, Exit> {
+        if !self.peers.is_empty() {
+            return Ok(self.peers.clone());
+        }
+        let uses_socket = match verb {
+            // It measures the port.
+            "bench" => false,
+            // These wait for a member that has not made its socket yet.
+            "hook" | "announce" => true,
+            _ => Path::new(SOCKET).exists(),
+        };
+        let peers = if uses_socket && nix::unistd::geteuid().is_root() {
+            parse_peers(&format!("unix://{SOCKET},{LOOPBACK}"))
+        } else {
+            parse_peers(LOOPBACK)
+        };
+        peers.map_err(Exit::usage)
+    }
+
+    /// Loads the certificates.
+    pub(super) fn connector(&self) -> Result<Connector, Exit> {
+        Connector::of_client(self.ca.clone(), self.identity.clone())
+            .map_err(|error| Exit::usage(error.to_string()))
+    }
+
+    /// Returns the name and the password of the user; prompts for a password that no source has.
+    pub(super) fn credentials(&self) -> Result<Option<(String, String)>, Exit> {
+        let Some(name) = &self.username else {
+            return match self.password_file {
+                Some(_) => Err(Exit::usage("--password-file needs --username")),
+                None => Ok(None),
+            };
+        };
+        Ok(Some(match (name.split_once(':'), &self.password_file) {
+            (Some((name, password)), _) => (name.to_owned(), password.to_owned()),
+            (None, Some(path)) => (name.clone(), password::read_file(path)?),
+            (None, None) => (name.clone(), password::ask("Password: ")?),
+        }))
+    }
+}
+
+/// Returns false, with a warning, for a file that is closed to this user: the host's secrets are not everyone's.
+fn may_read(path: &Path) -> bool {
+    let is_denied =
+        File::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+    if is_denied {
+        stderr::line(format_args!(
+            "etcdctl: warning: this user may not read {}; continuing without it",
+            path.display()
+        ));
+    }
+    !is_denied
+}
+
+/// Parses URLs that are separated by commas.
+fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
+    let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
+    let is_socket = |url: &str| url.starts_with("unix://");
+    // Checked first, and not quoted: any of the parts may be a piece of the password.
+    if urls.clone().any(|url| !is_socket(url) && url.contains('@')) {
+        return Err(
+            "a URL must not contain a user or a password; use --username and --password-file"
+                .to_owned(),
+        );
+    }
+    let parse = |url: &str| {
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        if url.starts_with('/') {
+            return Err(format!(
+                "{url:?} is a path; a socket is written unix://{url}"
+            ));
+        }
+        if !is_socket(url) && rest.trim_end_matches('/').contains(['/', '?', '#']) {
+            return Err(format!(
+                "{url:?} has a path or a query; the API must be at the root of the server"
+            ));
+        }
+        Address::parse_server(url, PORT).map_err(|problem| format!("{url:?} {problem}"))
+    };
+    urls.map(parse).collect()
+}
+
+/// Pairs a certificate with its key; returns `None` if only one of them is given.
+fn identity(cert: Option<PathBuf>, key: Option<PathBuf>) -> Option<Option<TlsFiles>> {
+    let is_whole = cert.is_some() == key.is_some();
+    is_whole.then(|| {
+        cert.zip(key).map(|(cert, key)| TlsFiles {
+            cert,
+            key,
+            ca: None,
+        })
+    })
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the path in a flag or its variable. An empty variable counts as unset.
+fn path(matches: &ArgMatches, name: &str) -> Result<Option<PathBuf>, Exit> {
+    let path = matches.get_one::<PathBuf>(name);
+    let path = path.filter(|path| !path.as_os_str().is_empty());
+    if path.is_none() && matches.value_source(name) == Some(ValueSource::CommandLine) {
+        return Err(Exit::usage(format!("--{name}: the path is empty")));
+    }
+    Ok(path.cloned())
+}

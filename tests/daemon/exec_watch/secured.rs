@@ -1,0 +1,153 @@
+//! Hooks while access control is turned on, and after a restore.
+
+use std::fs;
+
+use super::hooks::Hooks;
+use super::{Watcher, lines, wait, wait_for_lines};
+use crate::etcdctl::{at, run};
+
+const ORDERS: (&str, &str) = (
+    "orders.yaml",
+    "key: /o\nrecursive: true\ncommand: echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE\n",
+);
+
+const RUN: [&str; 7] = [
+    "hook",
+    "run",
+    "--all",
+    "--dir",
+    "hooks.d",
+    "--state-dir",
+    "state",
+];
+
+impl Hooks {
+    fn serve(&self) -> Watcher {
+        let watcher = self.start(&["run", "--all", "--state-dir", "state"]);
+        self.wait_for_status("up to date");
+        watcher
+    }
+
+    #[track_caller]
+    fn as_root(&self, line: &str) {
+        at(
+            self.scene.cluster.members[0].client,
+            &format!("-u root:pw {line}"),
+            0,
+            "",
+        );
+    }
+
+    fn report(&self, command: &str) -> (Option<i32>, String) {
+        let (member, directory) = (
+            self.scene.cluster.members[0].client,
+            self.scene.directory.path().display(),
+        );
+        run(
+            &[],
+            &format!("-C {member} {command} --state-dir {directory}/state"),
+        )
+    }
+
+    fn wait_for_status(&self, part: &str) {
+        let status = || self.report("hook status").1;
+        wait(|| status().contains(part), status);
+    }
+
+    fn save(&self) {
+        self.as_root(&format!(
+            "snapshot save {}/backup",
+            self.scene.cluster.directory().display()
+        ));
+    }
+
+    fn restore(&mut self) {
+        self.scene.cluster.members[0].kill();
+        let directory = self.scene.cluster.directory().display();
+        fs::remove_dir_all(format!("{directory}/m0.etcd")).expect("removed");
+        self.as_root(&format!(
+            "snapshot restore {directory}/backup --data-dir {directory}/m0.etcd --name m0"
+        ));
+        self.scene.cluster.members[0].start();
+        self.scene.cluster.wait_until_formed();
+    }
+}
+
+#[test]
+fn a_hook_that_never_reached_a_member_has_a_status() {
+    let mut hooks = Hooks::new(&[ORDERS]);
+    hooks.scene.cluster.members[0].kill();
+    let _watcher = hooks.start(&["run", "--all", "--state-dir", "state", "--no-sync=false"]);
+    hooks.wait_for_status("connection refused");
+}
+
+#[test]
+fn after_a_restore_only_differences_are_handled() {
+    for has_digests in [true, false] {
+        let mut hooks = Hooks::new(&[ORDERS]);
+        let mut watcher = hooks.serve();
+        let mut expected = vec!["set /o/same 1", "set /o/edited 1", "set /o/emptied/a 1"];
+        expected.iter().for_each(|line| hooks.as_root(line));
+        hooks.as_root("rm /o/emptied/a");
+        expected.push("delete /o/emptied/a");
+        hooks.save();
+        for line in ["set /o/edited 2", "set /o/later 2"] {
+            hooks.as_root(line);
+            expected.push(line);
+        }
+        wait_for_lines(&hooks.scene.out(), &expected);
+        if !has_digests {
+            watcher.stop(0);
+            let path = hooks.scene.directory.path().join("state/orders.state");
+            let mut state = lines(&path);
+            assert_eq!(
+                state.extract_if(.., |line| line.contains("xxh3:")).count(),
+                3
+            );
+            fs::write(path, state.join("\n") + "\n").expect("written");
+        }
+        hooks.restore();
+        if !has_digests {
+            watcher = hooks.serve();
+        }
+        hooks.as_root("set /o/last 3");
+        expected.extend(["delete /o/later", "set /o/edited 1", "set /o/last 3"]);
+        wait_for_lines(&hooks.scene.out(), &expected);
+        watcher.stop(0);
+    }
+}
+
+#[test]
+fn another_value_at_the_handled_index_is_a_difference() {
+    let mut hooks = Hooks::new(&[ORDERS]);
+    let index = hooks.scene.put("/o/a", "saved");
+    hooks.save();
+    hooks.scene.replace_cluster();
+    assert_eq!(hooks.scene.put("/o/a", "handled"), index);
+    let _watcher = hooks.serve();
+    hooks.restore();
+    wait_for_lines(&hooks.scene.out(), &["set /o/a saved"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_command_of_another_user_gets_no_credentials() {
+    let hook =
+        |key, user| format!("key: /{key}\nuser: {user}\ncommand: echo $USER $ETCDCTL_USERNAME\n");
+    let hooks = Hooks::new(&[
+        ("a.yaml", &hook("a", "root")),
+        ("b.yaml", &hook("b", "nobody")),
+    ]);
+    let member = [hooks.scene.cluster.members[0].client];
+    let _watcher = Watcher::start_with(
+        hooks.scene.directory.path(),
+        &member,
+        &RUN,
+        &[("ETCDCTL_USERNAME", "root:pw")],
+    );
+    hooks.wait_for_status("2 up to date");
+    hooks.scene.put("/a", "1");
+    wait_for_lines(&hooks.scene.out(), &["root root:pw"]);
+    hooks.scene.put("/b", "1");
+    wait_for_lines(&hooks.scene.out(), &["root root:pw", "nobody"]);
+}

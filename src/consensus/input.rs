@@ -119,7 +119,7 @@ pub struct WatcherId {
 /// An event, and the long polls that end with it and do not have it yet.
 pub struct Delivery {
     pub(super) event: Arc<Event>,
-    pub(super) watchers: std::vec::IntoIter<mpsc::Sender<Arc<Event>>>,
+    pub(super) watchers: std::vec::IntoIter<mpsc::Sender<WatchNotice>>,
 }
 
 /// A watch that was started: the events it found in the history, and where later ones come from.
@@ -144,6 +144,14 @@ pub enum WatchRest {
     Live(LiveWatch),
 }
 
+/// A message from the driver to a live watch.
+pub(crate) enum WatchNotice {
+    /// A matching event.
+    Event(Arc<Event>),
+    /// The access rules changed. Sent only to a watch whose queue is empty.
+    RulesChanged,
+}
+
 /// The live part of a watch. Dropping it ends the watch.
 pub struct LiveWatch {
     id: WatcherId,
@@ -151,7 +159,7 @@ pub struct LiveWatch {
     stream: bool,
     /// Whether the driver has ended it.
     is_over: bool,
-    events: mpsc::Receiver<Arc<Event>>,
+    events: mpsc::Receiver<WatchNotice>,
     inputs: Inputs,
     resume_at: u64,
 }
@@ -160,7 +168,7 @@ impl LiveWatch {
     /// A live watch that receives `events`, none of which is below index `resume_at`; only one without `stream`.
     pub(super) fn new(
         (id, stream): (WatcherId, bool),
-        events: mpsc::Receiver<Arc<Event>>,
+        events: mpsc::Receiver<WatchNotice>,
         inputs: Inputs,
         resume_at: u64,
     ) -> Self {
@@ -177,10 +185,25 @@ impl LiveWatch {
     /// The next event. None when the watch lagged too far behind, the store was replaced by a snapshot, or
     /// the member stops; no event below [`LiveWatch::resume_at`] was missed.
     pub async fn next(&mut self) -> Option<Arc<Event>> {
-        let event = self.events.recv().await;
-        self.is_over = event.is_none() || !self.stream;
-        self.resume_at = event.as_ref()?.index() + 1;
-        event
+        loop {
+            if let WatchNotice::Event(event) = self.next_notice().await? {
+                return Some(event);
+            }
+        }
+    }
+
+    /// Waits like [`LiveWatch::next`], but also returns when the access rules change.
+    pub(crate) async fn next_notice(&mut self) -> Option<WatchNotice> {
+        let notice = self.events.recv().await;
+        match &notice {
+            Some(WatchNotice::Event(event)) => {
+                self.is_over = !self.stream;
+                self.resume_at = event.index() + 1;
+            }
+            Some(WatchNotice::RulesChanged) => {}
+            None => self.is_over = true,
+        }
+        notice
     }
 
     /// The `since` with which another watch continues without missing or repeating an event.

@@ -19,6 +19,7 @@ use crate::store::{self, Code, FoundNode, Outcome};
 /// A response.
 pub(super) type Reply = Response<Body>;
 
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
@@ -61,7 +62,12 @@ pub(super) fn written(outcome: &Outcome, position: Position, clock: &Clock) -> R
 
 /// The response to a watch, with `events` as its body.
 pub(super) fn watching(position: Position, events: Body) -> Reply {
-    indexed(StatusCode::OK, position, events)
+    let mut reply = indexed(StatusCode::OK, position, events);
+    // By default nginx holds the head and the events back until its buffer is full.
+    reply
+        .headers_mut()
+        .insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    reply
 }
 
 /// An error of the store.

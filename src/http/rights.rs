@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::Pages;
 use super::v2::params::Operation;
-use crate::access::{Caller, Need};
+use crate::access::{Caller, Need, Rules};
 use crate::consensus::AppliedState;
 use crate::store::transaction::Operation as Step;
 use crate::store::{
-    Absent, Check, Code, Command, Content, Error, Event, Interest, Outcome, Path, Transaction,
+    Absent, Check, Code, Command, Content, Error, Event, Outcome, Path, Transaction,
     TransactionResult,
 };
 
@@ -241,26 +241,9 @@ pub(super) fn conceal_unreadable(
     })))
 }
 
-/// What a watch may still show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sight {
-    /// The event.
-    Visible,
-    /// Not this event.
-    Hidden,
-    /// Nothing any more: the rights of the caller have ended.
-    Expired,
-}
-
-/// Whether a watch of `interest` may show an event.
-pub(super) fn sight(pages: &Pages, caller: &Caller, interest: &Interest, event: &Event) -> Sight {
-    let applied = pages.handle.applied();
-    let rules = applied.store.access();
-    if rules.has_expired(caller) {
-        return Sight::Expired;
-    }
-    match interest.is_readable_by(caller, rules, event) {
-        true => Sight::Visible,
-        false => Sight::Hidden,
-    }
+/// Returns whether `caller` has the same identity and read permissions under both rules.
+pub(super) fn reads_the_same(caller: &Caller, before: &Rules, after: &Rules) -> bool {
+    before.enabled == after.enabled
+        && !after.has_expired(caller)
+        && before.permissions_of(caller).read == after.permissions_of(caller).read
 }

@@ -44,4 +44,5 @@ mod sync;
 mod tls;
 mod transactions;
 mod user_files;
+mod watch_rights;
 mod writers;

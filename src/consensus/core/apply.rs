@@ -77,6 +77,7 @@ impl Applier {
         let mut outcome = ApplyOutcome::default();
         let applied = self.applied.clone();
         let mut applied = lock(&applied);
+        let rules = applied.store.access_hash();
         for entry in committed {
             self.applied_index = entry.index;
             outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
@@ -114,7 +115,11 @@ impl Applier {
         if outcome.members_changed {
             applied.configuration.clone_from(&self.configuration);
         }
+        let rules_changed = applied.store.access_hash() != rules;
         drop(applied);
+        if rules_changed {
+            self.subscriptions.notify_rules_changed();
+        }
         outcome
     }
 

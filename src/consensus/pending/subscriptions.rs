@@ -12,7 +12,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use crate::consensus::answer::Position;
 use crate::consensus::driver::wakes::{Waiter, wake_together};
 use crate::consensus::input::{
-    Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchRest, WatcherId,
+    Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchNotice, WatchRest, WatcherId,
 };
 use crate::consensus::metrics::Metrics;
 use crate::store::{Event, Interest, Store, WatcherIndex};
@@ -35,7 +35,7 @@ pub(crate) struct Subscriptions {
 }
 
 struct Subscriber {
-    events: mpsc::Sender<Arc<Event>>,
+    events: mpsc::Sender<WatchNotice>,
     stream: bool,
 }
 
@@ -92,6 +92,18 @@ impl Subscriptions {
         wake_together(Waiter::LongPoll, || self.send_slice(delivery));
     }
 
+    /// Wakes the idle watches so that they check their caller's rights. The others do so with their next event.
+    pub(crate) fn notify_rules_changed(&self) {
+        wake_together(Waiter::Stream, || {
+            for Subscriber { events, .. } in self.index.subscribers() {
+                if events.capacity() == events.max_capacity() {
+                    // The client may have disconnected.
+                    let _ = events.try_send(WatchNotice::RulesChanged);
+                }
+            }
+        });
+    }
+
     /// End a watch.
     pub(crate) fn remove(&mut self, id: &WatcherId) {
         self.index.remove(id.number, &id.path);
@@ -112,7 +124,9 @@ impl Subscriptions {
             }
             // A full queue means that the stream lagged too far behind: dropping its sender ends it after
             // the queued events.
-            let sent = subscriber.events.try_send(event.clone());
+            let sent = subscriber
+                .events
+                .try_send(WatchNotice::Event(event.clone()));
             if matches!(sent, Err(TrySendError::Full(_))) {
                 self.metrics.lagged_watches.add(1);
             }
@@ -127,7 +141,7 @@ impl Subscriptions {
     fn send_slice(&self, mut delivery: Delivery) {
         for watcher in delivery.watchers.by_ref().take(SLICE) {
             // The client may have disconnected.
-            let _ = watcher.try_send(delivery.event.clone());
+            let _ = watcher.try_send(WatchNotice::Event(delivery.event.clone()));
         }
         if delivery.watchers.len() > 0 {
             // If the driver stops, the watches end without the event, and their clients resume before it.
@@ -144,7 +158,8 @@ impl Subscriptions {
     fn add_live(&mut self, interest: Interest, stream: bool, since: u64) -> LiveWatch {
         let number = self.next_id;
         self.next_id += 1;
-        let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 1 });
+        // A long poll needs a slot for its event behind a notice about the rules.
+        let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 2 });
         self.index
             .add(number, &interest, since, Subscriber { events, stream });
         self.publish_count();

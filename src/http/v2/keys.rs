@@ -60,19 +60,23 @@ pub(crate) async fn answer(
             let may_read = |applied: &_| check(applied).is_some();
             read(pages, &caller, path, (recursive, hidden), may_read)
         }
-        Operation::Watch { .. } if check(&pages.handle.applied()).is_none() => {
-            reply::denied(&Denied::Credentials, pages.index())
-        }
         Operation::Watch {
-            interest,
+            ref interest,
             stream,
             since,
             ..
         } => {
+            let rules = {
+                let applied = pages.handle.applied();
+                if check(&applied).is_none() {
+                    return reply::denied(&Denied::Credentials, applied.store.index());
+                }
+                applied.store.access().clone()
+            };
             let head_only = *request.method() == Method::HEAD;
             Box::pin(watching::answer(
                 pages,
-                (caller, interest),
+                (caller, rules, interest.clone()),
                 stream,
                 since,
                 head_only,

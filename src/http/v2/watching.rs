@@ -11,18 +11,21 @@ use bytes::Bytes;
 use futures_util::stream;
 
 use super::nodes::{self, Clock, Document};
-use crate::access::Caller;
+use crate::access::{Caller, Rules};
+use crate::consensus::input::WatchNotice;
 use crate::consensus::{StartedWatch, WatchRest};
 use crate::http::Pages;
 use crate::http::http1::body::{Body, Chunks};
 use crate::http::reply::{self, Reply};
-use crate::http::rights::{Sight, sight};
+use crate::http::rights::reads_the_same;
 use crate::store::{Event, Interest};
 
 /// One watch.
 struct Watch {
     pages: Arc<Pages>,
     caller: Caller,
+    /// The rules that authorize the watch.
+    rules: Arc<Rules>,
     interest: Interest,
     stream: bool,
     /// Whether the driver sends more than one event.
@@ -41,13 +44,13 @@ struct Counted(Arc<AtomicU64>);
 /// no body: its head shows whether the watch can start.
 pub(crate) async fn answer(
     pages: &Arc<Pages>,
-    (caller, interest): (Caller, Interest),
+    (caller, rules, interest): (Caller, Arc<Rules>, Interest),
     stream: bool,
     mut since: Option<u64>,
     silent: bool,
 ) -> Reply {
     // For a caller who may not see every event, a watch for one event looks at more than the first.
-    let every = stream || caller != Caller::Root && pages.handle.applied().store.access().enabled;
+    let every = stream || caller != Caller::Root && rules.enabled;
     let (position, past, next) = loop {
         let StartedWatch {
             position,
@@ -61,10 +64,10 @@ pub(crate) async fn answer(
             Ok(past) => past,
             Err(error) => return reply::error(&error),
         };
-        if silent {
+        if silent || !reads_the_same(&caller, &rules, &pages.rules()) {
             return reply::watching(position, Body::whole(Bytes::new()));
         }
-        past.retain(|event| sight(pages, &caller, &interest, event) == Sight::Visible);
+        past.retain(|event| interest.is_readable_by(&caller, &rules, event));
         if let WatchRest::MoreHistory(next) = rest
             && !stream
             && past.is_empty()
@@ -83,6 +86,7 @@ pub(crate) async fn answer(
     let watch = Watch {
         pages: pages.clone(),
         caller,
+        rules,
         interest,
         stream,
         every,
@@ -130,21 +134,26 @@ impl Watch {
         Some(self.pages.last_event.document(&event, &clock))
     }
 
-    /// The next event that the caller may see; none when there are no more, or the caller's rights have ended.
+    /// The next event that the caller may see; none when there are no more, or the caller's rights have changed.
     async fn next_event(&mut self) -> Option<Arc<Event>> {
         loop {
             let event = self.next_match().await?;
-            match sight(&self.pages, &self.caller, &self.interest, &event) {
-                Sight::Visible => return Some(event),
-                Sight::Hidden if !self.every => {
-                    // Access control was enabled meanwhile.
-                    self.every = true;
-                    self.next = WatchRest::MoreHistory(event.index() + 1);
-                }
-                Sight::Hidden => {}
-                Sight::Expired => return None,
+            self.confirm_rights()?;
+            if self
+                .interest
+                .is_readable_by(&self.caller, &self.rules, &event)
+            {
+                return Some(event);
             }
         }
+    }
+
+    /// Returns `None` if the caller's rights have changed since the watch began.
+    fn confirm_rights(&mut self) -> Option<()> {
+        let rules = self.pages.rules();
+        let is_same =
+            Arc::ptr_eq(&rules, &self.rules) || reads_the_same(&self.caller, &self.rules, &rules);
+        is_same.then(|| self.rules = rules)
     }
 
     /// The next event; none when there are no more, or they would have a gap.
@@ -153,11 +162,13 @@ impl Watch {
             if let Some(event) = self.past.pop_front() {
                 return Some(event);
             }
+            self.confirm_rights()?;
             let since = match &mut self.next {
                 WatchRest::Done => return None,
                 WatchRest::MoreHistory(since) => *since,
-                WatchRest::Live(live) => match live.next().await {
-                    Some(event) => return Some(event),
+                WatchRest::Live(live) => match live.next_notice().await {
+                    Some(WatchNotice::Event(event)) => return Some(event),
+                    Some(WatchNotice::RulesChanged) => continue,
                     None if self.stream => return None,
                     // Nothing was sent yet, so the watch can be started again.
                     None => live.resume_at(),

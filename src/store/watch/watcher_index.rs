@@ -57,6 +57,12 @@ impl<T> WatcherIndex<T> {
         self.count == 0
     }
 
+    /// Returns the subscribers of all watchers.
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = &T> {
+        let watchers = self.watchers.values().flat_map(BTreeMap::values);
+        watchers.map(|watcher| &watcher.subscriber)
+    }
+
     /// Call `ends` once for each watcher that `event` matches, as [`Interest::matches`] defines it. Those for which it returns
     /// true are removed and returned.
     pub fn extract_matches(&mut self, event: &Event, mut ends: impl FnMut(&T) -> bool) -> Vec<T> {

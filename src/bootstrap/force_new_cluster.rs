@@ -288,9 +288,9 @@ fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), Failure> {
         let command = command.ok_or_else(unreadable)?;
         // A new leader's first entry is empty.
         if !command.is_empty() {
-            let stamped = codec::decode_stamped(&command).map_err(|_| unreadable())?;
+            let stamped = codec::decode_entry(&command).map_err(|_| unreadable())?;
             // Its result was sent to the client, if at all, before.
-            let _ = store.apply(&stamped, &mut events);
+            let _ = store.apply_entry(&stamped, &mut events);
             events.clear();
         }
     }

@@ -101,7 +101,7 @@ fn create_store(
     settings: &Settings,
     limits: HistoryLimits,
 ) -> Result<Store, Failure> {
-    let mut store = Store::new(limits);
+    let mut store = Store::new(limits).at_latest_version();
     let settings = Command::PutSettings(bytes::Bytes::from(settings.to_string()));
     let zero = consensus::wall_clock();
     let founder = Command::PutMember(founder.clone());

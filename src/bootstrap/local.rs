@@ -364,9 +364,9 @@ pub(super) fn describe(
     let mut events = Vec::new();
     // Entries that are not committed count as well: no client's key is ever set aside.
     for entry in entries.iter().filter(|e| e.kind == EntryKind::Command) {
-        if let Ok(stamped) = codec::decode_stamped(&entry.data) {
+        if let Ok(stamped) = codec::decode_entry(&entry.data) {
             // Its result does not matter here.
-            let _ = store.apply(&stamped, &mut events);
+            let _ = store.apply_entry(&stamped, &mut events);
             events.clear();
         }
     }

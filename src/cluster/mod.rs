@@ -14,6 +14,7 @@ pub mod refusal;
 pub mod secret;
 pub mod settings;
 pub mod succession;
+mod version;
 
 pub use address::{Address, InvalidAddress, peer_address};
 pub use admission::{Admission, ClusterState, admit};
@@ -27,3 +28,4 @@ pub use quorum::{Liveness, QuorumLoss};
 pub use refusal::{JoinAnswer, JoinRequest, Refusal, RefusalKind};
 pub use settings::{InvalidSettings, Settings};
 pub use succession::Succession;
+pub(crate) use version::ClusterVersion;

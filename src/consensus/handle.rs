@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::answer::{Refused, Written};
@@ -45,6 +46,11 @@ impl Handle {
     /// - [`Refused::Unanswered`]: it was not applied in time; it may be later.
     /// - [`Refused::Stopping`]: the driver has stopped; it may be applied by the others.
     pub async fn write(&self, command: Command) -> Result<Written, Refused> {
+        self.write_encoded(codec::encode_command(&command)).await
+    }
+
+    /// Commits an encoded command, as [`Handle::write`] does.
+    pub(crate) async fn write_encoded(&self, command: Bytes) -> Result<Written, Refused> {
         let permit = self
             .write_permits
             .clone()
@@ -52,7 +58,7 @@ impl Handle {
             .map_err(|_| Refused::Busy)?;
         let (answer, answered) = oneshot::channel();
         let request = Request::Write {
-            command: codec::encode_command(&command),
+            command,
             answer,
             permit,
         };

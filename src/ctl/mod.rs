@@ -78,6 +78,7 @@ const VERBS: &[Verb] = &[
     verb(cluster::member::command, cluster::member::run),
     verb(cluster::config::command, cluster::config::run),
     verb(cluster::alarm::command, cluster::alarm::run),
+    verb(cluster::version::command, cluster::version::run),
     verb(cluster::recover::command, cluster::recover::run),
     verb(security::auth::command, security::auth::run),
     verb(security::user::command, security::user::run),

@@ -203,6 +203,9 @@ impl Pages {
             Page::Relay(id, page) => Box::pin(ops::relay::respond(self, id, page, request)).await,
             Page::Backup => v2::backup::answer(self),
             Page::Alarms => v2::alarms::answer(self, request.method()).await,
+            Page::ClusterVersion => {
+                Box::pin(v2::about::cluster_version(self, request.method())).await
+            }
             Page::Leader => v2::about::leader(self),
             Page::Machines => v2::about::machines(self),
             Page::SelfStats => v2::stats::own(self),

@@ -73,6 +73,7 @@ pub(super) fn watching(position: Position, events: Body) -> Reply {
 /// An error of the store.
 pub(super) fn error(error: &store::Error) -> Reply {
     let status = match error.code {
+        Code::InvalidField if error.is_duplicate() => StatusCode::CONFLICT,
         Code::KeyNotFound => StatusCode::NOT_FOUND,
         Code::TestFailed | Code::NodeExists => StatusCode::PRECONDITION_FAILED,
         Code::NotFile | Code::Reserved | Code::DirectoryNotEmpty => StatusCode::FORBIDDEN,

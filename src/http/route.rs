@@ -30,6 +30,8 @@ pub(super) enum Page<'a> {
     Backup,
     /// The active alarms.
     Alarms,
+    /// The cluster version.
+    ClusterVersion,
     /// The leader's peer URL.
     Leader,
     /// The members' client URLs.
@@ -114,6 +116,7 @@ pub(super) fn client(path: &str) -> Option<Page<'_>> {
         "/v2/txn" => Some(Page::Transaction),
         "/v2/snapshot" => Some(Page::Backup),
         "/v2/alarms" => Some(Page::Alarms),
+        "/v2/cluster-version" => Some(Page::ClusterVersion),
         "/v2/leader" | "/v1/leader" => Some(Page::Leader),
         "/v2/machines" | "/v2/peers" | "/v1/machines" | "/v1/peers" => Some(Page::Machines),
         "/v2/stats/self" | "/v1/stats/self" => Some(Page::SelfStats),
@@ -181,9 +184,15 @@ impl Page<'_> {
             | Self::MemberLeader
             | Self::Root
             | Self::Console(_) => Need::Nothing,
-            Self::Auth(AuthPage::Enable) | Self::Alarms if reads => Need::Nothing,
+            Self::Auth(AuthPage::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
+                Need::Nothing
+            }
             // A backup has the hashes of passwords.
-            Self::Auth(_) | Self::Member(_) | Self::Backup | Self::Alarms => Need::ChangeCluster,
+            Self::Auth(_)
+            | Self::Member(_)
+            | Self::Backup
+            | Self::Alarms
+            | Self::ClusterVersion => Need::ChangeCluster,
             Self::Peer(page) => match page {
                 PeerPage::Settings | PeerPage::Members | PeerPage::Member(_) if reads => {
                     Need::Nothing
@@ -230,7 +239,7 @@ impl Page<'_> {
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")
             }
-            Self::Peer(PeerPage::Settings) => {
+            Self::ClusterVersion | Self::Peer(PeerPage::Settings) => {
                 (reads || *method == Method::PUT, "GET, HEAD, PUT, OPTIONS")
             }
             Self::Alarms | Self::Peer(PeerPage::Member(_)) => (

@@ -24,8 +24,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
 /// Administration of one cluster through one of its members.
 #[derive(Clone)]
 pub struct Administration {
-    handle: Handle,
-    local: Arc<Local>,
+    pub(super) handle: Handle,
+    pub(super) local: Arc<Local>,
     /// Held while the settings are read, changed and written.
     settings: Arc<Mutex<()>>,
 }
@@ -177,7 +177,7 @@ impl Administration {
     }
 
     /// Wait until everything committed before now is applied here.
-    async fn catch_up(&self) -> Result<(), Refusal> {
+    pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
         let no_leader = |_| Refusal::Unavailable(Refusal::NotLeader { leader: None }.to_string());
         self.handle.barrier().await.map_err(no_leader)
     }

@@ -10,13 +10,14 @@ use tracing::{info, warn};
 
 use super::client::ask_leader;
 use super::requests::AdminRequest;
+use super::version;
 use crate::cluster::{
     Address, ClusterId, JoinAnswer, JoinRequest, Member, MemberId, MemberList, Refusal,
     RefusalKind, Succession, peer_address,
 };
 use crate::consensus::{Change, Handle, Role};
 use crate::net::staggered_race;
-use crate::transport::{KnownMembers, Local, Purpose, dial};
+use crate::transport::{KnownMembers, Local};
 
 /// The time between two attempts to record this member's addresses.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -63,8 +64,8 @@ impl Membership {
         };
         // A host that will not be admitted is not looked for.
         self.decide(Change::MayJoin(request.clone())).await?;
-        self.check_address(&request.member).await?;
-        self.decide(Change::Join(request.clone())).await?;
+        let join = self.decide(Change::Join(request.clone()));
+        version::admit_if_supported(&self.handle, &self.local, &request.member, join).await?;
         let admitted = (request.member.id, request.member.key);
         let Local {
             id,
@@ -123,24 +124,6 @@ impl Membership {
                 return Err(refusal);
             }
             sleep(NAMESAKE_INTERVAL).await;
-        }
-    }
-
-    /// Check that the host with the member's key answers at its peer URL.
-    async fn check_address(&self, member: &Member) -> Result<(), Refusal> {
-        if member.id == self.local.id {
-            return Ok(());
-        }
-        let not_reached = |reason: String| Refusal::NotReached {
-            peer_url: member.peer_url.clone(),
-            reason,
-        };
-        let address = peer_address(&member.peer_url);
-        let address = address.map_err(|error| not_reached(error.to_string()))?;
-        let expected = Some((member.id, member.key));
-        match dial(&self.local, expected, &address, Purpose::AddressCheck).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(not_reached(error.to_string())),
         }
     }
 

@@ -20,6 +20,7 @@ pub mod members_file;
 pub mod requests;
 pub mod secrets;
 pub mod status;
+mod version;
 
 pub use access::PeerAccess;
 pub use admin::Administration;

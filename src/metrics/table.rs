@@ -114,6 +114,8 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_disk_size_bytes", Gauge, Bytes, &[], "Size of that file system."),
 
     row("oxetcd_apply_duration_seconds", Histogram, Seconds, &[], "Time to apply a batch of committed entries."),
+    row("oxetcd_cluster_version", Gauge, Count, &[], "Cluster version in effect."),
+    row("oxetcd_cluster_version_supported", Gauge, Count, &[], "Highest cluster version that this member supports."),
     row("oxetcd_store_index", Gauge, Count, &[], "Index of the last change of the store (X-Etcd-Index)."),
     row("oxetcd_store_keys", Gauge, Count, &[], "Number of keys and directories."),
     row("oxetcd_store_size_bytes", Gauge, Bytes, &[], "Length of all keys and values."),

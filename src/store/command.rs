@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{AlarmChange, ClusterTime, Content, Path, Transaction, WallTime};
 use crate::access::Change;
-use crate::cluster::{Member, MemberId};
+use crate::cluster::{ClusterVersion, Member, MemberId};
 
 /// The condition of a compare command; a field that is absent matches any file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -266,4 +266,35 @@ pub struct Stamped {
     pub id: Option<CommandId>,
     /// The command.
     pub command: Command,
+}
+
+/// A decoded log entry of any supported cluster version. [`Command`] stays the command set of version 1.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LogEntry {
+    /// A command of version 1.
+    Command(Stamped),
+    /// A raise of the cluster version.
+    Raise {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        raise: VersionRaise,
+    },
+}
+
+impl LogEntry {
+    /// Returns the id of the entry's command.
+    pub(crate) fn id(&self) -> Option<CommandId> {
+        match self {
+            Self::Command(Stamped { id, .. }) | Self::Raise { id, .. } => *id,
+        }
+    }
+}
+
+/// The command that raises the cluster version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VersionRaise {
+    /// The new version.
+    pub(crate) version: ClusterVersion,
+    /// The members that reported support for it. The command fails if the cluster has any other.
+    pub(crate) members: Vec<MemberId>,
 }

@@ -34,6 +34,7 @@ pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
 pub use codec::binary::Malformed;
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
+pub(crate) use command::{LogEntry, VersionRaise};
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
 pub use state::alarms::{Alarm, AlarmChange};
@@ -52,11 +53,11 @@ pub use watch::watcher_index::WatcherIndex;
 use bytes::Bytes;
 
 use crate::access::Rules;
-use crate::cluster::{Member, MemberId};
+use crate::cluster::{ClusterVersion, Member, MemberId};
 use state::alarms::Alarms;
 use state::applied::Applied;
 use state::counters::Counters;
-use state::idempotency::Remembered;
+use state::idempotency::IdempotencyCache;
 use state::members::Members;
 use tree::Tree;
 use watch::history::History;
@@ -70,13 +71,14 @@ const INDICES_SKIPPED: u64 = 1_000_000_000;
 /// all clones.
 #[derive(Clone)]
 pub struct Store {
+    version: ClusterVersion,
     index: u64,
     clock: ClusterTime,
     wall_clock_zero: WallTime,
     tree: Tree,
     members: Members,
     applied: Applied,
-    remembered: Remembered,
+    idempotency: IdempotencyCache,
     access: Arc<Rules>,
     access_hash: u64,
     alarms: Alarms,
@@ -100,16 +102,17 @@ pub struct Size {
 }
 
 impl Store {
-    /// An empty store, before the first command.
+    /// An empty store of cluster version 1, before the first command.
     pub fn new(limits: HistoryLimits) -> Self {
         Self {
+            version: ClusterVersion::V1,
             index: 0,
             clock: ClusterTime::ZERO,
             wall_clock_zero: WallTime::default(),
             tree: Tree::new(),
             members: Members::default(),
             applied: Applied::default(),
-            remembered: Remembered::default(),
+            idempotency: IdempotencyCache::default(),
             access: Arc::default(),
             access_hash: codec::access_codec::hash_rules(&Rules::default()),
             alarms: Alarms::default(),
@@ -123,6 +126,11 @@ impl Store {
     pub fn skip_indices(&mut self) {
         self.index = self.index.saturating_add(INDICES_SKIPPED);
         self.history = History::new(self.history.limits(), self.index);
+    }
+
+    /// Returns the cluster version.
+    pub(crate) fn version(&self) -> ClusterVersion {
+        self.version
     }
 
     /// The index of the last change.

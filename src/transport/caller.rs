@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::Local;
 use super::frame::{self, FrameError, TooLarge};
 use super::hello::{HELLO_BYTES_MAX, Hello, Side};
 use super::kind::Kind;
 use super::refusal::Refusal;
 use super::stream::{Ended, FrameStream};
 use super::wire::Malformed;
+use super::{Local, Purpose, version};
 use crate::net::links::{self, Binding, Incoming, LinkStream, LinkTls};
 
 /// How long a connection may take to say who opened it, and for what. The timeout of a write as well.
@@ -135,6 +135,9 @@ impl Caller {
             Some(refusal) => frame::put(Kind::Refused, out, |out| refusal.put(out)),
         }
         .map_err(too_large)?;
+        if purpose == Purpose::AddressCheck && refusal.is_none() {
+            version::put_supported(out).map_err(too_large)?;
+        }
         self.stream.flush().await
     }
 }

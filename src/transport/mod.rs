@@ -40,6 +40,7 @@ mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unproved;
+mod version;
 mod wire;
 
 use std::io;

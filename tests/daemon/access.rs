@@ -55,13 +55,15 @@ const REMOVE_ROLE: Route = ("DELETE", "/v2/auth/roles/new", "", false);
 const BACKUP: Route = ("GET", "/v2/snapshot", "", false);
 const ALARMS: Route = ("GET", "/v2/alarms", "", false);
 const DISARM: Route = ("DELETE", "/v2/alarms", "", false);
+const RAISE: Route = ("PUT", "/v2/cluster-version", "", false);
 const READ_SETTINGS: Route = ("GET", "/v2/admin/config", "", true);
 const SET_SETTINGS: Route = ("PUT", "/v2/admin/config", SETTINGS, true);
 const REMOVE_BY_NAME: Route = ("DELETE", "/v2/admin/machines/none", "", true);
 const REMOVE_OLD: Route = ("DELETE", "/remove/none", "", true);
 
 /// What monitoring and the members of 2.x clients read: nothing of the keys, so every caller may.
-const PUBLIC: [Route; 12] = [
+const PUBLIC: [Route; 13] = [
+    ("GET", "/v2/cluster-version", "", false),
     ("GET", "/health", "", false),
     ("GET", "/metrics", "", false),
     ("GET", "/v2/leader", "", false),
@@ -77,7 +79,7 @@ const PUBLIC: [Route; 12] = [
 ];
 
 /// The other routes, with the status for a caller who may do everything.
-const ALL: [(Route, u16); 28] = [
+const ALL: [(Route, u16); 29] = [
     (READ, 200),
     (READ_OTHER, 200),
     (READ_QUORUM, 200),
@@ -102,6 +104,7 @@ const ALL: [(Route, u16); 28] = [
     (BACKUP, 200),
     (ALARMS, 200),
     (DISARM, 200),
+    (RAISE, 200),
     (READ_SETTINGS, 200),
     (SET_SETTINGS, 200),
     (REMOVE_BY_NAME, 404),
@@ -109,12 +112,13 @@ const ALL: [(Route, u16); 28] = [
 ];
 
 /// The routes that change members and settings, or show users.
-const ADMINISTRATION: [Route; 12] = [
+const ADMINISTRATION: [Route; 13] = [
     ROLES,
     ADD_ROLE,
     REMOVE_ROLE,
     BACKUP,
     DISARM,
+    RAISE,
     REMOVE,
     USERS,
     ADD_USER,

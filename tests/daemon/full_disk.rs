@@ -165,7 +165,14 @@ fn a_store_at_its_quota_accepts_only_what_needs_no_space() {
     let answer = member.put("/v2/keys/large", &form).expect("it serves");
     assert_eq!(answer.status, 201);
     cluster.wait_for(0, |member| {
-        let answer = member.put("/v2/keys/small", "value=1").expect("it serves");
+        let answer = request(
+            member.client,
+            "POST",
+            "/v2/keys/queue",
+            "value=1",
+            Duration::from_secs(10),
+        )
+        .expect("it serves");
         answer.status == 507
             && answer.body.contains("\"errorCode\":302")
             && answer
@@ -191,10 +198,15 @@ fn a_store_at_its_quota_accepts_only_what_needs_no_space() {
         "{disarmed:?}"
     );
     cluster.wait_for(0, |member| {
-        member
-            .put("/v2/keys/small", "value=1")
-            .expect("it serves")
-            .status
+        request(
+            member.client,
+            "POST",
+            "/v2/keys/queue",
+            "value=1",
+            Duration::from_secs(10),
+        )
+        .expect("it serves")
+        .status
             == 507
     });
     let deleted = request(

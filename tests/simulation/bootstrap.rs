@@ -21,7 +21,7 @@ pub const FIRST_INDEX: u64 = 1;
 
 /// The initial tree of all members, which has only the members.
 pub fn initial_store(members: usize, limits: HistoryLimits) -> Store {
-    let mut store = Store::new(limits);
+    let mut store = Store::new(limits).at_latest_version();
     for number in 0..members {
         let command = Command::PutMember(member(number, &format!("m{number}")));
         let stamped = Stamped {

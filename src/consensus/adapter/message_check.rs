@@ -143,10 +143,8 @@ pub(crate) fn check_commands(
     from: MemberId,
     commands: Vec<Forwarded>,
 ) -> Result<Vec<Forwarded>, Impossible> {
-    let is_valid = |Forwarded { id, command }: &Forwarded| {
-        id.member == from
-            && codec::decode_command(command).is_ok_and(|command| command.is_from_client())
-    };
+    let is_valid =
+        |Forwarded { id, command }: &Forwarded| id.member == from && codec::is_forwardable(command);
     match commands.iter().all(is_valid) {
         true => Ok(commands),
         false => Err(Impossible::Command),

@@ -16,7 +16,7 @@ use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::PendingWrites;
-use crate::store::{Command, CommandId, Event, Interest, Stamped, Store, codec};
+use crate::store::{Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
 /// The answer to a pending write.
@@ -81,31 +81,31 @@ impl Applier {
         for entry in committed {
             self.applied_index = entry.index;
             outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
-            let (stamped, id) = match entry.get_entry_type() {
-                EntryType::EntryNormal => (self.command(&entry), None),
+            let decoded = match entry.get_entry_type() {
+                EntryType::EntryNormal => self.command(&entry),
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                     outcome.members_changed = true;
-                    self.membership(&entry, raft)
+                    Some(self.membership(&entry, raft))
                 }
             };
-            if let Some(stamped) = stamped {
+            if let Some(LogEntry::Command(Stamped { command, .. })) = &decoded {
                 outcome.members_changed |= matches!(
-                    stamped.command,
+                    command,
                     Command::PutMember(_)
                         | Command::RemoveMember { .. }
                         | Command::ReplaceMember { .. }
                 );
+            }
+            if let Some(decoded) = &decoded {
                 self.apply_command(
                     &mut applied.store,
-                    &stamped,
+                    decoded,
                     entry.index,
                     raft_status.term,
                     writes,
                 );
-                changes.set_applied(entry.index, id.or(stamped.id));
-            } else {
-                changes.set_applied(entry.index, None);
             }
+            changes.set_applied(entry.index, decoded.as_ref().and_then(LogEntry::id));
             if entry.index % self.hash_every == 0 {
                 outcome.hash = Some((entry.index, applied.store.hash()));
             }
@@ -202,22 +202,15 @@ impl Applier {
     }
 
     /// Decode the command of a normal entry; none for the empty entry of a new leader.
-    fn command(&self, entry: &eraftpb::Entry) -> Option<Stamped> {
+    fn command(&self, entry: &eraftpb::Entry) -> Option<LogEntry> {
         if entry.data.is_empty() {
             return None;
         }
-        Some(expect_valid(
-            codec::decode_stamped(&entry.data),
-            entry.index,
-        ))
+        Some(expect_valid(codec::decode_entry(&entry.data), entry.index))
     }
 
     /// Apply a membership entry to Raft's configuration, and return its command for the tree.
-    fn membership(
-        &mut self,
-        entry: &eraftpb::Entry,
-        raft: &mut RawNode<RaftLog>,
-    ) -> (Option<Stamped>, Option<CommandId>) {
+    fn membership(&mut self, entry: &eraftpb::Entry, raft: &mut RawNode<RaftLog>) -> LogEntry {
         let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
             return expect_valid(Err("not a membership entry"), entry.index);
         };
@@ -242,22 +235,20 @@ impl Applier {
         if !self.configuration.contains(raft.raft.id) {
             step_down(raft);
         }
-        let stamped: Stamped = expect_valid(codec::decode_stamped(&stamped), entry.index);
-        let id = stamped.id;
-        (Some(stamped), id)
+        expect_valid(codec::decode_entry(&stamped), entry.index)
     }
 
     /// Apply a command to the store, and keep the answer if the write is pending at this member.
     fn apply_command(
         &mut self,
         store: &mut Store,
-        stamped: &Stamped,
+        entry: &LogEntry,
         index: u64,
         term: u64,
         writes: &mut PendingWrites,
     ) {
-        let result = store.apply(stamped, &mut self.events);
-        let Some(answer) = stamped.id.and_then(|id| writes.take(id)) else {
+        let result = store.apply_entry(entry, &mut self.events);
+        let Some(answer) = entry.id().and_then(|id| writes.take(id)) else {
             return;
         };
         let store_index = match &result {

@@ -6,3 +6,4 @@ pub(super) mod discovery;
 pub(super) mod member;
 pub(super) mod members;
 pub(super) mod recover;
+pub(super) mod version;

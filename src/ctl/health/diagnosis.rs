@@ -84,6 +84,7 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings.push(lag(&members));
     findings.push(clocks(&members));
     findings.push(versions(&members));
+    findings.push(cluster_version(&members));
     for (name, _) in members
         .iter()
         .filter(|(_, report)| report.route == Route::Summary)
@@ -260,6 +261,38 @@ fn versions(members: &[Member<'_>]) -> Finding {
             "",
         ),
     }
+}
+
+fn cluster_version(members: &[Member<'_>]) -> Finding {
+    // A member without these metrics has version 1.
+    let of = |report: &Report, metric: &str| report.metrics.number(metric).unwrap_or(1.0);
+    let highest = |metric: &str| {
+        members
+            .iter()
+            .map(|(_, report)| of(report, metric))
+            .fold(1.0, f64::max)
+    };
+    let supported = "oxetcd_cluster_version_supported";
+    let (current, available) = (highest("oxetcd_cluster_version"), highest(supported));
+    let text = format!("the cluster version is {current}");
+    if current >= available {
+        return finding(Level::Good, "upgrade", text, "");
+    }
+    let older = members
+        .iter()
+        .filter(|(_, report)| of(report, supported) < available);
+    let older: Vec<&str> = older.map(|(name, _)| *name).collect();
+    let first = if older.is_empty() {
+        "once no member has to go back to the old release".to_owned()
+    } else {
+        format!("upgrade {}, then", older.join(", "))
+    };
+    finding(
+        Level::Warning,
+        "upgrade",
+        format!("{text}; {available} is available"),
+        format!("{first}: etcdctl cluster-version raise"),
+    )
 }
 
 fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {

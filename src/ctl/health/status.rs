@@ -26,7 +26,8 @@ pub(crate) fn command() -> Command {
             "Examples:\n  etcdctl status\n  etcdctl status --watch\n\
              \n\
              LAG is the number of entries that a member has not applied yet, compared with the others; STORE the \
-             length of all keys and values; FREE the space left on the disk with its data directory.",
+             length of all keys and values; FREE the space left on the disk with its data directory; \
+             CLUSTER-VERSION the version in effect, and the highest that the member supports.",
         )
         .arg(args::switch(
             "watch",
@@ -68,6 +69,8 @@ struct State {
     disk_free_bytes: u64,
     alarms: Vec<String>,
     uptime: u64,
+    cluster_version: u64,
+    supported_cluster_version: u64,
 }
 
 /// Print the state of each member.
@@ -143,6 +146,9 @@ fn to_state(metrics: &Metrics, last: u64) -> State {
         },
         leader: metrics.label("oxetcd_leader_info", "leader"),
         version: metrics.label("oxetcd_build_info", "version"),
+        // A member without these metrics has version 1.
+        cluster_version: whole("oxetcd_cluster_version").max(1),
+        supported_cluster_version: whole("oxetcd_cluster_version_supported").max(1),
         term: whole("oxetcd_raft_term"),
         raft_index: raft_index(metrics),
         lag: last.saturating_sub(raft_index(metrics)),
@@ -173,14 +179,24 @@ fn to_whole(number: f64) -> u64 {
 
 fn format_table(all: &[MemberStatus]) -> String {
     let head = [
-        "NAME", "STATE", "TERM", "INDEX", "LAG", "STORE", "FREE", "ALARMS", "UPTIME", "VERSION",
+        "NAME",
+        "STATE",
+        "TERM",
+        "INDEX",
+        "LAG",
+        "STORE",
+        "FREE",
+        "ALARMS",
+        "UPTIME",
+        "VERSION",
         "ID",
+        "CLUSTER-VERSION",
     ];
-    let rows: Vec<[String; 11]> = all
+    let rows: Vec<[String; 12]> = all
         .iter()
         .map(|member| {
             let Some(state) = &member.state else {
-                let mut row: [String; 11] = Default::default();
+                let mut row: [String; 12] = Default::default();
                 row[0].clone_from(&member.name);
                 row[1] = member.absence.to_owned();
                 row[10].clone_from(&member.id);
@@ -209,6 +225,10 @@ fn format_table(all: &[MemberStatus]) -> String {
                 format_uptime(state.uptime),
                 state.version.clone(),
                 member.id.clone(),
+                format!(
+                    "{}/{}",
+                    state.cluster_version, state.supported_cluster_version
+                ),
             ]
         })
         .collect();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
+use crate::cluster::ClusterVersion;
 use crate::consensus::{AppliedState, Metrics, Role};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
@@ -81,6 +82,11 @@ fn sample_raft(sample: &mut Sample, pages: &Pages, view: &AppliedState) {
 
 fn sample_store(sample: &mut Sample, view: &AppliedState) {
     let (store, size) = (&view.store, view.store.size());
+    sample.set("oxetcd_cluster_version", store.version().0.into());
+    sample.set(
+        "oxetcd_cluster_version_supported",
+        ClusterVersion::LATEST.0.into(),
+    );
     sample.set("oxetcd_store_index", store.index());
     sample.set("oxetcd_store_keys", size.keys as u64);
     sample.set("oxetcd_store_size_bytes", size.bytes as u64);

@@ -1,9 +1,9 @@
 //! Pages about the member and its cluster: version, leader, and client URLs.
 
 use bytes::{BufMut, BytesMut};
-use hyper::Request;
+use hyper::{Method, Request};
 
-use crate::cluster::{Member, MemberId};
+use crate::cluster::{ClusterVersion, Member, MemberId};
 use crate::consensus::AppliedState;
 use crate::http::Pages;
 use crate::http::http1::{body, head};
@@ -12,6 +12,22 @@ use crate::http::reply::{self, Reply};
 /// The version of the API, which clients parse.
 pub(crate) fn version() -> Reply {
     reply::text("etcd 0.4.6")
+}
+
+/// Returns the cluster version and the highest one that this member supports. `PUT` raises it first.
+pub(crate) async fn cluster_version(pages: &Pages, method: &Method) -> Reply {
+    if *method == Method::PUT
+        && let Err(refusal) = pages.administration.raise_version().await
+    {
+        return reply::refused_change(&refusal, "", pages.index());
+    }
+    let (version, supported) = (
+        pages.handle.applied().store.version(),
+        ClusterVersion::LATEST,
+    );
+    reply::json(format!(
+        "{{\"version\":{version},\"supported\":{supported}}}\n"
+    ))
 }
 
 /// The leader's peer URL.

@@ -1,6 +1,7 @@
 //! Alarms of members.
 
-use super::super::{Action, AlarmChange, Event, Path, Store};
+use super::super::{Action, Alarm, AlarmChange, Code, Command, Error, Event, Path, Store};
+use crate::cluster::ClusterVersion;
 use crate::store::tree::node::Node;
 
 impl Store {
@@ -10,6 +11,38 @@ impl Store {
             self.alarms.set(change);
         }
         self.answer_without_change(Action::Update)
+    }
+
+    /// Fails if an alarm stops the command.
+    pub(super) fn check_space(&self, command: &Command) -> Result<(), Error> {
+        let Some(mut alarm) = self.write_stop().filter(|_| command.needs_space()) else {
+            return Ok(());
+        };
+        if alarm == Alarm::Quota && self.version >= ClusterVersion::V2 && !self.would_grow(command)
+        {
+            match self.write_stop_ignoring(|alarm| alarm == Alarm::Quota) {
+                Some(other) => alarm = other,
+                None => return Ok(()),
+            }
+        }
+        Err(Error {
+            code: Code::Alarm,
+            cause: format!("{}: {}", alarm.name(), alarm.reason()),
+            index: self.index,
+        })
+    }
+
+    /// Returns [`Store::write_stop`] as it would be without the ignored alarms.
+    pub(crate) fn write_stop_ignoring(&self, is_ignored: impl Fn(Alarm) -> bool) -> Option<Alarm> {
+        self.alarms
+            .without(is_ignored)
+            .stops_writes(self.members.entries().count())
+    }
+
+    /// Tries the command on a clone, which covers every verb, condition and transaction branch alike.
+    fn would_grow(&self, command: &Command) -> bool {
+        let mut trial = self.clone();
+        trial.execute(command, &mut Vec::new()).is_ok() && trial.tree.bytes() > self.tree.bytes()
     }
 
     /// The event that answers a command which changes no key. Watchers and history do not show it, and the index stays.

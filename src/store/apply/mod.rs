@@ -11,6 +11,7 @@ mod once;
 mod set;
 mod transaction;
 mod update;
+mod version;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,8 @@ pub use expire::EXPIRE_MAX;
 use super::tree::node::Node;
 use super::tree::reserved;
 use super::{
-    Absent, Check, ClusterTime, Code, Command, Error, Event, Outcome, Path, Stamped, Store,
+    Absent, Check, ClusterTime, Code, Command, CommandId, Error, Event, LogEntry, Outcome, Path,
+    Stamped, Store,
 };
 
 impl Store {
@@ -39,11 +41,7 @@ impl Store {
         entry: &Stamped,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Option<Outcome>, Error> {
-        self.clock = self.clock.max(entry.stamp);
-        self.remembered.forget_old(self.clock);
-        if let Some(id) = entry.id
-            && !self.applied.insert(id)
-        {
+        if !self.begin_entry(entry.stamp, entry.id) {
             return Ok(None);
         }
         let mut command = &entry.command;
@@ -69,6 +67,30 @@ impl Store {
         }
         self.check_space(command)?;
         self.execute(command, events)
+    }
+
+    /// Applies an entry of any cluster version, as [`Store::apply`] does.
+    pub(crate) fn apply_entry(
+        &mut self,
+        entry: &LogEntry,
+        events: &mut Vec<Arc<Event>>,
+    ) -> Result<Option<Outcome>, Error> {
+        match entry {
+            LogEntry::Command(stamped) => self.apply(stamped, events),
+            LogEntry::Raise { stamp, id, raise } => {
+                let is_new = self.begin_entry(*stamp, *id);
+                is_new
+                    .then(|| self.raise_version(raise).map(Outcome::from))
+                    .transpose()
+            }
+        }
+    }
+
+    /// Advances the clock to an entry's stamp. Returns false if its id was applied before.
+    fn begin_entry(&mut self, stamp: ClusterTime, id: Option<CommandId>) -> bool {
+        self.clock = self.clock.max(stamp);
+        self.idempotency.expire(self.clock);
+        id.is_none_or(|id| self.applied.insert(id))
     }
 
     /// Whether what a member allowed a command by is still true.
@@ -161,18 +183,6 @@ impl Store {
     /// The deadline of a node that gets this time to live now.
     fn deadline(&self, ttl: Option<Duration>) -> Option<ClusterTime> {
         ttl.map(|ttl| self.clock.plus(ttl))
-    }
-
-    /// Fails if an alarm stops the command.
-    fn check_space(&self, command: &Command) -> Result<(), Error> {
-        match self.write_stop() {
-            Some(alarm) if command.needs_space() => Err(Error {
-                code: Code::Alarm,
-                cause: format!("{}: {}", alarm.name(), alarm.reason()),
-                index: self.index,
-            }),
-            Some(_) | None => Ok(()),
-        }
     }
 
     fn error(&self, code: Code, path: &Path) -> Error {

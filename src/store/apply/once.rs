@@ -8,6 +8,16 @@ use super::super::{Code, Command, Error, Event, Outcome, Store, codec, image};
 use crate::store::codec::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
+/// The start of the cause for a repeated request whose response was evicted.
+const DUPLICATE: &str = "the response for this Idempotency-Key is no longer kept";
+
+impl Error {
+    /// Returns whether this error reports a repeated request whose response was evicted.
+    pub(crate) fn is_duplicate(&self) -> bool {
+        self.code == Code::InvalidField && self.cause.starts_with(DUPLICATE)
+    }
+}
+
 impl Store {
     /// Apply a command, unless a request with this key was answered before: then the answer is the same, and nothing is
     /// changed.
@@ -18,16 +28,13 @@ impl Store {
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Option<Outcome>, Error> {
         let fingerprint = hash::bytes(&codec::encode_command(command));
-        if let Some(known) = self.remembered.find(key) {
+        if let Some(known) = self.idempotency.find(key) {
             if known.fingerprint == fingerprint {
                 return known.result.clone().map(Some);
             }
-            return Err(Error {
-                code: Code::InvalidField,
-                cause: "the Idempotency-Key was used for another request".to_owned(),
-                index: self.index,
-            });
+            return Err(self.key_reused());
         }
+        self.check_receipts(key, fingerprint)?;
         // A request that an alarm stops is not answered yet: it may be repeated when there is space.
         self.check_space(command)?;
         let result = self.execute(command, events);
@@ -40,8 +47,47 @@ impl Store {
                 result,
             };
             let hash = image::hash_request(&request);
-            self.remembered.add(request, hash);
+            self.idempotency.record(request, hash);
         }
         result
+    }
+
+    /// Fails if the key was applied before, or cannot be recorded.
+    fn check_receipts(&self, key: &[u8], fingerprint: u64) -> Result<(), Error> {
+        let Some(receipts) = &self.idempotency.receipts else {
+            return Ok(());
+        };
+        let (code, cause) = match receipts.find(key, self.clock) {
+            Some(receipt) if receipt.fingerprint != fingerprint => return Err(self.key_reused()),
+            Some(receipt) => {
+                let outcome = match receipt.index {
+                    Some(index) => format!("was carried out at index {index}"),
+                    None => "failed".to_owned(),
+                };
+                (
+                    Code::InvalidField,
+                    format!("{DUPLICATE}; the request {outcome}, and was not repeated"),
+                )
+            }
+            None if receipts.is_full() => {
+                let cause =
+                    "too many idempotency keys in 10 minutes; the request was not carried out";
+                (Code::RaftInternal, cause.to_owned())
+            }
+            None => return Ok(()),
+        };
+        Err(Error {
+            code,
+            cause,
+            index: self.index,
+        })
+    }
+
+    fn key_reused(&self) -> Error {
+        Error {
+            code: Code::InvalidField,
+            cause: "the Idempotency-Key was used for another request".to_owned(),
+            index: self.index,
+        }
     }
 }

@@ -12,13 +12,13 @@ pub(super) mod transaction_codec;
 use bytes::Bytes;
 
 use super::{
-    Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, Path, Stamped,
-    WallTime,
+    Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, LogEntry, Path,
+    Stamped, VersionRaise, WallTime,
 };
-use crate::cluster::{Member, MemberId, PublicKey};
+use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
 pub use binary::Malformed;
-use binary::{Reader, put_bytes, put_member_id, put_number, put_path};
+use binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
 use transaction_codec::{put_transaction, transaction};
 
@@ -44,6 +44,7 @@ mod kind {
     pub(super) const ONCE: u8 = 18;
     pub(super) const REPLACE_MEMBER: u8 = 19;
     pub(super) const CHECKED: u8 = 20;
+    pub(super) const RAISE_VERSION: u8 = 21;
 }
 
 /// The longest stamp and id, in bytes.
@@ -87,12 +88,20 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
     Ok(command)
 }
 
-/// Decode an entry. Values share its bytes; the store copies those that it keeps.
+/// Decode an entry with a [`Command`]. Values share its bytes; the store copies those that it keeps.
 ///
 /// # Errors
 ///
 /// [`Malformed`]: the bytes are not the result of [`entry`] with a valid body.
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
+    match decode_entry(bytes)? {
+        LogEntry::Command(stamped) => Ok(stamped),
+        LogEntry::Raise { .. } => Err(Malformed("not a command of cluster version 1")),
+    }
+}
+
+/// Decodes an entry of any supported cluster version.
+pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
     let mut reader = Reader::sharing(bytes);
     let stamp = ClusterTime::from_nanos(reader.fixed()?);
     let id = if reader.flag()? {
@@ -101,9 +110,42 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     } else {
         None
     };
+    if let [kind::RAISE_VERSION, fields @ ..] = &bytes[bytes.len() - reader.left()..] {
+        return decode_raise(fields).map(|raise| LogEntry::Raise { stamp, id, raise });
+    }
     let command = command(&mut reader)?;
     reader.end()?;
-    Ok(Stamped { stamp, id, command })
+    Ok(LogEntry::Command(Stamped { stamp, id, command }))
+}
+
+/// Returns whether `body` is a valid command that a member may forward to the leader.
+pub(crate) fn is_forwardable(body: &[u8]) -> bool {
+    match body {
+        [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
+        _ => decode_command(body).is_ok_and(|command| command.is_from_client()),
+    }
+}
+
+/// Encodes the body of the command that raises the cluster version.
+pub(crate) fn encode_raise(raise: &VersionRaise) -> Bytes {
+    let mut out = vec![kind::RAISE_VERSION];
+    put_number(&mut out, raise.version.0.into());
+    put_length(&mut out, raise.members.len());
+    for id in &raise.members {
+        put_member_id(&mut out, *id);
+    }
+    Bytes::from(out)
+}
+
+fn decode_raise(fields: &[u8]) -> Result<VersionRaise, Malformed> {
+    let mut reader = Reader::new(fields);
+    let version = ClusterVersion::supported(reader.number()?).ok_or(Malformed(
+        "it raises the cluster version beyond this release; upgrade this member",
+    ))?;
+    let members = (0..reader.length()?).map(|_| reader.member_id());
+    let members = members.collect::<Result<_, _>>()?;
+    reader.end()?;
+    Ok(VersionRaise { version, members })
 }
 
 /// The stamp of an entry; none if it is too short, like the empty entry of a new leader.

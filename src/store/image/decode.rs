@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use super::super::codec::{alarm, member};
 use super::super::{AlarmChange, ClusterTime, Store, WallTime};
+use super::MAGIC;
 use super::event::{content, event};
 use super::hash::hash_request;
-use super::remembered::request;
-use super::{MAGIC, VERSION};
+use super::idempotency::{receipt, request};
+use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::{hash_rules, rules};
 use crate::store::codec::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
@@ -39,7 +40,8 @@ impl fmt::Display for ImageError {
             Self::Foreign => f.write_str("not an image of a store"),
             Self::Version(version) => write!(
                 f,
-                "the image of the store has format {version}; this version reads format {VERSION}"
+                "the image of the store has format {version}; this version reads up to format {}",
+                ClusterVersion::LATEST
             ),
             Self::Malformed(what) => write!(f, "the image of the store is damaged: {what}"),
         }
@@ -68,6 +70,8 @@ pub struct Decoder {
 enum Expected {
     Magic,
     Head,
+    /// This number of receipts, and of requests and nodes after them.
+    Receipts(usize, usize, usize),
     /// This number of requests with an idempotency key, and of nodes after them.
     Requests(usize, usize),
     /// This number of nodes.
@@ -127,6 +131,7 @@ impl Decoder {
             Expected::Events(0, _) => Err(Malformed("bytes after the end").into()),
             Expected::Magic
             | Expected::Head
+            | Expected::Receipts(..)
             | Expected::Requests(..)
             | Expected::Nodes(_)
             | Expected::History
@@ -137,9 +142,10 @@ impl Decoder {
     /// Decode all complete records. Returns the remaining bytes.
     fn read<'a>(&mut self, mut bytes: &'a [u8]) -> Result<&'a [u8], ImageError> {
         if matches!(self.next, Expected::Magic) {
-            let Some(rest) = preamble(bytes)? else {
+            let Some((version, rest)) = preamble(bytes)? else {
                 return Ok(bytes);
             };
+            self.store.upgrade(version);
             bytes = rest;
             self.next = Expected::Head;
         }
@@ -165,7 +171,13 @@ impl Decoder {
         self.next = match self.next {
             Expected::Magic | Expected::Head => {
                 let (requests, nodes) = self.head(&mut reader)?;
-                after_requests(requests, nodes)
+                let has_receipts = self.store.version >= ClusterVersion::V2;
+                let receipts = if has_receipts { reader.length()? } else { 0 };
+                after_receipts(receipts, requests, nodes)
+            }
+            Expected::Receipts(left, requests, nodes) => {
+                self.receipt(&mut reader)?;
+                after_receipts(left.saturating_sub(1), requests, nodes)
             }
             Expected::Requests(left, nodes) => {
                 self.request(&mut reader)?;
@@ -242,16 +254,27 @@ impl Decoder {
         }
     }
 
+    fn receipt(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let receipt = receipt(reader)?;
+        let receipts = self.store.idempotency.receipts.get_or_insert_default();
+        if receipts
+            .all()
+            .back()
+            .is_some_and(|last| last.time > receipt.time)
+        {
+            return Err(Malformed("the receipts are out of order"));
+        }
+        receipts.push(receipt);
+        Ok(())
+    }
+
     fn request(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let request = request(reader)?;
-        let remembered = &mut self.store.remembered;
-        let last = remembered.requests().last().map(|last| last.time);
-        let is_in_order = last.is_none_or(|last| last <= request.time);
-        if !is_in_order || remembered.find(&request.key).is_some() {
+        if !self.store.idempotency.is_next(&request) {
             return Err(Malformed("the answered requests are out of order"));
         }
         let hash = hash_request(&request);
-        remembered.add(request, hash);
+        self.store.idempotency.cache(request, hash);
         Ok(())
     }
 
@@ -281,17 +304,30 @@ impl Decoder {
     }
 }
 
-/// Check magic and version. Returns the bytes after them; none if they are incomplete.
-fn preamble(bytes: &[u8]) -> Result<Option<&[u8]>, ImageError> {
+/// Returns the cluster version of the image that begins with `bytes`, if it is a supported one.
+pub(crate) fn version_of(bytes: &[u8]) -> Option<ClusterVersion> {
+    preamble(bytes).ok()?.map(|(version, _)| version)
+}
+
+/// Checks the magic. Returns the version and the bytes after it; `None` if they are incomplete.
+fn preamble(bytes: &[u8]) -> Result<Option<(ClusterVersion, &[u8])>, ImageError> {
     let seen = bytes.len().min(MAGIC.len());
     if bytes[..seen] != MAGIC[..seen] {
         return Err(ImageError::Foreign);
     }
     let version = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first_chunk);
-    match version.map(|(version, rest)| (u32::from_le_bytes(*version), rest)) {
-        None => Ok(None),
-        Some((VERSION, rest)) => Ok(Some(rest)),
-        Some((version, _)) => Err(ImageError::Version(version)),
+    let Some((number, rest)) = version else {
+        return Ok(None);
+    };
+    let number = u32::from_le_bytes(*number);
+    let version = ClusterVersion::supported(number.into()).ok_or(ImageError::Version(number))?;
+    Ok(Some((version, rest)))
+}
+
+fn after_receipts(left: usize, requests: usize, nodes: usize) -> Expected {
+    match left {
+        0 => after_requests(requests, nodes),
+        left => Expected::Receipts(left, requests, nodes),
     }
 }
 

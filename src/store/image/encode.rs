@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use super::super::codec::put_member;
 use super::super::{Event, Path, Store};
+use super::MAGIC;
 use super::event::{put_content, put_event};
-use super::remembered::put_request;
-use super::{MAGIC, VERSION};
+use super::idempotency::{put_receipt, put_request};
 use crate::store::codec::access_codec::put_rules;
 use crate::store::codec::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
+use crate::store::state::receipts::{Receipt, Receipts};
 use crate::store::tree::node::Node;
 
 /// The approximate size of a chunk, in bytes; a large value at its end makes it larger.
@@ -19,6 +20,8 @@ pub const CHUNK_BYTES: usize = 64 << 10;
 enum Record<'a> {
     /// Everything except keys and events.
     Head(&'a Store),
+    /// The receipt of an idempotency key.
+    Receipt(&'a Receipt),
     /// A request with an idempotency key.
     Request(&'a AnsweredRequest),
     /// A key.
@@ -40,7 +43,7 @@ pub fn encode(store: &Store) -> impl Iterator<Item = Bytes> + Send {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8);
         if std::mem::take(&mut first) {
             chunk.extend_from_slice(MAGIC);
-            chunk.extend_from_slice(&VERSION.to_le_bytes());
+            chunk.extend_from_slice(&store.version.0.to_le_bytes());
         }
         while chunk.len() < CHUNK_BYTES {
             let Some(record) = records.next() else {
@@ -71,9 +74,11 @@ pub(super) fn encode_request(request: &AnsweredRequest) -> Vec<u8> {
 /// The records of the replicated state.
 fn replicated(store: &Store) -> impl Iterator<Item = Record<'_>> + Send {
     let nodes = store.tree.nodes().iter();
-    let requests = store.remembered.requests().map(Record::Request);
+    let requests = store.idempotency.requests().map(Record::Request);
     let nodes = nodes.map(|(path, node)| Record::Node(path, node));
+    let receipts = store.idempotency.receipts.iter().flat_map(Receipts::all);
     std::iter::once(Record::Head(store))
+        .chain(receipts.map(Record::Receipt))
         .chain(requests)
         .chain(nodes)
 }
@@ -89,6 +94,7 @@ impl Record<'_> {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Head(store) => put_head(out, store),
+            Self::Receipt(receipt) => put_receipt(out, receipt),
             Self::Request(request) => put_request(out, request),
             Self::Node(path, node) => {
                 put_path(out, path);
@@ -132,6 +138,9 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_member_id(out, member);
         out.push(alarm.number());
     }
-    put_length(out, store.remembered.len());
+    put_length(out, store.idempotency.len());
     put_length(out, store.tree.nodes().len());
+    if let Some(receipts) = &store.idempotency.receipts {
+        put_length(out, receipts.all().len());
+    }
 }

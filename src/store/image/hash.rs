@@ -12,7 +12,7 @@ impl Store {
     /// It is cheap: those of the keys and of the answered requests are kept up to date with each change.
     pub fn hash(&self) -> u64 {
         let head = hash::bytes(&encode_head(self));
-        hash::numbers([head, self.tree.hash(), self.remembered.hash()])
+        hash::numbers([head, self.tree.hash(), self.idempotency.hash()])
     }
 }
 

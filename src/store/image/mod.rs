@@ -1,20 +1,18 @@
 //! The encoding of the whole store.
 //!
-//! An image is a magic, a version, and records, each with its length in front: the head (everything except keys
-//! and events), one record per remembered request and per node, the head of the history, one record per event.
+//! An image is a magic, the cluster version, and records, each with its length in front: the head (everything except keys
+//! and events), one record per receipt, cached response and node, the head of the history, one record per event.
 
 mod decode;
 mod encode;
 mod event;
 mod hash;
-mod remembered;
+mod idempotency;
 
+pub(crate) use decode::version_of;
 pub use decode::{Decoder, ImageError, decode};
 pub use encode::{CHUNK_BYTES, encode};
 pub(super) use hash::hash_request;
 
 /// The start of an image.
 const MAGIC: &[u8; 8] = b"oxestore";
-
-/// The version of the format, which follows the magic.
-const VERSION: u32 = 1;

@@ -79,6 +79,15 @@ impl Alarms {
         self.0.retain(|(other, _)| *other != member);
     }
 
+    /// Returns the alarms that are not ignored.
+    pub(crate) fn without(&self, is_ignored: impl Fn(Alarm) -> bool) -> Self {
+        Self(
+            self.iter()
+                .filter(|(_, alarm)| !is_ignored(*alarm))
+                .collect(),
+        )
+    }
+
     /// All active alarms, sorted.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (MemberId, Alarm)> {
         self.0.iter().copied()

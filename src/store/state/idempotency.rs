@@ -1,22 +1,24 @@
-//! The answers to requests with an idempotency key.
+//! The state behind idempotency keys: a cache of responses and, from cluster version 2, their receipts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 
+use super::receipts::{AGE_MAX, Receipt, Receipts};
+use crate::store::codec::hash;
 use crate::store::watch::history::cost;
 use crate::store::{ClusterTime, Error, Outcome};
 
-/// How many answers are kept. The oldest one is forgotten first.
-const REQUESTS_MAX: usize = 10_000;
+/// Bounds of the single queue of cluster version 1.
+const V1_RESPONSES_MAX: usize = 10_000;
+const V1_BYTES_MAX: usize = 64 << 20;
 
-/// The size of the answers that are kept, in bytes. The last one is kept in any case.
-const BYTES_MAX: usize = 64 << 20;
+/// Size above which a response goes to the second queue, where it cannot evict ordinary ones.
+const LARGE_BYTES: usize = 4 << 10;
 
-/// How long an answer is kept, on the cluster's clock.
-const AGE_MAX: Duration = Duration::from_secs(600);
+/// Bounds of the two queues from cluster version 2, in bytes.
+const QUEUE_BYTES_MAX: [usize; 2] = [16 << 20, 48 << 20];
 
 /// The size of an answer besides its events, in bytes.
 const REQUEST_BYTES: usize = 256;
@@ -34,59 +36,128 @@ pub(crate) struct AnsweredRequest {
     pub(crate) result: Result<Outcome, Error>,
 }
 
-/// The last answers to requests with an idempotency key. A clone is cheap.
+/// The recent requests with an idempotency key. A clone is cheap.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Remembered {
+pub(crate) struct IdempotencyCache {
+    /// Ordinary and large responses.
+    queues: [Responses; 2],
+    /// `None` at cluster version 1, where a key is forgotten with its response.
+    pub(crate) receipts: Option<Receipts>,
+}
+
+/// A FIFO queue of responses, indexed by key.
+#[derive(Clone, Debug, Default)]
+struct Responses {
     by_key: OrdMap<Bytes, Arc<AnsweredRequest>>,
     /// The oldest first, each with its hash.
     by_age: Vector<(Arc<AnsweredRequest>, u64)>,
     bytes: usize,
-    /// The sum of the requests' hashes.
+    /// The sum of the hashes.
     hash: u64,
 }
 
-impl Remembered {
-    /// The request with this key.
-    pub(crate) fn find(&self, key: &Bytes) -> Option<&AnsweredRequest> {
-        self.by_key.get(key).map(|request| &**request)
+impl IdempotencyCache {
+    /// Converts a cache of cluster version 1 to version 2.
+    pub(crate) fn with_receipts(&self) -> Self {
+        let mut cache = Self {
+            receipts: Some(Receipts::default()),
+            ..Self::default()
+        };
+        for (request, hash) in &self.queues[0].by_age {
+            cache.record(AnsweredRequest::clone(request), *hash);
+        }
+        cache
     }
 
-    /// Add a request with its hash, the latest one, whose key is new.
-    pub(crate) fn add(&mut self, request: AnsweredRequest, hash: u64) {
-        let request = Arc::new(request);
+    /// Returns the request with this key, if its response is cached.
+    pub(crate) fn find(&self, key: &Bytes) -> Option<&AnsweredRequest> {
+        self.queues
+            .iter()
+            .find_map(|queue| queue.by_key.get(key))
+            .map(Arc::as_ref)
+    }
+
+    /// Records the newest request, whose key is new.
+    pub(crate) fn record(&mut self, request: AnsweredRequest, hash: u64) {
+        if let Some(receipts) = &mut self.receipts {
+            receipts.push(Receipt {
+                key: hash::wide(&request.key),
+                time: request.time,
+                fingerprint: request.fingerprint,
+                index: request.result.as_ref().ok().map(Outcome::index),
+            });
+        }
+        self.cache(request, hash);
+    }
+
+    /// Returns whether `request` may be cached next: its key is new, and its queue has no newer one.
+    pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
+        let last = self.queues[self.queue_of(request)].by_age.back();
+        last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
+    }
+
+    /// Caches a response, and evicts the oldest of its queue. The newest is always kept.
+    pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
+        let number = self.queue_of(&request);
+        let (count_max, bytes_max) = match self.receipts {
+            Some(_) => (usize::MAX, QUEUE_BYTES_MAX[number]),
+            None => (V1_RESPONSES_MAX, V1_BYTES_MAX),
+        };
+        let queue = &mut self.queues[number];
+        queue.push(Arc::new(request), hash);
+        while queue.by_age.len() > count_max || queue.bytes > bytes_max && queue.by_age.len() > 1 {
+            queue.pop();
+        }
+    }
+
+    /// Forgets the requests that are too old at `now`.
+    pub(crate) fn expire(&mut self, now: ClusterTime) {
+        let is_old = |(request, _): &(Arc<AnsweredRequest>, u64)| now.since(request.time) > AGE_MAX;
+        for queue in &mut self.queues {
+            while queue.by_age.front().is_some_and(is_old) {
+                queue.pop();
+            }
+        }
+        if let Some(receipts) = &mut self.receipts {
+            receipts.expire(now);
+        }
+    }
+
+    /// Returns the cached requests, queue by queue, oldest first.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &AnsweredRequest> + Send {
+        self.queues
+            .iter()
+            .flat_map(|queue| &queue.by_age)
+            .map(|(request, _)| &**request)
+    }
+
+    /// Returns a hash of all responses and receipts.
+    pub(crate) fn hash(&self) -> u64 {
+        let receipts = self.receipts.as_ref().map_or(0, Receipts::hash);
+        self.queues
+            .iter()
+            .fold(receipts, |sum, queue| sum.wrapping_add(queue.hash))
+    }
+
+    /// Returns the number of cached requests.
+    pub(crate) fn len(&self) -> usize {
+        self.queues.iter().map(|queue| queue.by_age.len()).sum()
+    }
+
+    fn queue_of(&self, request: &AnsweredRequest) -> usize {
+        usize::from(self.receipts.is_some() && size(request) > LARGE_BYTES)
+    }
+}
+
+impl Responses {
+    fn push(&mut self, request: Arc<AnsweredRequest>, hash: u64) {
         self.bytes += size(&request);
         self.hash = self.hash.wrapping_add(hash);
         self.by_key.insert(request.key.clone(), request.clone());
         self.by_age.push_back((request, hash));
-        while self.by_age.len() > REQUESTS_MAX || self.bytes > BYTES_MAX && self.by_age.len() > 1 {
-            self.forget_oldest();
-        }
     }
 
-    /// Forget what is too old at the time `now`.
-    pub(crate) fn forget_old(&mut self, now: ClusterTime) {
-        let is_old = |(request, _): &(Arc<AnsweredRequest>, u64)| now.since(request.time) > AGE_MAX;
-        while self.by_age.front().is_some_and(is_old) {
-            self.forget_oldest();
-        }
-    }
-
-    /// All requests, the oldest first.
-    pub(crate) fn requests(&self) -> impl Iterator<Item = &AnsweredRequest> + Send {
-        self.by_age.iter().map(|(request, _)| &**request)
-    }
-
-    /// A hash of all requests.
-    pub(crate) fn hash(&self) -> u64 {
-        self.hash
-    }
-
-    /// The number of requests.
-    pub(crate) fn len(&self) -> usize {
-        self.by_age.len()
-    }
-
-    fn forget_oldest(&mut self) {
+    fn pop(&mut self) {
         if let Some((request, hash)) = self.by_age.pop_front() {
             self.bytes = self.bytes.saturating_sub(size(&request));
             self.hash = self.hash.wrapping_sub(hash);
@@ -106,6 +177,8 @@ fn size(request: &AnsweredRequest) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::store::Code;
 
@@ -124,24 +197,24 @@ mod tests {
 
     #[test]
     fn number_size_and_age_are_bounded() {
-        let mut remembered = Remembered::default();
-        for number in 0..=REQUESTS_MAX as u64 {
-            remembered.add(request(number, 0), number);
+        let mut cache = IdempotencyCache::default();
+        for number in 0..=V1_RESPONSES_MAX as u64 {
+            cache.record(request(number, 0), number);
         }
-        assert_eq!(remembered.len(), REQUESTS_MAX);
-        assert!(remembered.find(&Bytes::from("0")).is_none());
-        assert!(remembered.find(&Bytes::from("1")).is_some());
+        assert_eq!(cache.len(), V1_RESPONSES_MAX);
+        assert!(cache.find(&Bytes::from("0")).is_none());
+        assert!(cache.find(&Bytes::from("1")).is_some());
 
-        let last = REQUESTS_MAX as u64;
-        remembered.forget_old(ClusterTime::ZERO.plus(Duration::from_secs(last + 590)));
-        assert_eq!(remembered.len(), 11);
+        let last = V1_RESPONSES_MAX as u64;
+        cache.expire(ClusterTime::ZERO.plus(Duration::from_secs(last + 590)));
+        assert_eq!(cache.len(), 11);
 
-        remembered.add(request(last + 1, BYTES_MAX + 1), 1);
-        assert_eq!(remembered.len(), 1, "the last one is always kept");
-        remembered.add(request(last + 2, 0), 7);
-        assert_eq!(remembered.len(), 1);
-        assert_eq!(remembered.bytes, size(&request(last + 2, 0)));
-        assert_eq!(remembered.by_key.len(), 1);
-        assert_eq!(remembered.hash, 7);
+        cache.record(request(last + 1, V1_BYTES_MAX + 1), 1);
+        assert_eq!(cache.len(), 1, "the last one is always kept");
+        cache.record(request(last + 2, 0), 7);
+        assert_eq!(cache.len(), 1);
+        assert_eq!(cache.queues[0].bytes, size(&request(last + 2, 0)));
+        assert_eq!(cache.queues[0].by_key.len(), 1);
+        assert_eq!(cache.hash(), 7);
     }
 }

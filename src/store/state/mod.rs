@@ -5,3 +5,4 @@ pub(super) mod applied;
 pub(super) mod counters;
 pub(super) mod idempotency;
 pub(super) mod members;
+pub(super) mod receipts;

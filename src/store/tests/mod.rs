@@ -7,6 +7,7 @@ mod membership;
 mod model;
 mod transactions;
 mod verbs;
+mod versions;
 mod watching;
 
 use std::sync::Arc;

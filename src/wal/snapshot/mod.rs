@@ -24,12 +24,14 @@ use super::disk::{Disk, DiskFile, read_up_to};
 use super::error::StorageError;
 use super::log::entry::SnapshotMeta;
 use super::log::segment::hex;
+use crate::cluster::ClusterVersion;
+use crate::store::image;
 
 /// The folder of the snapshots.
 pub(super) const FOLDER: &str = "snap";
 
-/// The version of snapshot files this program writes, and the latest it reads.
-pub const SNAPSHOT_VERSION: u32 = 1;
+/// The latest version of snapshot files that this program reads. All versions have the same layout.
+pub const SNAPSHOT_VERSION: u32 = ClusterVersion::LATEST.0;
 
 /// How many bytes are written or read at a time.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -96,6 +98,13 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// [`StorageError::Io`]: the disk failed. The writer must be dropped.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
+        // An older program takes an unknown image for damage and gives up the member's identity. A newer file makes it
+        // stop without changing anything.
+        if self.image_bytes == 0
+            && let Some(version) = image::version_of(chunk)
+        {
+            self.buffer[MAGIC.len()..][..4].copy_from_slice(&version.0.to_le_bytes());
+        }
         self.image_bytes += chunk.len() as u64;
         for piece in chunk.chunks(BUFFER_BYTES) {
             self.buffer.extend_from_slice(piece);
@@ -171,7 +180,7 @@ pub(super) fn put_head(out: &mut Vec<u8>, meta: &SnapshotMeta) {
     let mut encoded = Vec::new();
     put_snapshot_meta(&mut encoded, meta);
     out.extend_from_slice(&MAGIC);
-    put_u32(out, SNAPSHOT_VERSION);
+    put_u32(out, ClusterVersion::V1.0);
     put_u32(out, u32::try_from(encoded.len()).unwrap_or(u32::MAX));
     out.extend_from_slice(&encoded);
 }
@@ -378,13 +387,15 @@ fn check<D: Disk>(
     }
     let version = fields.u32().ok_or(damaged(8, "the file is truncated"))?;
     if version > SNAPSHOT_VERSION {
-        return Err(match has_damaged_version(file, length).map_err(io())? {
-            true => damaged(8, "the version is damaged"),
-            false => StorageError::Newer {
-                path: disk.path_of(name),
-                version,
-                known: SNAPSHOT_VERSION,
-            },
+        for known in 1..=SNAPSHOT_VERSION {
+            if was_written_as(known, file, length).map_err(io())? {
+                return Err(damaged(8, "the version is damaged"));
+            }
+        }
+        return Err(StorageError::Newer {
+            path: disk.path_of(name),
+            version,
+            known: SNAPSHOT_VERSION,
         });
     }
     let meta_bytes = fields.u32().ok_or(damaged(12, "the file is truncated"))? as usize;
@@ -408,16 +419,16 @@ fn check<D: Disk>(
     }
     let mut expected = Vec::new();
     put_snapshot_meta(&mut expected, meta);
-    if version != SNAPSHOT_VERSION || encoded != expected {
+    if version == 0 || encoded != expected {
         return Err(damaged(16, "its metadata differs from that in the log"));
     }
     Ok((image_start, image_bytes))
 }
 
-/// Whether the file is of this version, and only says that it is of a later one: its checksum shows it.
-fn has_damaged_version<F: DiskFile>(file: &F, length: u64) -> io::Result<bool> {
+/// Returns whether the checksum fits a file of `version`, whatever version the file states.
+fn was_written_as<F: DiskFile>(version: u32, file: &F, length: u64) -> io::Result<bool> {
     let mut head = MAGIC.to_vec();
-    put_u32(&mut head, SNAPSHOT_VERSION);
+    put_u32(&mut head, version);
     let Some(end) = length.checked_sub(4).filter(|end| *end > head.len() as u64) else {
         return Ok(false);
     };

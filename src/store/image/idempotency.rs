@@ -7,6 +7,7 @@ use super::super::{ClusterTime, Code, Error, Outcome};
 use super::event::{event, put_event};
 use crate::store::codec::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::state::idempotency::AnsweredRequest;
+use crate::store::state::receipts::Receipt;
 
 /// The first byte of an answer.
 const ERROR: u8 = 0;
@@ -75,5 +76,26 @@ fn result(reader: &mut Reader<'_>) -> Result<Result<Outcome, Error>, Malformed> 
             })))
         }
         _ => return Err(Malformed("unknown kind of answer")),
+    })
+}
+
+/// Appends a receipt.
+pub(super) fn put_receipt(out: &mut Vec<u8>, receipt: &Receipt) {
+    out.extend(receipt.key.into_iter().flat_map(u64::to_le_bytes));
+    put_number(out, receipt.time.as_nanos());
+    out.extend_from_slice(&receipt.fingerprint.to_le_bytes());
+    out.push(u8::from(receipt.index.is_some()));
+    if let Some(index) = receipt.index {
+        put_number(out, index);
+    }
+}
+
+/// Decodes a receipt.
+pub(super) fn receipt(reader: &mut Reader<'_>) -> Result<Receipt, Malformed> {
+    Ok(Receipt {
+        key: [reader.fixed()?, reader.fixed()?],
+        time: ClusterTime::from_nanos(reader.number()?),
+        fingerprint: reader.fixed()?,
+        index: reader.flag()?.then(|| reader.number()).transpose()?,
     })
 }

@@ -1,0 +1,35 @@
+//! The cluster version.
+
+use std::fmt;
+
+/// The set of commands, apply rules and formats that all members of a cluster use.
+///
+/// A release must apply a log exactly as earlier releases do at the same version. A new command or a changed rule
+/// therefore needs a new version, which takes effect at the log entry that raises the cluster to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClusterVersion(pub(crate) u32);
+
+impl ClusterVersion {
+    /// The version of programs that report none.
+    pub(crate) const V1: Self = Self(1);
+
+    /// A full quota refuses only growth, and idempotency keys outlive their cached responses.
+    pub(crate) const V2: Self = Self(2);
+
+    /// The highest version that this program supports.
+    pub(crate) const LATEST: Self = Self::V2;
+
+    /// Returns the version with this number, if this program supports it.
+    pub(crate) fn supported(number: u64) -> Option<Self> {
+        let version = Self(u32::try_from(number).ok()?);
+        (Self::V1..=Self::LATEST)
+            .contains(&version)
+            .then_some(version)
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

@@ -1,0 +1,105 @@
+//! Receipts: fixed-size records of the idempotency keys that were applied. Only age removes them.
+
+use std::time::Duration;
+
+use imbl::{OrdMap, Vector};
+
+use crate::store::ClusterTime;
+use crate::store::codec::hash;
+
+/// Lifetime of an idempotency key, on the cluster's clock.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Maximum number of receipts. Beyond it, requests with a new key are refused.
+const RECEIPTS_MAX: usize = 2_000_000;
+
+/// Maximum number of expired receipts that one log entry frees, so that applying never stalls.
+const FREED_MAX: usize = 1024;
+
+/// The record of one applied request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Receipt {
+    /// The [`hash::wide`] of its idempotency key.
+    pub(crate) key: [u64; 2],
+    /// The time at which it was applied.
+    pub(crate) time: ClusterTime,
+    /// The hash of its command.
+    pub(crate) fingerprint: u64,
+    /// The store's index after it; `None` if it failed.
+    pub(crate) index: Option<u64>,
+}
+
+impl Receipt {
+    fn hash(&self) -> u64 {
+        let index = self.index.unwrap_or(u64::MAX);
+        hash::numbers([
+            self.key[0],
+            self.key[1],
+            self.time.as_nanos(),
+            self.fingerprint,
+            index,
+        ])
+    }
+
+    fn is_expired(&self, now: ClusterTime) -> bool {
+        now.since(self.time) > AGE_MAX
+    }
+}
+
+/// The receipts, oldest first. A clone is cheap.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Receipts {
+    by_age: Vector<Receipt>,
+    /// The position of each key's latest receipt, counting the freed ones.
+    positions: OrdMap<[u64; 2], usize>,
+    freed: usize,
+    hash: u64,
+}
+
+impl Receipts {
+    /// Returns the unexpired receipt of an idempotency key.
+    pub(crate) fn find(&self, key: &[u8], now: ClusterTime) -> Option<&Receipt> {
+        let position = self.positions.get(&hash::wide(key))?;
+        let receipt = self.by_age.get(position.wrapping_sub(self.freed));
+        receipt.filter(|receipt| !receipt.is_expired(now))
+    }
+
+    /// Appends the newest receipt.
+    pub(crate) fn push(&mut self, receipt: Receipt) {
+        self.hash = self.hash.wrapping_add(receipt.hash());
+        self.positions
+            .insert(receipt.key, self.freed.wrapping_add(self.by_age.len()));
+        self.by_age.push_back(receipt);
+    }
+
+    /// Frees up to [`FREED_MAX`] expired receipts.
+    pub(super) fn expire(&mut self, now: ClusterTime) {
+        for _ in 0..FREED_MAX {
+            let Some(oldest) = self.by_age.front().filter(|oldest| oldest.is_expired(now)) else {
+                return;
+            };
+            self.hash = self.hash.wrapping_sub(oldest.hash());
+            // The key may have been used again since it expired.
+            if self.positions.get(&oldest.key) == Some(&self.freed) {
+                self.positions.remove(&oldest.key);
+            }
+            self.by_age.pop_front();
+            self.freed = self.freed.wrapping_add(1);
+        }
+    }
+
+    /// Returns whether no further key can be recorded.
+    pub(crate) fn is_full(&self) -> bool {
+        self.by_age.len() >= RECEIPTS_MAX
+    }
+
+    /// Returns all receipts, oldest first.
+    pub(crate) fn all(&self) -> &Vector<Receipt> {
+        &self.by_age
+    }
+
+    /// Returns the sum of their hashes.
+    pub(super) fn hash(&self) -> u64 {
+        self.hash
+    }
+}

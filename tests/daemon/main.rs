@@ -37,6 +37,7 @@ mod notify;
 mod outages;
 mod peer_flood;
 mod peer_pages;
+mod quota;
 mod resize;
 mod snapshot;
 mod standby;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -49,8 +50,21 @@ pub(crate) async fn live(pages: &Pages) -> Vec<Check> {
     vec![Check::new("driver", failure)]
 }
 
-/// Whether the member can serve reads and writes.
-pub(crate) fn ready(pages: &Pages) -> Vec<Check> {
+/// Returns whether an `exclude` parameter names this check or alarm. It may be repeated, or hold a list.
+fn is_excluded(query: Option<&str>, name: &str) -> bool {
+    let parameters = query.unwrap_or_default().split('&');
+    parameters
+        .filter_map(|parameter| parameter.strip_prefix("exclude="))
+        .any(|names| {
+            let names = percent_decode_str(names).decode_utf8_lossy();
+            names
+                .split(',')
+                .any(|excluded| excluded.eq_ignore_ascii_case(name))
+        })
+}
+
+/// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
+pub(crate) fn ready(pages: &Pages, query: Option<&str>) -> Vec<Check> {
     let view = pages.handle.applied();
     let status = view.raft_status;
     let unsynced = view.metrics.unsynced(view.origin.elapsed());
@@ -75,10 +89,12 @@ pub(crate) fn ready(pages: &Pages) -> Vec<Check> {
         ),
         Check::new(
             "alarms",
-            view.store.write_stop().map(|alarm| {
-                let (name, reason) = (alarm.name(), alarm.reason());
-                format!("writes are refused, {name}: {reason}")
-            }),
+            view.store
+                .write_stop_ignoring(|alarm| is_excluded(query, alarm.name()))
+                .map(|alarm| {
+                    let (name, reason) = (alarm.name(), alarm.reason());
+                    format!("writes are refused, {name}: {reason}")
+                }),
         ),
     ]
 }
@@ -88,14 +104,19 @@ pub(crate) fn page(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
     let mut queries = query.unwrap_or_default().split('&');
     let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
     let mut text = String::new();
+    let mut passed = true;
     for Check { name, failure } in checks {
+        let is_excluded = is_excluded(query, name);
         match failure {
-            Some(why) => text.push_str(&format!("[-]{name} failed: {why}\n")),
-            None if is_verbose => text.push_str(&format!("[+]{name} ok\n")),
-            None => {}
+            Some(why) if !is_excluded => {
+                passed = false;
+                text.push_str(&format!("[-]{name} failed: {why}\n"));
+            }
+            _ if !is_verbose => {}
+            _ if is_excluded => text.push_str(&format!("[+]{name} excluded: ok\n")),
+            _ => text.push_str(&format!("[+]{name} ok\n")),
         }
     }
-    let passed = checks.iter().all(|check| check.failure.is_none());
     text.push_str(&match passed {
         true => "ok\n".to_owned(),
         false => format!("{name} check failed\n"),
@@ -120,8 +141,11 @@ struct Health<'a> {
 }
 
 /// The checks of `/readyz` as JSON, with the first reason.
-pub(crate) fn health(pages: &Pages) -> Reply {
-    let reason = ready(pages).into_iter().find_map(|check| check.failure);
+pub(crate) fn health(pages: &Pages, query: Option<&str>) -> Reply {
+    let reason = ready(pages, query)
+        .into_iter()
+        .filter(|check| !is_excluded(query, check.name))
+        .find_map(|check| check.failure);
     let (etcd_index, votes) = {
         let view = pages.handle.applied();
         (view.store.index(), view.is_voter(pages.member.id))

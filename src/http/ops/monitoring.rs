@@ -40,8 +40,8 @@ pub(crate) async fn member<B>(pages: &Pages, page: MonitoringPage, request: &Req
     match page {
         MonitoringPage::Metrics => metrics::member(pages, request.headers()).await,
         MonitoringPage::Live => health::page("livez", &health::live(pages).await, query),
-        MonitoringPage::Ready => health::page("readyz", &health::ready(pages), query),
-        MonitoringPage::Health => health::health(pages),
+        MonitoringPage::Ready => health::page("readyz", &health::ready(pages, query), query),
+        MonitoringPage::Health => health::health(pages, query),
     }
 }
 

@@ -24,7 +24,7 @@ use crate::membership::status::{MemberStatus, request_status};
 /// most once in this time.
 const KEPT: Duration = Duration::from_secs(1);
 
-/// Timeout for the linearizable read that is measured.
+/// Minimum timeout for the linearizable read that is measured; slow links get two election timeouts.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last answers of all members.
@@ -61,7 +61,7 @@ struct ClusterStatus {
     reads: u64,
     /// Changes of the tree since this member started.
     writes: u64,
-    /// How long a linearizable read takes at this member, in milliseconds; absent if it took more than a second.
+    /// How long a linearizable read takes at this member, in milliseconds; absent after a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     read_latency: Option<f64>,
     members: Vec<Answer>,
@@ -171,6 +171,10 @@ async fn ask(pages: &Pages, member: Member) -> Answer {
         (status, Some(milliseconds(started.elapsed())))
     };
     let (status, error) = match status {
+        Ok(MemberStatus { id, .. }) if id != member.id.to_string() => {
+            let error = format!("the host at its address is member {id} of another cluster");
+            (None, Some(error))
+        }
         Ok(status) => (Some(status), None),
         Err(error) => (None, Some(error.to_string())),
     };
@@ -186,7 +190,8 @@ async fn ask(pages: &Pages, member: Member) -> Answer {
 /// The time of a linearizable read, which waits for an answer of a quorum.
 async fn measure_read(pages: &Pages) -> Option<f64> {
     let started = Instant::now();
-    let read = timeout(READ_TIMEOUT, pages.handle.barrier()).await;
+    let limit = READ_TIMEOUT.max(2 * pages.policy.metrics.election_timeout);
+    let read = timeout(limit, pages.handle.barrier()).await;
     matches!(read, Ok(Ok(()))).then(|| milliseconds(started.elapsed()))
 }
 

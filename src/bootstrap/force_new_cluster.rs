@@ -8,13 +8,13 @@ use tracing::{info, warn};
 use super::found::draw_cluster;
 use super::local::{PreparedMember, RecoveredState, identify, open_log, single_voter};
 use crate::cluster::{ClusterId, Member, MemberId, MemberSpec};
-use crate::consensus::command_of;
 use crate::consensus::core::Recovered;
+use crate::consensus::{command_of, wall_clock};
 use crate::host::Failure;
 use crate::store::{Command, HistoryLimits, Stamped, Store, codec, image};
 use crate::wal::{
-    DataDir, Entry, EntryKind, Founding, Note, RealDisk, SnapshotMeta, draw_member, read_intact,
-    write_snapshot,
+    Batch, DataDir, Entry, EntryKind, Founding, Note, RealDisk, SnapshotMeta, draw_member,
+    read_intact, write_snapshot,
 };
 
 /// What [`Note::Forced`] says while damaged data is set aside and the new cluster does not exist yet: each start then goes on
@@ -25,12 +25,11 @@ pub(super) const PENDING: &[u8] = b"pending";
 struct FormerMember {
     id: MemberId,
     cluster: ClusterId,
-    name: String,
 }
 
 /// Make a new cluster of the data of one member, with new ids for both, so that members of the old cluster do not
-/// connect to it. All entries of its log are kept, those included that it does not know to be committed. A member that
-/// is the only one already restarts.
+/// connect to it. All entries of its log are kept, those included that it does not know to be committed. A single member gets
+/// new ids too: its directory may be an older copy.
 ///
 /// It may be interrupted at any point. Until the new identity is written, nothing has changed; after that the old log does not
 /// name it, and the next start completes the cluster ([`is_unfinished`]).
@@ -56,15 +55,7 @@ pub(super) fn force_new_cluster(
     let former = FormerMember {
         id: identity.id,
         cluster: identity.cluster.ok_or(nothing)?,
-        name: identity.name.clone(),
     };
-    if is_only_member(former.id, &state.recovered) {
-        info!(
-            "-force-new-cluster: {} is already the only member of its cluster",
-            former.name
-        );
-        return PreparedMember::restart(directory, state, spec);
-    }
     let RecoveredState {
         wal,
         recovered,
@@ -268,11 +259,43 @@ fn found_with_store(
     Ok((directory, state, cluster))
 }
 
-/// Whether the configuration has no other member, and no entry changes it.
-fn is_only_member(id: MemberId, recovered: &Recovered) -> bool {
-    let mut entries = recovered.entries.iter();
-    recovered.snapshot.configuration == single_voter(id)
-        && entries.all(|entry| entry.kind != EntryKind::Membership)
+impl PreparedMember {
+    /// Logs the real addresses of a restored member at its first start, so that they are applied before it serves clients.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::Other`]: the log cannot be written.
+    pub(super) fn record_addresses(&mut self) -> Result<(), Failure> {
+        let Self {
+            directory,
+            wal,
+            recovered,
+            store,
+            member,
+            ..
+        } = self;
+        let is_restored = directory
+            .identity()
+            .is_some_and(|identity| identity.founding == Founding::Forced)
+            && recovered.snapshot.configuration == single_voter(member.id)
+            && recovered.entries.is_empty();
+        if !is_restored || store.members().any(|recorded| recorded == member) {
+            return Ok(());
+        }
+        let command = codec::encode_command(&Command::PutMember(member.clone()));
+        recovered.entries.push(Entry {
+            index: recovered.snapshot.index + 1,
+            term: recovered.hard_state.term,
+            kind: EntryKind::Command,
+            data: codec::entry(store.clock(), None, &command),
+        });
+        let batch = Batch {
+            entries: recovered.entries.clone(),
+            ..Batch::default()
+        };
+        wal.write(&batch, true)?;
+        Ok(())
+    }
 }
 
 /// Apply all entries after the snapshot.
@@ -299,7 +322,12 @@ fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), Failure> {
 
 /// Replace all members by this one, at indices that the old cluster did not reach; returns the names of the others.
 fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Failure> {
-    store.skip_indices();
+    if !store.skip_indices_to(wall_clock()) {
+        warn!(
+            "the clock of this host is behind: indices of an earlier recovery of this data may repeat"
+        );
+        store.skip_indices();
+    }
     let old: Vec<Member> = store.members().cloned().collect();
     let removals = old.iter().map(|member| Command::RemoveMember {
         id: member.id,

@@ -163,7 +163,8 @@ impl PreparedMember {
         state: RecoveredState,
         spec: MemberSpec,
     ) -> Result<Self, Failure> {
-        let member = Self::new(directory, state, spec)?;
+        let mut member = Self::new(directory, state, spec)?;
+        member.record_addresses()?;
         info!(name = %member.member.name, cluster = %member.cluster, "member restarted");
         Ok(member)
     }

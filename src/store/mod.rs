@@ -65,6 +65,9 @@ use watch::history::History;
 /// How many indices are skipped when an older state is continued: a month of 400 writes a second.
 const INDICES_SKIPPED: u64 = 1_000_000_000;
 
+/// The earliest plausible wall clock, in microseconds: September 2001.
+const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
+
 /// The replicated state of the cluster, and counters.
 ///
 /// A clone is cheap, independent of the size, and does not see later changes; only the counters of reads are shared by
@@ -126,6 +129,20 @@ impl Store {
     pub fn skip_indices(&mut self) {
         self.index = self.index.saturating_add(INDICES_SKIPPED);
         self.history = History::new(self.history.limits(), self.index);
+    }
+
+    /// Skips to the index that is `now` in microseconds. No cluster writes as fast as that clock runs, so the index is also
+    /// above those that an earlier recovery of the same data used, and it is exact as a JSON number. Returns false, and
+    /// changes nothing, if the clock is behind the index.
+    pub(crate) fn skip_indices_to(&mut self, now: WallTime) -> bool {
+        let index = now.as_nanos() / 1000;
+        // A host without a real-time clock starts near 1970.
+        if index <= self.index || index < CLOCK_INDEX_MIN {
+            return false;
+        }
+        self.index = index;
+        self.history = History::new(self.history.limits(), index);
+        true
     }
 
     /// Returns the cluster version.

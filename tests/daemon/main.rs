@@ -38,6 +38,7 @@ mod outages;
 mod peer_flood;
 mod peer_pages;
 mod quota;
+mod recovery;
 mod resize;
 mod snapshot;
 mod standby;

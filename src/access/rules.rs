@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Caller, Change, GUEST, Need, Permissions, ROOT, Refusal};
+use crate::cluster::ClusterVersion;
 
 /// The largest number of users, of roles, and of what one user or role has; every member checks them the same way.
 const COUNT_MAX: usize = 10_000;
@@ -111,12 +112,21 @@ impl Rules {
         }
     }
 
-    /// Carry out a change. Returns whether it created something.
+    /// Carry out a change by the rules of cluster version 1. Returns whether it created something.
     ///
     /// # Errors
     ///
     /// [`Refusal`]: the change is not possible; nothing was changed.
     pub fn apply(&mut self, change: &Change) -> Result<bool, Refusal> {
+        self.apply_at(ClusterVersion::V1, change)
+    }
+
+    /// Carries out a change by the rules of a cluster version, as [`Rules::apply`] does.
+    pub(crate) fn apply_at(
+        &mut self,
+        version: ClusterVersion,
+        change: &Change,
+    ) -> Result<bool, Refusal> {
         match change {
             Change::Enable => self.enable()?,
             Change::Disable if !self.enabled => return Err(Refusal::AlreadyDisabled),
@@ -126,7 +136,7 @@ impl Rules {
                 password,
                 roles,
             } => {
-                self.create_user(name, password, roles)?;
+                self.create_user(version, name, password, roles)?;
                 return Ok(true);
             }
             Change::UpdateUser {
@@ -177,6 +187,7 @@ impl Rules {
 
     fn create_user(
         &mut self,
+        version: ClusterVersion,
         name: &str,
         password: &str,
         roles: &BTreeSet<String>,
@@ -187,7 +198,15 @@ impl Rules {
         if password.is_empty() {
             return Err(Refusal::NoPassword(name.to_owned()));
         }
-        check_name(name)?;
+        // The common name of a certificate may have a colon. Such a user cannot use basic authentication.
+        check_name_without(
+            name,
+            if version >= ClusterVersion::V2 {
+                &['/']
+            } else {
+                &['/', ':']
+            },
+        )?;
         for role in roles {
             check_name(role)?;
         }
@@ -297,10 +316,14 @@ impl Rules {
 
 /// A name is a part of a URL, and is sent before a colon and the password.
 fn check_name(name: &str) -> Result<(), Refusal> {
+    check_name_without(name, &['/', ':'])
+}
+
+fn check_name_without(name: &str, forbidden: &[char]) -> Result<(), Refusal> {
     let is_valid = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
         && !matches!(name, "." | "..")
-        && !name.contains(|c: char| matches!(c, '/' | ':') || c.is_control());
+        && !name.contains(|c: char| forbidden.contains(&c) || c.is_control());
     is_valid
         .then_some(())
         .ok_or_else(|| Refusal::InvalidName(name.chars().take(NAME_BYTES_MAX).collect()))

@@ -13,7 +13,8 @@ impl ClusterVersion {
     /// The version of programs that report none.
     pub(crate) const V1: Self = Self(1);
 
-    /// A full quota refuses only growth, and idempotency keys outlive their cached responses.
+    /// A full quota refuses only growth, idempotency keys outlive their cached responses, in-order names follow the last
+    /// one in their directory, and user names may contain a colon.
     pub(crate) const V2: Self = Self(2);
 
     /// The highest version that this program supports.

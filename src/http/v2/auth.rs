@@ -217,7 +217,8 @@ async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, 
 /// Commit a change. Returns whether it created something.
 async fn commit(pages: &Pages, change: Change) -> Result<bool, Failure> {
     // The reason of a refusal is found here; the log only says that there was one.
-    let created = Rules::clone(&pages.rules()).apply(&change)?;
+    let version = pages.handle.applied().store.version();
+    let created = Rules::clone(&pages.rules()).apply_at(version, &change)?;
     match pages.handle.write(Command::ChangeAccess(change)).await {
         Ok(Written { result: Ok(_), .. }) => Ok(created),
         Ok(Written {

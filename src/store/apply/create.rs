@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
+use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
@@ -92,6 +93,13 @@ impl Store {
                 index: self.index,
             })
         };
+        // An imported queue may be ahead of the index.
+        if self.version >= ClusterVersion::V2
+            && let Some(last) = self.last_in_order(directory)
+            && (self.index..u64::MAX).contains(&last)
+        {
+            return path(last + 1);
+        }
         for number in (self.index..u64::MAX)
             .take(NAMES_TRIED)
             .map(|before| before + 1)
@@ -116,7 +124,7 @@ impl Store {
         let end = directory.child(":").ok()?;
         let before = self.tree.nodes().range(..end).rev().take(NAMES_TRIED);
         let mut names = before
-            .filter(|(path, _)| path.parent().as_ref() == Some(directory))
+            .take_while(|(path, _)| path.parent().as_ref() == Some(directory))
             .filter_map(|(path, _)| number_in_order(path.name()));
         names.next()
     }

@@ -186,3 +186,20 @@ fn a_key_is_kept_for_ten_minutes_however_many_follow() {
     );
     restart_from_image(&mut run);
 }
+
+#[test]
+fn from_version_2_queues_continue_after_imported_names_and_users_may_have_a_colon() {
+    for (version, name) in [(1, "00000000000000000003"), (2, "00000000000000010127")] {
+        let mut run = one_member();
+        raise(&mut run, version);
+        run.done(set("/jobs/00000000000000010126", ""));
+        assert_eq!(run.done(job()).node.path.name(), name);
+        let user = crate::access::Change::CreateUser {
+            name: "system:node".to_owned(),
+            password: "hash".to_owned(),
+            roles: Default::default(),
+        };
+        assert_eq!(run.apply(Command::ChangeAccess(user)).is_ok(), version == 2);
+        restart_from_image(&mut run);
+    }
+}

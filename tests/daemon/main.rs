@@ -9,6 +9,7 @@
 mod access;
 mod authority;
 mod cluster;
+mod cluster_version;
 mod directory_access;
 mod discovery;
 mod discovery_notify;

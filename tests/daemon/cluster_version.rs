@@ -1,0 +1,79 @@
+//! Raising the cluster version. `tests/faults` does it with the programs of an earlier release.
+
+use oxetcd::cluster::MemberSpec;
+use oxetcd::store::{HistoryLimits, Store};
+use oxetcd::wal::SnapshotMeta;
+
+use crate::cluster::{Cluster, Member};
+use crate::recovery::run;
+
+fn has_version(member: &Member, version: u32) -> bool {
+    member
+        .get("/v2/cluster-version")
+        .is_ok_and(|response| response.json()["version"] == version)
+}
+
+fn start_at_version_1() -> Cluster {
+    let mut cluster = Cluster::prepare(3, &[]);
+    let spec = MemberSpec {
+        name: "m0".to_owned(),
+        client_url: format!("http://{}", cluster.members[0].client),
+        peer_url: format!("http://{}", cluster.members[0].peer),
+    };
+    let (directory, store) = (
+        cluster.directory().join("m0.etcd"),
+        Store::new(HistoryLimits::default()),
+    );
+    oxetcd::bootstrap::restore(&directory, spec, store, &SnapshotMeta::default())
+        .expect("restored");
+    for number in 0..3 {
+        cluster.members[number].start();
+        cluster.wait_for_size(number, number + 1);
+    }
+    cluster
+}
+
+#[test]
+fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
+    let cluster = Cluster::start(1);
+    assert_eq!(run(&cluster, "etcdctl cluster-version"), "2\n");
+    let snapshot = cluster
+        .directory()
+        .join("m0.etcd/snap/0000000000000001-0000000000000001.snap");
+    assert!(
+        std::fs::read(snapshot)
+            .expect("a file")
+            .starts_with(b"oxetcd.s\x02\0\0\0")
+    );
+}
+
+#[test]
+fn the_version_is_raised_only_when_every_member_confirms() {
+    let mut cluster = start_at_version_1();
+    assert_eq!(run(&cluster, "etcdctl status").matches(" 1/2").count(), 3);
+    cluster.members[2].kill();
+    let refused = cluster.members[0]
+        .put("/v2/cluster-version", "")
+        .expect("a response");
+    assert!(
+        refused.status == 409 && refused.body.contains("m2 is unreachable"),
+        "{refused:?}"
+    );
+    assert!(has_version(&cluster.members[0], 1));
+
+    cluster.members[2].start();
+    cluster.wait_until_formed();
+    let follower = &cluster.members[(cluster.wait_for_leader(0) + 1) % 3];
+    let raised = follower.put("/v2/cluster-version", "").expect("a response");
+    assert_eq!(raised.json()["version"], 2, "{raised:?}");
+    assert_eq!(run(&cluster, "etcdctl cluster-version raise"), "2\n");
+
+    // A restart and a recovery both replay the raise from the log.
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members.iter_mut().for_each(Member::start);
+    (0..3).for_each(|number| cluster.wait_for(number, |member| has_version(member, 2)));
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[0].add_argument("-force-new-cluster");
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| has_version(member, 2));
+}

@@ -1,0 +1,85 @@
+"""The upgrade from a release of cluster version 1, under load."""
+
+import subprocess
+import time
+from pathlib import Path
+
+from cluster import TIMEOUT, wait_for
+
+
+def rolling_upgrade(run):
+    """Members are upgraded one at a time, and can go back until the cluster version is raised."""
+    first, second, third = run.cluster.members
+    switch(run, first, run.programs)
+    switch(run, second, run.programs)
+    expect_refusal(run, third)
+    switch(run, third, run.programs)
+    assert "1; 2 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+
+    # The old program has to read a snapshot and a log that the new one wrote.
+    reinstall(run, second, run.programs)
+    switch(run, second, run.first)
+    expect_refusal(run, second)
+    reinstall(run, second, run.first)
+    switch(run, second, run.programs)
+
+    raised = etcdctl(run, "cluster-version", "raise")
+    assert raised.stdout == "2\n", raised.stderr
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 2/2") == 3, "all members have version 2")
+    expect_old_program_kept_out(run, third)
+
+
+def expect_old_program_kept_out(run, member):
+    """Check that the old program cannot join, and leaves a directory of the new version usable."""
+    member.kill()
+    member.lose_directory()
+    start_failing(run, member, "supports only cluster version 1")
+    reinstall(run, member, run.programs)
+    member.kill()
+    start_failing(run, member, "later version")
+    member.programs = run.programs
+    member.start()
+    settle(run)
+    assert not list(Path(member.directory).glob("aside-*")), "the member's data was set aside"
+
+
+def start_failing(run, member, message):
+    member.programs = run.first
+    member.start()
+    wait_for(lambda: not member.is_running(), "the old program exits")
+    assert message in Path(member.log).read_text(), f"{member.name} did not log: {message}"
+
+
+def switch(run, member, programs):
+    run.history.note(f"{member.name} restarts with {programs}")
+    assert member.stop() == 0, f"{member.name} ended with an error"
+    member.programs = programs
+    member.start()
+    settle(run)
+
+
+def reinstall(run, member, programs):
+    member.kill()
+    member.lose_directory()
+    member.programs = programs
+    member.come_back()
+    settle(run)
+
+
+def settle(run):
+    """Let the load run on this mix of releases, and compare the stores."""
+    run.cluster.wait_until_healthy()
+    time.sleep(1)
+    hashes = set(run.cluster.store_hashes())
+    assert len(hashes) == 1, f"the members have different stores: {hashes}"
+
+
+def expect_refusal(run, member):
+    refused = etcdctl(run, "cluster-version", "raise")
+    assert f"{member.name} supports only cluster version 1" in refused.stderr, refused
+
+
+def etcdctl(run, *arguments):
+    address = f"127.0.0.1:{run.cluster.members[0].client_port}"
+    command = [f"{run.programs}/etcdctl", "--no-sync", "-C", address, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)

@@ -21,6 +21,9 @@ use crate::wal::Note;
 /// longer than an election takes.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The longest time between two such requests otherwise, which bounds how long clients are sent to a dead leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A standby.
 pub struct Standby {
     /// None once it was admitted to the cluster.
@@ -126,24 +129,27 @@ impl Standby {
                 .map(|error| error.to_string());
             self.leader.send_replace(standby.members.leader().cloned());
             let interval = standby.members.settings.sync_interval();
-            let rest = *until_attempt.get_or_insert(interval);
+            let mut rest = *until_attempt.get_or_insert(interval);
             if rest.is_zero() && reason.is_none() && standby.members.has_free_seat() {
                 match try_to_join(*standby).await? {
                     Attempt::Admitted(member) => return Ok(*member),
                     Attempt::Failed(back, why) => {
                         standby = back;
                         reason = Some(why);
+                        rest = interval;
                     }
                 }
             }
             // Log a reason once, not after each attempt.
             let reason = reason.unwrap_or_default();
             if reason != last_reason && !reason.is_empty() {
-                warn!(reason, "no seat in the cluster");
+                warn!(reason, "standby cannot reach or join the cluster");
             }
-            last_reason = reason;
+            if !reason.is_empty() || rest.is_zero() {
+                last_reason = reason;
+            }
             let pause = match standby.members.leader() {
-                Some(_) => interval,
+                Some(_) => interval.min(POLL_INTERVAL),
                 None => interval.min(LEADERLESS_INTERVAL),
             };
             until_attempt = Some(rest.saturating_sub(pause));
@@ -163,7 +169,12 @@ impl Standby {
 /// Request the current member list, and keep it in the data directory.
 async fn sync(standby: &mut PreparedStandby) -> Result<(), SyncError> {
     let cluster = standby.members.cluster;
-    let contacts = contacts(standby);
+    // The members may have switched to or from TLS along with this host since their URLs were recorded.
+    let tls = standby.spec.peer_url.starts_with("https://");
+    let recorded = contacts(standby);
+    let own_scheme = recorded.iter().map(|address| address.clone().with_tls(tls));
+    let both: Vec<Address> = own_scheme.chain(recorded.iter().cloned()).collect();
+    let contacts = standby.spec.list_others([], &both);
     match find_member_list(&standby.contacts.access.pages, &contacts, cluster).await {
         Ok(list) => save(standby, list),
         Err(error) => {

@@ -1,30 +1,20 @@
 //! Founding a cluster: its first member, its settings, and a snapshot that holds both.
-//!
-//! Hosts that all have the same `-peers` and `-cluster-size` form a cluster: the first of the list founds it, and the
-//! others join. It founds only while every other host of the list waits for a cluster too: a first host that lost its data
-//! must join again, and not found a second cluster while the others are stopped or cannot be reached.
 
-use std::time::Duration;
-
-use tokio::time::sleep;
 use tracing::info;
 
-use super::join::{JoinAttempt, try_to_join};
+use super::join::join_or_stand_by;
 use super::local::{
     Contacts, PreparedMember, RecoveredState, Started, get_or_create_id, history_limits, identify,
     open_log, single_voter,
 };
+use super::survey::{Survey, Verdict};
 use crate::cluster::{Address, ClusterId, Member, MemberSpec, Settings};
 use crate::config::Config;
 use crate::consensus;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
 use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
-use crate::transport::{Local, Purpose, dial};
 use crate::wal::{DataDir, Founding, SnapshotMeta, random_number, write_snapshot};
-
-/// Time between two rounds.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// How a cluster is founded, and its first settings.
 pub(super) struct Foundation {
@@ -117,16 +107,16 @@ fn create_store(
     Ok(store)
 }
 
-/// Whether this member is the one that founds the cluster: the first address of the list, in the order of their texts.
-pub(super) fn is_founder(config: &Config, spec: &MemberSpec) -> bool {
+/// Returns the address that founds the cluster of a static list: the first in the order of their texts.
+pub(super) fn founder_of_list(config: &Config) -> Option<&Address> {
     let first = config
         .peers
         .iter()
         .min_by_key(|address| address.to_string());
-    config.cluster_size.is_some() && first.is_some_and(|first| spec.is_at(first))
+    config.cluster_size.and(first)
 }
 
-/// Join the cluster of the other hosts, or found one if they have none.
+/// Joins the cluster of a static list, or founds it. Waits for the other hosts without a time limit.
 ///
 /// # Errors
 ///
@@ -135,37 +125,23 @@ pub(super) async fn found_or_join(
     config: &Config,
     mut directory: DataDir,
     spec: MemberSpec,
-    contacts: Contacts,
+    mut contacts: Contacts,
 ) -> Result<Started, Failure> {
     let limits = history_limits(config);
-    let mut reported = Vec::new();
-    loop {
-        let attempt = try_to_join(
-            directory,
-            spec.clone(),
-            contacts.clone(),
-            RetryPolicy::ONCE,
-            limits,
-        );
-        directory = match attempt.await? {
-            JoinAttempt::Started(started) => return Ok(started),
-            JoinAttempt::Failed(_, failure) if failure.refusal().is_some() => {
-                return Err(failure.to_string().into());
-            }
-            JoinAttempt::Failed(directory, _) => *directory,
-        };
-        let local = contacts.access.identify(&directory, &spec)?;
-        let missing = list_missing(&local, &contacts.peers).await;
-        if missing.is_empty() {
-            break;
-        }
-        if missing != reported {
-            info!(waiting_for = %missing.join(","), "waiting for the other hosts before the cluster is founded");
-            reported = missing;
-        }
-        sleep(PAUSE).await;
+    get_or_create_id(&mut directory, &spec.name, Founding::Peers)?;
+    let survey = Survey {
+        config,
+        access: &contacts.access,
+        spec: &spec,
+        required: &contacts.peers,
+        founder: founder_of_list(config),
+    };
+    if let Verdict::Join(peers) = survey.run(&directory).await? {
+        contacts.peers = peers;
+        let retry = RetryPolicy::FOREVER;
+        return join_or_stand_by(directory, spec, contacts, retry, limits).await;
     }
-    info!(name = %spec.name, "first of -peers, and no other has a cluster");
+    info!(name = %spec.name, "no listed host has a cluster, and this one has the lowest address: founding it");
     // The founder gets an id of its own: this one may have been shown to another cluster.
     directory.retire_member()?;
     let settings = config
@@ -177,17 +153,4 @@ pub(super) async fn found_or_join(
     };
     let member = found_cluster(directory, spec, foundation, limits)?;
     Ok(Started::Member(Box::new(member)))
-}
-
-/// The hosts that are not known to wait for a cluster: only a host that joins one answers without having one. A refused
-/// connection proves nothing, since a member that is stopped refuses too.
-async fn list_missing(local: &Local, peers: &[Address]) -> Vec<String> {
-    let mut missing = Vec::new();
-    for peer in peers {
-        match dial(local, None, peer, Purpose::AddressCheck).await {
-            Ok(link) if link.listener.cluster.is_none() => {}
-            Ok(_) | Err(_) => missing.push(peer.to_string()),
-        }
-    }
-    missing
 }

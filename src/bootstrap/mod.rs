@@ -2,6 +2,7 @@
 //!
 //! - [`plan`]: what to do, decided from what the data directory holds. Pure.
 //! - [`local`]: the data directory, and the member or the standby that it becomes.
+//! - `survey`: the rule for founding a cluster.
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
 //! - `join`: one more member of a cluster, or a standby.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
@@ -15,6 +16,7 @@ mod heal;
 mod join;
 pub mod local;
 pub mod plan;
+mod survey;
 
 mod discovery {
     pub(super) mod search;
@@ -23,13 +25,15 @@ mod discovery {
 
 use std::path::Path;
 
+use futures_util::future::join_all;
 use tracing::info;
 
-use crate::cluster::{Address, MemberSpec, peer_address};
+use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
 use crate::config::Config;
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
+use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
 use crate::wal::{DataDir, Founding, Identity, Note};
 use discovery::search::Search;
@@ -38,13 +42,14 @@ use found::{Foundation, found_cluster};
 use heal::START_TIMEOUT;
 use join::join_or_stand_by;
 use local::{LogCondition, RecoveredState, describe, read_standby_file, recover};
-use plan::{DataDirAction, LocalState, Start, StartInputs, plan_start};
+use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
 pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started, history_limits};
+pub(crate) use survey::{can_authenticate, listen_time};
 
 /// Open the data directory, plan the start, and carry it out: found a cluster, join one, restart, or stand by. `urls`
 /// are the URLs of this member's client and peer port.
@@ -85,37 +90,24 @@ pub async fn start(
     };
     let local_state = describe(&directory, state.as_ref(), config.force)?;
     let name = choose_name(config, &directory, &local_state)?;
-    let has_other_name = |identity: &Identity| identity.name != name;
-    let is_renamed = directory.identity().is_some_and(has_other_name);
-    let own = peer_address(&peer_url)
-        .map_err(|error| Failure::Other(format!("the peer URL {peer_url} {error}")))?;
     let spec = spec_of(name);
     if force_new_cluster || !config.force && is_unfinished(&directory, state.as_ref()) {
         let member = force_new_cluster::force_new_cluster(directory, state, spec, limits)?;
         return started_by_force(member);
     }
-    if local_state == LocalState::Empty {
-        systemd::check_environment()?;
-        check_spelling(config)?;
-    }
-    let peers = list_peers(config, &directory, &local_state)?;
-    let inputs = StartInputs {
-        own: &own,
-        has_token: tokens.is_some(),
-        peers: &peers,
-        force: config.force,
-        is_renamed,
+    let mut executor = Executor {
+        config,
+        access,
+        tokens,
+        is_called: false,
     };
-    let plan = plan_start(&local_state, &inputs)?;
+    let plan = executor
+        .plan(&directory, &local_state, state.as_ref(), &spec)
+        .await?;
     let (mut directory, state) = prepare(plan.data_dir, directory, state, &config.data_dir)?;
     if state.is_none() && is_stale_identity(directory.identity(), &plan.start, &spec.name) {
         directory = recreate(directory, &config.data_dir)?;
     }
-    let executor = Executor {
-        config,
-        access,
-        tokens,
-    };
     let disk = directory.disk();
     let started = executor.run(plan.start, directory, state, spec).await?;
     if config.force {
@@ -199,20 +191,112 @@ fn list_peers(
 /// Check that no option is misspelled: a member without data might found a cluster of its own.
 fn check_spelling(config: &Config) -> Result<(), Failure> {
     let advice = "correct or remove it; a first start would otherwise found the wrong cluster";
-    match config.misspelled.first() {
+    match config
+        .misspelled
+        .iter()
+        .find(|warning| !survey::is_about_state(warning))
+    {
         Some(misspelled) => Err(Failure::Options(format!("{misspelled} ({advice})"))),
         None => Ok(()),
     }
 }
 
-/// Carries out a planned start.
+/// The context in which a start is planned and carried out.
 struct Executor<'a> {
     config: &'a Config,
     access: &'a PeerAccess,
     tokens: Option<&'a TokenDirectory>,
+    /// Whether the only known peer is one that dialled this host.
+    is_called: bool,
 }
 
 impl Executor<'_> {
+    /// Plans the start from the directory, the options and the responses of other hosts. Changes no data.
+    async fn plan(
+        &mut self,
+        directory: &DataDir,
+        local_state: &LocalState,
+        state: Option<&RecoveredState>,
+        spec: &MemberSpec,
+    ) -> Result<Plan, Failure> {
+        let config = self.config;
+        let cluster = directory.identity().and_then(|identity| identity.cluster);
+        let mut peers = list_peers(config, directory, local_state)?;
+        if *local_state == LocalState::Empty {
+            systemd::check_environment()?;
+        }
+        if *local_state == LocalState::Empty || local_state.is_untouched() || config.force {
+            check_spelling(config)?;
+            if peers.is_empty() && self.tokens.is_none() {
+                peers.extend(survey::listen_for_members(config, self.access, cluster).await?);
+                self.is_called = !peers.is_empty();
+            }
+        }
+        let own = peer_address(&spec.peer_url)
+            .map_err(|error| format!("the peer URL {} {error}", spec.peer_url))?;
+        let inputs = StartInputs {
+            own: &own,
+            has_token: self.tokens.is_some(),
+            peers: &peers,
+            force: config.force,
+            is_renamed: directory
+                .identity()
+                .is_some_and(|identity| identity.name != spec.name),
+        };
+        let others = spec.list_others([], &peers);
+        let plan = match plan_start(local_state, &inputs) {
+            Err(PlanError::WouldLoseKeys { .. })
+                if self.has_founded_list(spec, state)
+                    && self
+                        .find_clusters(spec, &others)
+                        .await?
+                        .iter()
+                        .all(|it| Some(*it) == cluster) =>
+            {
+                Plan {
+                    data_dir: DataDirAction::Keep,
+                    start: Start::Restart,
+                }
+            }
+            plan => plan?,
+        };
+        // In its own cluster, the key of the old member is the proof.
+        if let Some(cluster) = cluster.filter(|_| config.force || self.is_called)
+            && !self.find_clusters(spec, &others).await?.contains(&cluster)
+            && let DryRun::Refused(failure) = dry_run_join(self.access, spec, &others).await?
+        {
+            return Err(Failure::Options(format!(
+                "{failure}. The data of this host is unchanged"
+            )));
+        }
+        Ok(plan)
+    }
+
+    /// Returns whether the stored member is the founder of the static list, at its listed address.
+    fn has_founded_list(&self, spec: &MemberSpec, state: Option<&RecoveredState>) -> bool {
+        let first = found::founder_of_list(self.config).filter(|first| spec.is_at(first));
+        first.zip(state).is_some_and(|(first, state)| {
+            let mut members = state.store.members().cloned();
+            members.any(|member| MemberSpec::from(member).is_at(first))
+        })
+    }
+
+    /// Returns the clusters that respond at `addresses`.
+    async fn find_clusters(
+        &self,
+        spec: &MemberSpec,
+        addresses: &[Address],
+    ) -> Result<Vec<ClusterId>, Failure> {
+        let local = throwaway_identity(self.access, spec)?;
+        let mut clusters = Vec::new();
+        for state in join_all(addresses.iter().map(|address| probe(&local, address))).await {
+            if let PeerState::Member(cluster) = state {
+                clusters.push(cluster);
+            }
+        }
+        Ok(clusters)
+    }
+
     async fn run(
         self,
         start: Start,
@@ -248,18 +332,23 @@ impl Executor<'_> {
                 };
                 search.run(directory).await
             }
-            (Start::Join(peers), _) if found::is_founder(config, &spec) => {
+            (Start::Join(peers), _) if self.is_called => {
+                let retry = RetryPolicy::FOREVER;
+                let joined =
+                    join_or_stand_by(directory, spec, contacts(peers), retry, limits).await;
+                // Without an automatic restart, which might come while the cluster is down.
+                joined.map_err(|failure| {
+                    Failure::Options(format!(
+                        "{failure}. To found another cluster instead, start once with -force"
+                    ))
+                })
+            }
+            (Start::Join(peers), _) if config.cluster_size.is_some() => {
                 found::found_or_join(config, directory, spec, contacts(peers)).await
             }
             (Start::Join(peers), _) => {
-                // The first host of a common list may wait for others.
-                let is_gathering = config.cluster_size.is_some();
                 let retry = RetryPolicy {
-                    attempts: if is_gathering {
-                        0
-                    } else {
-                        config.retry_attempts_max
-                    },
+                    attempts: config.retry_attempts_max,
                     interval: config.retry_interval,
                 };
                 join_or_stand_by(directory, spec, contacts(peers), retry, limits).await

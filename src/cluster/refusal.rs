@@ -193,7 +193,8 @@ impl fmt::Display for Refusal {
                 holder,
             } => write!(
                 f,
-                "{name} cannot use the peer address {peer_url}: it belongs to the member {holder}"
+                "{name} cannot use the peer address {peer_url}: it belongs to the member {holder} (if this host replaces \
+                 it, run etcdctl member remove {holder} on another member, or start with -name {holder})"
             ),
             Self::ForeignCluster { ours, theirs } => write!(
                 f,

@@ -39,7 +39,7 @@ impl PeerAccess {
     }
 
     /// The secrets that this host can show.
-    pub(super) fn known_secrets(&self) -> Vec<Secret> {
+    pub(crate) fn known_secrets(&self) -> Vec<Secret> {
         let secrets = self.secrets.current().into_iter();
         secrets.chain(self.token.clone()).collect()
     }

@@ -29,6 +29,11 @@ pub(super) struct Conditions<'a> {
 }
 
 impl AdmissionPolicy {
+    /// Returns whether a secret, a token or certificate names are configured as proofs.
+    pub(super) fn has_proofs(&self) -> bool {
+        !self.secrets.current().is_empty() || self.token.is_some() || !self.allowed_names.is_empty()
+    }
+
     /// Check the proofs of the host that asks to join as `member`. Returns the secret that both have, if a secret is the
     /// proof.
     ///
@@ -76,7 +81,7 @@ impl AdmissionPolicy {
     }
 }
 
-fn is_loopback(url: &str) -> bool {
+pub(super) fn is_loopback(url: &str) -> bool {
     peer_address(url).is_ok_and(|address: Address| address.is_loopback())
 }
 

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::admin::Administration;
-use super::admission_policy::{AdmissionPolicy, Conditions};
+use super::admission_policy::{AdmissionPolicy, Conditions, is_loopback};
 use super::api;
 use super::join::Membership;
 use super::requests::{AdminRequest, NO_PROOF, decode_join, encode_answer, member_at};
+use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Transcript};
-use crate::cluster::{Member, Refusal};
+use crate::cluster::{Address, JoinAnswer, Member, Refusal, RefusalKind};
 use crate::host::log_limit::{LogLimit, network};
 use crate::transport::{Answer, Local, Purpose, Request};
 
@@ -24,6 +25,8 @@ pub struct Answers {
     membership: Membership,
     administration: Administration,
     policy: Arc<AdmissionPolicy>,
+    /// The addresses of a static member list; empty without one.
+    listed: Arc<[Address]>,
     log_limit: Arc<LogLimit<IpAddr>>,
 }
 
@@ -40,8 +43,15 @@ impl Answers {
             membership,
             administration,
             policy: Arc::new(policy),
+            listed: Arc::default(),
             log_limit: Arc::default(),
         }
+    }
+
+    /// Also admits the hosts at these addresses, while no other proof is configured and access control is off.
+    pub(crate) fn with_static_list(mut self, listed: &[Address]) -> Self {
+        self.listed = listed.into();
+        self
     }
 
     /// The function for the listener.
@@ -91,6 +101,13 @@ impl Answers {
                 .check(&request, &member, &proofs.secrets, &transcript, &conditions);
         let checked = match checked {
             Err(_) if self.membership.is_authorized(&member, succession) => Ok(None),
+            Err(Refusal::Unproved { has_secret: false })
+                if !self.policy.has_proofs() && !conditions.has_access_control =>
+            {
+                dial_back(&self.local, &self.listed, &member)
+                    .await
+                    .map(|()| None)
+            }
             checked => checked,
         };
         let secret = match checked {
@@ -107,7 +124,7 @@ impl Answers {
             }
         };
         let (name, id) = (member.name.clone(), member.id);
-        let answer = self.membership.join(member).await;
+        let answer = self.admit(&request, member).await;
         match &answer {
             Ok(_) => info!(name, %id, "member admitted"),
             Err(refusal) => info!(name, %id, reason = %refusal, "request to join refused"),
@@ -115,6 +132,21 @@ impl Answers {
         let proof = secret.map(|secret| secret.prove(Prover::Member, &transcript));
         let json = answer.map(|answer| api::encode_join_answer(&answer));
         encode_answer(json, &proof.unwrap_or(NO_PROOF))
+    }
+
+    /// Admits a host that has proved that it may join, unless it could not dial this member afterwards.
+    async fn admit(&self, request: &Request, member: Member) -> Result<JoinAnswer, Refusal> {
+        let Local { name, peer_url, .. } = &*self.local;
+        if is_loopback(peer_url) && !request.is_loopback && !is_loopback(&member.peer_url) {
+            return Err(Refusal::Reported {
+                kind: RefusalKind::Conflict,
+                message: format!(
+                    "{name} advertises the loopback address {peer_url}, which other hosts cannot reach: restart {name} \
+                     with -peer-addr set to an address of its host"
+                ),
+            });
+        }
+        self.membership.join(member).await
     }
 
     /// Answer an administrative request of another member.

@@ -49,6 +49,12 @@ impl RetryPolicy {
         attempts: 1,
         interval: Duration::ZERO,
     };
+
+    /// A round each second without a limit, for a cluster that is known to exist.
+    pub(crate) const FOREVER: Self = Self {
+        attempts: 0,
+        interval: Duration::from_secs(1),
+    };
 }
 
 /// Why a member could not join.
@@ -188,6 +194,16 @@ pub async fn join(
 ) -> Result<JoinAnswer, JoinFailure> {
     // The leader checks that this host answers at its address.
     access.port.join_as(applicant.local.clone());
+    request_admission(access, peers, applicant, retry).await
+}
+
+/// Sends the requests of [`join`] without serving the applicant's identity at the peer port.
+pub(super) async fn request_admission(
+    access: &PeerAccess,
+    peers: &[Address],
+    applicant: &Applicant,
+    retry: RetryPolicy,
+) -> Result<JoinAnswer, JoinFailure> {
     let mut round: u32 = 0;
     loop {
         let answers = staggered_race(peers, |peer| {

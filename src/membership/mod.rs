@@ -7,6 +7,7 @@
 //! - [`join`]: the server side of joining.
 //! - [`admin`]: removing members and changing the settings.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
+//! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof.
 //! - [`status`]: the status of one member, and how another member requests it.
 
 pub mod access;
@@ -17,8 +18,10 @@ pub mod api;
 pub mod client;
 pub mod join;
 pub mod members_file;
+pub(crate) mod probe;
 pub mod requests;
 pub mod secrets;
+mod static_list;
 pub mod status;
 mod version;
 

@@ -29,6 +29,9 @@ impl Embedded {
     pub(crate) async fn start(config: &Config) -> Result<Self, Failure> {
         let thread = RuntimeThread::start("peers")
             .map_err(|error| format!("cannot start a thread: {error}"))?;
+        // It has no peer port at which to listen for other members.
+        let config = &mut config.clone();
+        config.peer.advertised.port = 0;
         let urls = (URLS.0.to_owned(), URLS.1.to_owned());
         let access = PeerAccess::without_files()
             .map_err(|error| Failure::Other(format!("TLS between members: {error}")))?;

@@ -12,6 +12,7 @@ use tracing::{error, warn};
 use super::damage::watch_for_damage;
 use super::disk_watch;
 use super::moved_members::Search;
+use super::other_clusters::OtherClusters;
 use crate::bootstrap::{PreparedMember, history_limits};
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
 use crate::config::{Config, Console};
@@ -51,6 +52,8 @@ pub(super) struct Member {
     _tasks: JoinSet<()>,
     /// Ends with the damage for which the member is to be replaced.
     damaged: JoinSet<String>,
+    /// Ends if the member must stop in favour of another cluster.
+    superseded: JoinSet<Failure>,
     /// Announces this member's addresses to the cluster; none once it has ended.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
@@ -117,6 +120,9 @@ impl Member {
             administration.clone(),
             policy,
         );
+        let answers = answers.with_static_list(config.cluster_size.map_or(&[], |_| &config.peers));
+        let superseded =
+            OtherClusters::start(config, access, &handle, &known, &directory, &member)?;
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
@@ -142,6 +148,7 @@ impl Member {
             membership,
             _tasks: tasks,
             damaged,
+            superseded,
             announcing: Some(announcing),
             stop,
             directory,
@@ -204,6 +211,7 @@ impl Member {
                     return Ok(MemberEvent::Ready);
                 }
                 Some(Ok(damage)) = self.damaged.join_next() => return Ok(MemberEvent::Damaged(damage)),
+                Some(Ok(failure)) = self.superseded.join_next() => return Err(failure),
                 announced = announced => {
                     self.announcing = None;
                     announced.map_err(|refusal| refusal.to_string())?;

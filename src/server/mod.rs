@@ -11,6 +11,7 @@ mod embedded;
 mod member;
 mod monitoring;
 mod moved_members;
+mod other_clusters;
 mod ports;
 pub mod standby;
 mod tls;
@@ -345,8 +346,8 @@ impl Server {
 
     /// Have the ports redirect to the leader.
     fn show_standby(&mut self, standby: &Standby) -> Result<(), Failure> {
-        self.peer.show(standby.peer_endpoint())?;
         self.client.show(standby.client_endpoint())?;
+        self.peer.show(standby.peer_endpoint())?;
         monitoring::show(&mut self.monitoring, standby.monitoring_endpoint())?;
         self.condition
             .send_replace(Condition::Standby(standby.leader()));

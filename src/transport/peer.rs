@@ -24,9 +24,6 @@ use crate::host::log_limit::RepeatFilter;
 /// heartbeat interval, so that a restarted peer misses few heartbeats.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// The longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-
 /// A connection that lasted this long resets the pause.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
@@ -41,6 +38,11 @@ const PING_EARLY: Duration = Duration::from_millis(200);
 
 /// The timeout for the answer to a ping. A host that lost power does not close its connections.
 const PONG_WAIT: Duration = Duration::from_secs(3);
+
+/// Returns the longest pause between two attempts to reach a peer. A host listens for longer before it founds a cluster.
+pub(crate) fn redial_interval(address: &Address) -> Duration {
+    Duration::from_millis(if address.is_loopback() { 100 } else { 500 })
+}
 
 /// The name, the address and the key of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +133,7 @@ impl Peer {
                 pause = PAUSE_MIN;
             }
             tokio::select! {
-                () = sleep(pause) => pause = PAUSE_MAX.min(pause * 2),
+                () = sleep(pause) => pause = redial_interval(&self.target.borrow().address).min(pause * 2),
                 moved = self.target.changed() => match moved {
                     Ok(()) => pause = PAUSE_MIN,
                     Err(_) => return,

@@ -1,6 +1,7 @@
 //! The peer port as far as the peer protocol is concerned: whom it is answered by changes when a host joins a cluster,
 //! becomes a standby, or leaves.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
@@ -10,13 +11,41 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::caller::{Caller, HELLO_TIMEOUT, NoCaller};
+use super::hello::Hello;
 use super::listener::Listener;
 use super::refusal::Refusal;
 use super::unproved::Ticket;
 use super::{Local, Purpose};
-use crate::cluster::Member;
+use crate::cluster::{Address, ClusterId, Member, peer_address};
 use crate::host::log_limit::{LogLimit, network};
 use crate::net::links::{Incoming, LinkTls};
+
+/// A caller that claims to be a member of a cluster to which this host does not belong. The claim is not verified.
+#[derive(Clone, Debug)]
+pub(crate) struct ForeignMember {
+    pub(crate) cluster: ClusterId,
+    pub(crate) address: Address,
+}
+
+impl ForeignMember {
+    fn from_caller(caller: &Caller) -> Option<Self> {
+        let Hello {
+            identity, purpose, ..
+        } = &caller.hello;
+        let address = peer_address(&identity.peer_url).ok()?;
+        // A remote host must not direct this one to its own loopback, where fewer proofs are needed.
+        let is_plausible =
+            *purpose != Purpose::Join && (caller.is_loopback || !address.is_loopback());
+        let cluster = identity.cluster.filter(|_| is_plausible)?;
+        Some(Self { cluster, address })
+    }
+}
+
+impl fmt::Display for ForeignMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cluster {} at {}", self.cluster, self.address)
+    }
+}
 
 /// The peer port of this host, for links.
 pub struct PeerPort {
@@ -24,6 +53,7 @@ pub struct PeerPort {
     answering: RwLock<Answering>,
     /// Notified when the host begins to join a cluster: then its port must be open.
     joining: Notify,
+    foreign: watch::Sender<Option<ForeignMember>>,
     log_limit: LogLimit<IpAddr>,
 }
 
@@ -55,6 +85,7 @@ impl PeerPort {
                 joining: None,
             }),
             joining: Notify::new(),
+            foreign: watch::Sender::new(None),
             log_limit: LogLimit::new(),
         })
     }
@@ -67,7 +98,17 @@ impl PeerPort {
     /// From now on show the identity `local` to those that check an address.
     pub fn join_as(&self, local: Local) {
         self.change(|answering| answering.joining = Some(Arc::new(local)));
+        self.open();
+    }
+
+    /// Asks the server to open the port before this host is a member.
+    pub(crate) fn open(&self) {
         self.joining.notify_one();
+    }
+
+    /// Subscribes to the latest caller from another cluster.
+    pub(crate) fn foreign_members(&self) -> watch::Receiver<Option<ForeignMember>> {
+        self.foreign.subscribe()
     }
 
     /// Wait until the host begins to join a cluster.
@@ -77,7 +118,12 @@ impl PeerPort {
 
     /// From now on refer callers to the leader.
     pub fn stand_by(&self, leader: watch::Receiver<Option<Member>>) {
-        self.change(|answering| answering.role = Role::Standby(leader));
+        self.change(|answering| {
+            *answering = Answering {
+                role: Role::Standby(leader),
+                joining: None,
+            };
+        });
     }
 
     /// From now on pass links to the listener of a member.
@@ -118,6 +164,8 @@ impl PeerPort {
             let (name, id) = (caller.hello.identity.name.clone(), caller.hello.identity.id);
             let answering = port.answering.read();
             let answering = answering.unwrap_or_else(PoisonError::into_inner).clone();
+            let foreign = ForeignMember::from_caller(&caller);
+            let is_starting = matches!(answering.role, Role::Starting);
             let answered = match answering {
                 Answering {
                     joining: Some(joining),
@@ -144,6 +192,11 @@ impl PeerPort {
                     ..
                 } => refuse(caller, Refusal::Starting).await,
             };
+            if foreign.is_some()
+                && (is_starting || matches!(answered, Err(Refusal::Cluster { .. })))
+            {
+                port.foreign.send_replace(foreign);
+            }
             if let Err(reason) = answered
                 && let Some(suppressed) = port.log_limit.allow(network(source.ip()), Instant::now())
             {

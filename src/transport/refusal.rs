@@ -191,7 +191,7 @@ impl fmt::Display for Refusal {
             }
             Self::SnapshotBusy => f.write_str("another snapshot is being received"),
             Self::Standby(_) => f.write_str("this host is a standby"),
-            Self::Starting => f.write_str("this host is not a member yet"),
+            Self::Starting => f.write_str("it is still starting, and not a member yet"),
         }
     }
 }

@@ -280,7 +280,7 @@ fn a_crash_between_the_steps_is_recovered() {
 }
 
 /// The requests of a start and of a restart are those of etcd 0.4, except that the entry of another member is not
-/// replaced.
+/// replaced, and that the founder lists the registrations.
 #[test]
 fn a_start_and_a_restart_send_the_requests_of_0_4() {
     let mock = forgetful(&Arc::new(AtomicBool::new(false)));
@@ -297,17 +297,18 @@ fn a_start_and_a_restart_send_the_requests_of_0_4() {
     assert_eq!(asked[1].line, "PUT /t/_state?prevExist=false");
     assert!(asked[1].body.starts_with("value=started"), "{:?}", asked[1]);
     assert_eq!(asked[2].line, "GET /t/_config/size");
-    assert_eq!(asked.len(), 3, "{asked:?}");
+    assert!(asked[3].line.starts_with("GET /t?"), "{asked:?}");
+    assert_eq!(asked.len(), 4, "{asked:?}");
 
     cluster.members[0].kill();
     cluster.members[0].start();
     cluster.wait_until_formed();
-    cluster.wait_for(0, |_| mock.asked().len() == 6);
+    cluster.wait_for(0, |_| mock.asked().len() == 7);
     let asked = mock.asked();
-    assert_eq!(asked[3], register);
-    assert_eq!(asked[4].line, "PUT /t/_state?prevExist=false");
+    assert_eq!(asked[4], register);
+    assert_eq!(asked[5].line, "PUT /t/_state?prevExist=false");
     assert_eq!(
-        asked[5].line,
+        asked[6].line,
         "GET /t?consistent=true&recursive=true&sorted=false"
     );
 }

@@ -12,6 +12,7 @@ use super::token::{Backoff, Claim, STARTING_MAX, TokenDirectory, TokenError};
 use crate::bootstrap::found::{Foundation, found_cluster};
 use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
 use crate::bootstrap::local::{Contacts, Started, get_or_create_id, history_limits, keep_token};
+use crate::bootstrap::survey::{Survey, Verdict};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
 use crate::config::Config;
 use crate::host::Failure;
@@ -35,7 +36,7 @@ pub(in crate::bootstrap) struct Search<'a> {
 enum Registered {
     /// It succeeded; the peer URL that was registered under its name before.
     Yes(Option<String>),
-    /// The service is unavailable, but there are peers to ask instead.
+    /// The token cannot be used, but there are peers to ask instead.
     No,
 }
 
@@ -56,13 +57,28 @@ impl Search<'_> {
         let Registered::Yes(before) = self.register().await? else {
             return self.join_peers(directory).await;
         };
+        let mut known = self.config.peers.clone();
         if self.is_first(id, is_new).await? {
-            return self.found(directory).await;
+            let size = self.read_size().await?;
+            // The service may have lost `_state` while the cluster runs.
+            let (registered, _) = self.find_peers(None).await?;
+            let survey = Survey {
+                config: self.config,
+                access: &self.access,
+                spec: &self.spec,
+                required: &registered,
+                founder: None,
+            };
+            match survey.run(&directory).await? {
+                Verdict::Found => return self.found(directory, size),
+                Verdict::Join(peers) => known = peers,
+            }
         }
-        self.join(directory, before).await
+        self.join(directory, before, &known).await
     }
 
     async fn register(&self) -> Result<Registered, Failure> {
+        let has_peers = self.config.peers.iter().any(|peer| !self.spec.is_at(peer));
         let mut backoff = Backoff::default();
         loop {
             match self.tokens.register(&self.spec).await {
@@ -70,9 +86,9 @@ impl Search<'_> {
                     info!(url = %self.tokens.url(), "registered with the discovery service");
                     return Ok(Registered::Yes(before));
                 }
-                Err(error) if error.is_temporary() && !self.config.peers.is_empty() => {
+                Err(error) if has_peers && !matches!(error, TokenError::NameTaken(..)) => {
                     let url = self.tokens.url();
-                    warn!(%url, %error, "discovery service unavailable, joining by -peers");
+                    warn!(%url, %error, "discovery failed, joining by -peers");
                     return Ok(Registered::No);
                 }
                 Err(error) => self.pause_or_fail(&mut backoff, error).await?,
@@ -104,20 +120,23 @@ impl Search<'_> {
         }
     }
 
-    async fn found(self, directory: DataDir) -> Result<Started, Failure> {
+    async fn read_size(&self) -> Result<Option<u64>, Failure> {
         let mut backoff = Backoff::default();
-        let size = loop {
+        loop {
             match self.tokens.read_size().await {
-                Ok(size) => break size,
+                Ok(size) => return Ok(size),
                 Err(error) if error.is_temporary() => {
                     self.pause_or_fail(&mut backoff, error).await?;
                 }
                 Err(error) => {
                     warn!(%error, "cluster size unknown");
-                    break None;
+                    return Ok(None);
                 }
             }
-        };
+        }
+    }
+
+    fn found(self, directory: DataDir, size: Option<u64>) -> Result<Started, Failure> {
         let settings = self.config.settings;
         let foundation = Foundation {
             founding: Founding::Discovery,
@@ -129,17 +148,19 @@ impl Search<'_> {
         Ok(Started::Member(Box::new(member)))
     }
 
-    /// Ask the members with the same token for a seat, until one of them admits this member.
+    /// Asks the `known` and the registered hosts, until one of them admits this member.
     async fn join(
         self,
         mut directory: DataDir,
         before: Option<String>,
+        known: &[Address],
     ) -> Result<Started, Failure> {
         let started = Instant::now();
         let mut pause = PAUSE_MIN;
         let mut last_reason = String::new();
         loop {
             let (peers, may_be_starting) = self.find_peers(before.as_deref()).await?;
+            let peers = self.spec.list_others([], &[known, &peers].concat());
             let (contacts, limits) = (self.contacts(peers), history_limits(self.config));
             let attempt = try_to_join(
                 directory,
@@ -236,11 +257,7 @@ impl Search<'_> {
     }
 
     async fn join_peers(self, directory: DataDir) -> Result<Started, Failure> {
-        let others = self.config.peers.iter();
-        let others = others
-            .filter(|peer| !self.spec.is_at(peer))
-            .cloned()
-            .collect();
+        let others = self.spec.list_others([], &self.config.peers);
         let retry = RetryPolicy {
             attempts: self.config.retry_attempts_max,
             interval: self.config.retry_interval,

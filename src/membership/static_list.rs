@@ -1,0 +1,51 @@
+//! The proof of a static member list: a listed address shows the joiner's key when it is dialled back.
+
+use std::net::IpAddr;
+
+use crate::cluster::{Address, Member, Refusal, peer_address};
+use crate::transport::{Local, Purpose, dial};
+
+/// Checks that `joiner` is the host at one of the `listed` addresses.
+///
+/// # Errors
+///
+/// [`Refusal::NotReached`] if it names a listed address and is not found there; otherwise [`Refusal::Unproved`].
+pub(super) async fn dial_back(
+    local: &Local,
+    listed: &[Address],
+    joiner: &Member,
+) -> Result<(), Refusal> {
+    let mut refusal = Refusal::Unproved { has_secret: false };
+    let Ok(claimed) = peer_address(&joiner.peer_url) else {
+        return Err(refusal);
+    };
+    let is_listed = listed.iter().any(|one| one.is_same_endpoint(&claimed));
+    let is_name = |address: &Address| address.host.parse::<IpAddr>().is_err();
+    // The list may have a host name where the host advertises an IP address, or the reverse.
+    let may_be_alias = |one: &Address| {
+        !is_listed && one.port == claimed.port && (is_name(one) || is_name(&claimed))
+    };
+    for address in listed {
+        if !address.is_same_endpoint(&claimed) && !may_be_alias(address) {
+            continue;
+        }
+        match dial(
+            local,
+            Some((joiner.id, joiner.key)),
+            address,
+            Purpose::AddressCheck,
+        )
+        .await
+        {
+            Ok(_) => return Ok(()),
+            Err(error) if is_listed => {
+                refusal = Refusal::NotReached {
+                    peer_url: joiner.peer_url.clone(),
+                    reason: error.to_string(),
+                };
+            }
+            Err(_) => {}
+        }
+    }
+    Err(refusal)
+}

@@ -1,10 +1,13 @@
 //! `etcdctl recover`: guides through the loss of a majority of members, on a host with systemd.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::process::{Command as Process, Stdio};
+use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
+use crate::client::{Client, Request};
 use crate::cluster::Address;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global, args};
@@ -16,10 +19,13 @@ Example, on the member that has the latest data:
 Then on each other host, with the peer address of that member:
   etcdctl recover --join 10.0.0.1:7001
 
-Each step is explained and asked for. Must be run as root.";
+Describes each step and asks for confirmation. Must be run as root.";
 
 /// The unit of the daemon.
 const UNIT: &str = "etcd.service";
+
+/// The client socket that the unit configures.
+const SOCKET: &str = "unix:///run/etcd/client.sock";
 
 /// The drop-in with which the daemon is started once. systemd keeps what it has read, so the file is removed before the
 /// daemon starts: no later start can repeat the recovery.
@@ -76,17 +82,28 @@ pub(crate) fn run(_: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let property = show("ExecStart")?;
     let command = parse_command(&property).ok_or_else(|| {
         Exit::usage(format!(
-            "this host has no {UNIT}; see \"Lost quorum\" in the documentation"
+            "this host has no {UNIT}; see \"A lost quorum\" in troubleshooting.md"
         ))
     })?;
+    join.as_ref().map(check_reachable).transpose()?;
     for step in list_steps(join.as_ref()) {
         output::print(&format!("{}\n", step.explanation))?;
         if !is_confirmed && !confirm()? {
-            return Err(Exit::usage("stopped; the steps before were carried out"));
+            return Err(Exit::usage(match step.action {
+                Action::Stop => "cancelled; nothing was changed",
+                Action::Start(_) => {
+                    "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)"
+                }
+            }));
         }
         match step.action {
             Action::Stop => systemctl(&["stop", UNIT])?,
-            Action::Start(arguments) => start_once(command, &arguments)?,
+            Action::Start(arguments) => start_once(command, &arguments).inspect_err(|_| {
+                stderr::line(format_args!(
+                    "{UNIT}: {}",
+                    show("StatusText").unwrap_or_default()
+                ));
+            })?,
         }
     }
     output::print(&format!(
@@ -115,24 +132,46 @@ fn list_steps(join: Option<&Address>) -> Vec<Step> {
             explanation: format!(
                 "Step 2: start etcd without the old data of this host, as a member of the cluster of {address}."
             ),
-            // The peers are asked only without a discovery token.
-            action: Action::Start(vec![
-                String::from("-force"),
-                String::from("-discovery="),
-                format!("-peers={address}"),
-            ]),
+            // The discovery token stays: it may be the proof. etcd checks the proof before it sets the data aside.
+            action: Action::Start(vec![String::from("-force"), format!("-peers={address}")]),
         },
     };
     vec![stop, start]
 }
 
-fn describe_next(join: Option<&Address>) -> &'static str {
-    match join {
-        None => {
-            "Next: run etcdctl recover --join ADDRESS on each other host, with the peer address of this member.\n"
-        }
-        Some(_) => "",
+/// Checks that something listens at `address`, so that a mistyped one costs no data.
+fn check_reachable(address: &Address) -> Result<(), Exit> {
+    let connect = |to| TcpStream::connect_timeout(&to, Duration::from_secs(5)).is_ok();
+    let resolved = (address.host.as_str(), address.port).to_socket_addrs();
+    if resolved.is_ok_and(|mut all| all.any(connect)) {
+        return Ok(());
     }
+    Err(Exit::usage(format!(
+        "--join: cannot connect to {address}; nothing was changed (expected the peer address of the recovered member)"
+    )))
+}
+
+fn describe_next(join: Option<&Address>) -> String {
+    if join.is_some() {
+        return String::new();
+    }
+    let address = read_peer_address().map_or("PEER_ADDRESS_OF_THIS_HOST".to_owned(), |own| {
+        own.to_string()
+    });
+    format!("Next: run etcdctl recover --join {address} on each other host.\n")
+}
+
+/// Asks the recovered member, which leads its new cluster, for its peer address.
+fn read_peer_address() -> Option<Address> {
+    let client = Client::new(vec![Address::parse_server(SOCKET, 0).ok()?]);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .ok()?;
+    let response = runtime
+        .block_on(client.send(&Request::page("/v2/leader")))
+        .ok()?;
+    Address::parse(std::str::from_utf8(&response.body).ok()?).ok()
 }
 
 /// Whether the status of the daemon names a leader.
@@ -228,7 +267,7 @@ mod tests {
         let address = Address::parse("10.0.0.1:7001").expect("an address");
         let steps = list_steps(Some(&address));
         assert_eq!(steps[0].action, Action::Stop);
-        let expected = ["-force", "-discovery=", "-peers=10.0.0.1:7001"].map(String::from);
+        let expected = ["-force", "-peers=10.0.0.1:7001"].map(String::from);
         assert_eq!(steps[1].action, Action::Start(expected.into()));
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::cloud_config::document::{Document, Unit, Variables};
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Report, quoted};
+use crate::cluster::peer_address;
 use crate::config::invalid_variables::find_invalid_variables;
 use crate::host::systemd::sandbox;
 
@@ -41,6 +42,39 @@ pub(super) fn environments(
     environments
 }
 
+/// Names the secret if the host joins by `peers` and no option proves that it may. Only a note: the image may have the file.
+fn note_missing_proof(document: &Document, report: &mut Report) {
+    let values = &document.etcd.values;
+    let is_set = |name: &&str| {
+        let variable = values.get(&format!("ETCD_{name}"));
+        variable.is_some_and(|one| !matches!(one.value.as_str(), "" | "false" | "off"))
+    };
+    let proofs = [
+        "CLUSTER_SIZE",
+        "DISCOVERY",
+        "PEER_SECRET_FILE",
+        "PEER_ALLOWED_NAMES",
+        "PEER_OPEN_JOIN",
+        "PROXY",
+    ];
+    let mut paths = document
+        .write_files
+        .iter()
+        .filter_map(|file| file.path.as_ref());
+    let is_remote = |peer| peer_address(peer).is_ok_and(|address| !address.is_loopback());
+    let peers = values
+        .get("ETCD_PEERS")
+        .filter(|peers| peers.value.split(',').any(is_remote));
+    if let Some(peers) = peers.or(values.get("ETCD_PEERS_FILE"))
+        && !proofs.iter().any(is_set)
+        && !paths.any(|path| path.value.ends_with("/etcd.peer-secret"))
+    {
+        let message = "joining by peers needs the same secret in /etc/credstore/etcd.peer-secret on all hosts (etcdctl \
+                       secret new makes one), or the same peers and cluster_size on all";
+        report.note(peers.position, message);
+    }
+}
+
 /// Reports the values that etcd does not start with, in the words of etcd. They are passed on as they are.
 fn check_etcd(document: &Document, report: &mut Report) {
     let etcd = &document.etcd;
@@ -50,6 +84,7 @@ fn check_etcd(document: &Document, report: &mut Report) {
             report.no_start(variable.position, error);
         }
     }
+    note_missing_proof(document, report);
     // Other variables may be empty, which is the same as unset. This one overrides that of the unit.
     if let Some(directory) = etcd.values.get("ETCD_DATA_DIR")
         && !directory.value.trim().starts_with('/')

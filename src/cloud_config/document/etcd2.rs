@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::variables::{Kind, Variables, value};
 use crate::cloud_config::node::Entry;
 use crate::cloud_config::report::{Position, Report, quoted};
+use crate::cluster::Settings;
 
 /// Options with the same meaning: (name, variable, type).
 const SAME: &[(&str, &str, Kind)] = &[
@@ -95,6 +96,7 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
     report_without_effect(&values, variables, report);
     set_addresses(&values, variables);
     set_peers(&values, variables, report);
+    set_state(&values, variables, report);
 }
 
 fn report_refused(values: &Values, report: &mut Report) {
@@ -119,7 +121,7 @@ fn report_refused(values: &Values, report: &mut Report) {
 }
 
 fn report_without_effect(values: &Values, variables: &mut Variables, report: &mut Report) {
-    for name in WITHOUT_EFFECT.iter().chain(&["initial_cluster_state"]) {
+    for name in WITHOUT_EFFECT {
         if let Some((_, position)) = values.get(*name) {
             report.note(*position, format!("{name} has no effect"));
         }
@@ -199,8 +201,34 @@ fn to_listen_address(url: &str) -> String {
     String::from(address.strip_prefix("https://").unwrap_or(&address))
 }
 
-/// Sets the peers: the other members of `initial-cluster`. Of a new cluster the member with the smallest name has none,
-/// and founds it.
+/// Passes `initial-cluster-state: existing` on where the peers do not express it: it forbids founding a cluster.
+fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
+    match values.get("initial_cluster_state") {
+        Some((state, position)) if state == "existing" => {
+            if variables.values.contains_key("ETCD_DISCOVERY") {
+                variables.set("ETCD_INITIAL_CLUSTER_STATE", Some(state.clone()), *position);
+            } else if variables.values.contains_key("ETCD_PEERS") {
+                let message = "unless the members have this host in their own initial-cluster, it needs their secret \
+                               to join: /etc/credstore/etcd.peer-secret on all hosts";
+                report.note(*position, message);
+            } else {
+                let message =
+                    "initial-cluster-state is existing, but initial-cluster names no other member";
+                report.error(*position, message);
+            }
+        }
+        Some((state, position)) if !matches!(state.as_str(), "new" | "") => {
+            let message = format!(
+                "initial-cluster-state is {}, expected new or existing",
+                quoted(state)
+            );
+            report.error(*position, message);
+        }
+        Some(_) | None => {}
+    }
+}
+
+/// Sets the static member list of `initial-cluster`.
 fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     let Some((text, position)) = values.get("initial_cluster") else {
         return;
@@ -218,9 +246,11 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
             let message = format!("initial-cluster has {}, expected NAME=URL", quoted(item));
             return report.error(*position, message);
         };
-        members
+        // Of several URLs, the one that the member advertises.
+        let address = members
             .entry(name.trim())
             .or_insert_with(|| to_address(url));
+        *address = choose(&format!("{address},{url}"), PEER_PORT);
     }
     let value = |name: &str| variables.values.get(name).map(|one| one.value.as_str());
     let by_address = || {
@@ -238,14 +268,24 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     let joins = values
         .get("initial_cluster_state")
         .is_some_and(|(state, _)| state == "existing");
-    let is_first = members.keys().next() == Some(&own.as_str());
-    if is_first && !joins {
-        let message =
-            format!("{own} has the smallest name in initial-cluster and founds the cluster");
-        return report.note(*position, message);
+    if members.len() == 1 {
+        return;
     }
-    let others = members.iter().filter(|(name, _)| **name != own);
-    let peers: Vec<&str> = others.map(|(_, address)| address.as_str()).collect();
+    if value("ETCD_PEER_ADDR").is_none() {
+        variables.set(
+            "ETCD_PEER_ADDR",
+            members.get(own.as_str()).cloned(),
+            *position,
+        );
+    }
+    // It becomes `activeSize`, and a cluster of etcd 2 may grow beyond its initial list.
+    let size = Settings::default().active_size().max(members.len() as u64);
+    variables.set("ETCD_CLUSTER_SIZE", Some(size.to_string()), *position);
+    if joins {
+        // A host that is not in its own list never founds.
+        members.remove(own.as_str());
+    }
+    let peers: Vec<String> = members.into_values().collect();
     variables.set("ETCD_PEERS", Some(peers.join(",")), *position);
 }
 
@@ -294,26 +334,31 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_name_founds_and_the_others_join() {
+    fn every_host_gets_the_whole_list() {
         let of = |name: &str, more: &str| {
             let lines = format!(
                 "    name: {name}\n    initial-cluster: b=http://10.0.0.2:2380,a=http://10.0.0.1:2380,c=http://10.0.0.3:2380\n{more}"
             );
             variables(&lines)
         };
-        assert_eq!(of("a", ""), ["NAME=a"]);
-        assert_eq!(of("b", ""), ["NAME=b", "PEERS=10.0.0.1:2380,10.0.0.3:2380"]);
-        let existing = "    initial-cluster-state: existing\n";
+        let all = "PEERS=10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380";
         assert_eq!(
-            of("a", existing),
-            ["NAME=a", "PEERS=10.0.0.2:2380,10.0.0.3:2380"]
+            of("a", ""),
+            ["CLUSTER_SIZE=9", "NAME=a", all, "PEER_ADDR=10.0.0.1:2380"]
         );
+        assert_eq!(of("b", "")[2], all);
+        let existing = "    initial-cluster-state: existing\n";
+        assert_eq!(of("a", existing)[2], "PEERS=10.0.0.2:2380,10.0.0.3:2380");
         // By its address, if the name is not given.
         let own = "    initial-advertise-peer-urls: http://10.0.0.3:2380\n    \
                    initial-cluster: a=http://10.0.0.1:2380,c=http://10.0.0.3:2380\n";
         assert_eq!(
             variables(own),
-            ["PEERS=10.0.0.1:2380", "PEER_ADDR=10.0.0.3:2380"]
+            [
+                "CLUSTER_SIZE=9",
+                "PEERS=10.0.0.1:2380,10.0.0.3:2380",
+                "PEER_ADDR=10.0.0.3:2380"
+            ]
         );
     }
 

@@ -1,8 +1,10 @@
 //! The credentials that systemd passes to a service (`LoadCredential=`): a configuration file, certificates and
 //! secrets. Their values are the paths of the files, so none of them is in a unit, a drop-in or a command line.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::env::Variables;
+use super::error::Error;
 use super::layer::Layer;
 use super::options::Key;
 use super::source::Source;
@@ -10,49 +12,64 @@ use super::source::Source;
 /// The credential with a configuration file, which is used in place of the system's.
 pub const CONFIG: &str = "etcd.conf";
 
-/// Options that belong together, each with the names of its credential, the most specific one first. If one option of
-/// a group is set otherwise, the credentials of the group are not used: a certificate would get another one's key.
-const GROUPS: &[&[(Key, &[&str])]] = &[
+/// The credential with the secrets of the cluster.
+pub(crate) const PEER_SECRET: &str = "etcd.peer-secret";
+
+/// The variable that names a file with the paths in the credential store. The unit writes it, since the service cannot
+/// look into the store.
+const STORE_LIST: &str = "OXETCD_CREDSTORE_LIST";
+
+/// Options that must come from the same source, each with the names of its credential, the most specific one first: a
+/// certificate must not get another one's key. A CA is a group of its own, so that no certificate displaces it.
+type Group = &'static [(Key, &'static [&'static str])];
+
+const GROUPS: &[Group] = &[
     &[
         (Key::CertFile, &["etcd.cert"]),
         (Key::KeyFile, &["etcd.key"]),
-        (Key::CaFile, &["etcd.ca"]),
     ],
+    &[(Key::CaFile, &["etcd.ca"])],
     &[
         (Key::PeerCertFile, &["etcd.peer-cert", "etcd.cert"]),
         (Key::PeerKeyFile, &["etcd.peer-key", "etcd.key"]),
-        (Key::PeerCaFile, &["etcd.peer-ca", "etcd.ca"]),
     ],
+    &[(Key::PeerCaFile, &["etcd.peer-ca", "etcd.ca"])],
 ];
 
-/// The same for `etcd-discovery`.
-const SERVICE_GROUPS: &[&[(Key, &[&str])]] = &[
+const SERVICE_GROUPS: &[Group] = &[
     &[
         (Key::CertFile, &["etcd-discovery.cert"]),
         (Key::KeyFile, &["etcd-discovery.key"]),
     ],
+    &[(Key::EtcdCaFile, &["etcd-discovery.etcd-ca"])],
     &[
-        (Key::EtcdCaFile, &["etcd-discovery.etcd-ca"]),
         (Key::EtcdCertFile, &["etcd-discovery.etcd-cert"]),
         (Key::EtcdKeyFile, &["etcd-discovery.etcd-key"]),
     ],
 ];
 
-/// Read which credentials of `etcd-discovery` are in a directory, as [`read`] does.
-pub(super) fn read_service(directory: &Path, is_set: impl Fn(Key) -> bool) -> Layer {
-    read_groups(SERVICE_GROUPS, directory, is_set)
+/// Returns the directory of the credentials that were passed.
+pub(super) fn directory(variables: &Variables) -> Option<PathBuf> {
+    variables.get("CREDENTIALS_DIRECTORY").map(PathBuf::from)
 }
 
-/// Read which credentials are in a directory. `is_set` tells whether an option has a value of higher precedence.
+/// Reads the credentials of `etcd-discovery`, as [`read`] does.
+pub(super) fn read_service(
+    variables: &Variables,
+    is_set: impl Fn(Key) -> bool,
+) -> Result<Layer, Error> {
+    check_store(variables, &names(SERVICE_GROUPS))?;
+    let layer =
+        directory(variables).map(|directory| read_groups(SERVICE_GROUPS, &directory, is_set));
+    Ok(layer.unwrap_or_default())
+}
+
+/// Reads which credentials are in a directory. `is_set` tells whether an option has a value of higher precedence.
 pub fn read(directory: &Path, is_set: impl Fn(Key) -> bool) -> Layer {
     read_groups(GROUPS, directory, is_set)
 }
 
-fn read_groups(
-    groups: &[&[(Key, &[&str])]],
-    directory: &Path,
-    is_set: impl Fn(Key) -> bool,
-) -> Layer {
+fn read_groups(groups: &[Group], directory: &Path, is_set: impl Fn(Key) -> bool) -> Layer {
     let mut layer = Layer::default();
     for group in groups {
         if group.iter().any(|(key, _)| is_set(*key)) {
@@ -60,7 +77,8 @@ fn read_groups(
         }
         for (key, names) in *group {
             let mut files = names.iter().map(|name| (name, directory.join(name)));
-            if let Some((name, path)) = files.find(|(_, path)| path.is_file()) {
+            // An entry that is not a readable file fails when it is opened.
+            if let Some((name, path)) = files.find(|(_, path)| path.symlink_metadata().is_ok()) {
                 let source = Source::Credential(String::from(*name));
                 layer.set(*key, source, path.display().to_string());
             }
@@ -69,54 +87,101 @@ fn read_groups(
     layer
 }
 
-/// Remove from a layer of lower precedence the options that are grouped with those of the credentials.
-pub(super) fn remove_groups(credentials: &Layer, below: &mut Layer) {
-    for group in GROUPS {
-        if group
+/// Returns the layer of credentials between the flags and variables (`above`) and the configuration file, and removes
+/// from the file what they replace.
+pub(super) fn read_between(directory: &Path, above: &Layer, file: &mut Layer) -> Layer {
+    let lacks = |name: &str| !directory.join(name).exists();
+    let is_off = |cert| above.find(cert).is_some() && !above.has_value(cert);
+    let has_peer_ca = file.has_value(Key::PeerCaFile)
+        || [above, &*file]
             .iter()
-            .any(|(key, _)| credentials.find(*key).is_some())
-        {
-            group.iter().for_each(|(key, _)| below.remove(*key));
+            .any(|layer| layer.find_etcd2("peer_trusted_ca_file").is_some());
+    // The client port's credentials are only a default for the peer port.
+    let unused = [
+        (Key::CaFile, is_off(Key::CertFile)),
+        (Key::PeerCaFile, is_off(Key::PeerCertFile)),
+        (Key::PeerCaFile, has_peer_ca && lacks("etcd.peer-ca")),
+        (
+            Key::PeerCertFile,
+            file.has_value(Key::PeerCertFile) && lacks("etcd.peer-cert"),
+        ),
+    ];
+    let mut credentials = read(directory, |key| {
+        above.find(key).is_some() || unused.contains(&(key, true))
+    });
+    for group in GROUPS {
+        let Some((credential, _)) = group.iter().find_map(|(key, _)| credentials.find(*key)) else {
+            continue;
+        };
+        let credential = credential.to_string();
+        for (key, _) in *group {
+            if let Some((source, _)) = file.find(*key).filter(|(_, path)| !path.is_empty()) {
+                credentials.note(format!("{source} is overridden by the {credential}"));
+            }
+            file.remove(*key);
         }
     }
+    credentials
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Checks that systemd passed each credential of `etcd` that is in the credential store.
+pub(super) fn check_passed(variables: &Variables) -> Result<(), Error> {
+    check_store(
+        variables,
+        &[names(GROUPS), vec![CONFIG, PEER_SECRET]].concat(),
+    )
+}
 
-    #[test]
-    fn a_credential_is_used_unless_its_group_is_set() {
-        let directory = tempfile::tempdir().expect("a directory");
-        for name in ["etcd.cert", "etcd.key", "etcd.peer-key"] {
-            std::fs::write(directory.path().join(name), "").expect("a file");
-        }
-        let names = |layer: &Layer| -> Vec<(Key, String)> {
-            let name = |key| layer.find(key).map(|(source, _)| (key, source.to_string()));
-            layer.keys().filter_map(name).collect()
+fn names(groups: &[Group]) -> Vec<&'static str> {
+    groups.concat().iter().map(|(_, names)| names[0]).collect()
+}
+
+fn check_store(variables: &Variables, names: &[&str]) -> Result<(), Error> {
+    // A drop-in may have removed the command that writes the list.
+    let list = variables
+        .get(STORE_LIST)
+        .and_then(|path| std::fs::read_to_string(path).ok());
+    let is_passed =
+        |name: &str| directory(variables).is_some_and(|directory| directory.join(name).exists());
+    for path in list.unwrap_or_default().lines() {
+        let file = path.rsplit('/').next().unwrap_or(path);
+        let Some(name) = names
+            .iter()
+            .find(|name| is_meant(file, name) && !is_passed(name) && !is_passed(file))
+        else {
+            continue;
         };
-        let all = read(directory.path(), |_| false);
-        let expected = [
-            (Key::CertFile, "credential etcd.cert"),
-            (Key::KeyFile, "credential etcd.key"),
-            (Key::PeerCertFile, "credential etcd.cert"),
-            (Key::PeerKeyFile, "credential etcd.peer-key"),
-        ];
-        assert_eq!(
-            names(&all),
-            expected.map(|(key, name)| (key, String::from(name)))
-        );
-        let some = read(directory.path(), |key| key == Key::CaFile);
-        assert_eq!(names(&some).len(), 2);
-
-        let mut file = Layer::default();
-        file.set(
-            Key::CaFile,
-            Source::Default(Key::CaFile),
-            String::from("/ca"),
-        );
-        file.set(Key::Name, Source::Default(Key::Name), String::from("n"));
-        remove_groups(&all, &mut file);
-        assert_eq!(file.keys().collect::<Vec<_>>(), [Key::Name]);
+        let (what, expected) = if file == *name {
+            (
+                "exists, but systemd did not pass it to the service",
+                "systemd 251 or later, or a drop-in with LoadCredential=NAME:PATH (LoadCredentialEncrypted= for an \
+                 encrypted file)",
+            )
+        } else {
+            (
+                "is not loaded under that name",
+                "the file to be renamed or removed",
+            )
+        };
+        return Err(Error::Invalid {
+            source: Source::Credential(String::from(*name)),
+            value: path.to_owned(),
+            what: what.to_owned(),
+            expected,
+        });
     }
+    Ok(())
+}
+
+/// Tells whether a file has the name of a credential, apart from separators, case and the usual extensions.
+fn is_meant(file: &str, name: &str) -> bool {
+    let letters = |text: &str| {
+        text.to_ascii_lowercase()
+            .replace(['.', '-', '_'], "")
+            .replace("crt", "cert")
+    };
+    matches!(
+        letters(file).strip_prefix(&letters(name)),
+        Some("" | "pem" | "cert")
+    )
 }

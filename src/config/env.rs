@@ -1,14 +1,18 @@
 //! The environment: `ETCD_*` variables and the host name.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use super::error::Error;
 use super::layer::Layer;
 use super::nearest::nearest;
-use super::old;
-use super::options::{OPTIONS, Opt};
+use super::options::{DISCOVERY_OPTIONS, OPTIONS, Opt};
 use super::source::Source;
 use super::unknown::Unknown;
+use super::{etcd2, old, protection};
+
+/// An environment, by name.
+pub type Variables = BTreeMap<String, OsString>;
 
 /// The prefix of all variables.
 const PREFIX: &str = "ETCD_";
@@ -42,7 +46,75 @@ pub fn read(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Layer, Error> {
         }
     }
     read_variables(&mut layer, OPTIONS, &lookup)?;
+    for name in etcd2::HONOURED {
+        let variable = format!("{PREFIX}{}", name.to_ascii_uppercase());
+        if let Some(text) = lookup(&variable) {
+            layer.set_etcd2(name, Source::Variable(variable), &text.to_string_lossy());
+        }
+    }
     Ok(layer)
+}
+
+/// Returns the environment of this process.
+pub fn current() -> Variables {
+    let named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
+    std::env::vars_os().filter_map(named).collect()
+}
+
+/// Reads the variables of `etcd` from a whole environment, with warnings about unknown ones.
+pub(super) fn read_all(variables: &Variables) -> Result<Layer, Error> {
+    let mut layer = read(|name| variables.get(name).cloned())?;
+    for (name, value) in variables {
+        report_unknown(
+            &mut layer,
+            &Source::Variable(name.clone()),
+            name,
+            &value.to_string_lossy(),
+        )?;
+    }
+    Ok(layer)
+}
+
+/// Adds a warning if a variable is unknown, or fails if it also asks for protection.
+pub(super) fn report_unknown(
+    layer: &mut Layer,
+    source: &Source,
+    name: &str,
+    value: &str,
+) -> Result<(), Error> {
+    check_protection(PREFIX, source, name, value)?;
+    for mut unknown in find_unknown([name.to_owned()]) {
+        unknown.message = unknown.message.replacen(name, &source.to_string(), 1);
+        layer.add_unknown(unknown.with_value(name, value));
+    }
+    Ok(())
+}
+
+/// Fails for a variable with this prefix, in any case, that no program knows and that asks for protection.
+pub(super) fn check_protection(
+    prefix: &str,
+    source: &Source,
+    name: &str,
+    value: &str,
+) -> Result<(), Error> {
+    let is_known = || {
+        let mut options = OPTIONS.iter().chain(DISCOVERY_OPTIONS);
+        options.any(|option| option.variables.contains(&name)) || find_honoured(name).is_some()
+    };
+    match name.split_at_checked(prefix.len()) {
+        Some((start, short)) if start.eq_ignore_ascii_case(prefix) && !is_known() => {
+            protection::check(source, short, value)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the option of etcd 2 that a variable sets.
+pub(super) fn find_honoured(variable: &str) -> Option<&'static str> {
+    let short = variable.strip_prefix(PREFIX)?;
+    etcd2::HONOURED
+        .into_iter()
+        .find(|name| name.to_ascii_uppercase() == short)
 }
 
 /// Read the variables of a table of options.
@@ -99,6 +171,7 @@ pub fn find_unknown(names: impl IntoIterator<Item = String>) -> Vec<Unknown> {
     let mut unknown: Vec<Unknown> = names
         .into_iter()
         .filter(|name| name.starts_with(PREFIX) && !CHANGE_VARIABLES.contains(&name.as_str()))
+        .filter(|name| find_honoured(name).is_none())
         .filter(|name| {
             known()
                 .chain(old::VARIABLES.iter().map(|(old, _)| *old))

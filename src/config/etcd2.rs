@@ -119,3 +119,17 @@ const OPTIONS: &[Etcd2Option] = &[
 pub fn find(name: &str) -> Option<&'static Etcd2Option> {
     OPTIONS.iter().find(|option| option.name == name)
 }
+
+/// The options of etcd 2 that are honoured, from flags, variables and the configuration file.
+pub(crate) const HONOURED: [&str; 4] = [
+    "client_cert_auth",
+    "peer_client_cert_auth",
+    "peer_trusted_ca_file",
+    "trusted_ca_file",
+];
+
+/// Returns the honoured option with this name, in lower case with `_` or `-`.
+pub(super) fn find_honoured(name: &str) -> Option<&'static str> {
+    let name = name.replace('-', "_");
+    HONOURED.into_iter().find(|known| *known == name)
+}

@@ -15,7 +15,7 @@ use super::old;
 use super::options::{FileKey, Key, Kind, OPTIONS, Opt};
 use super::source::Source;
 use super::unknown::Unknown;
-use super::variable_line;
+use super::{etcd2, protection, variable_line};
 use crate::user_file::{self, SIZE_MAX, excerpt};
 
 /// The configuration file that is read by default, if it exists.
@@ -48,10 +48,10 @@ pub fn read(path: &str) -> Result<Layer, Error> {
 ///
 /// Those of [`read`].
 pub fn read_system() -> Result<Layer, Error> {
-    if Path::new(SYSTEM_PATH).exists() {
-        read(SYSTEM_PATH)
-    } else {
-        Ok(Layer::default())
+    // A broken link or a closed directory is an error: the file may ask for protection.
+    match Path::new(SYSTEM_PATH).symlink_metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Layer::default()),
+        _ => read(SYSTEM_PATH),
     }
 }
 
@@ -124,11 +124,10 @@ fn read_variables(path: &str, text: &str, layer: &mut Layer) -> Result<String, E
         for key in &keys {
             layer.set(*key, source.clone(), String::from(value.trim()));
         }
-        if keys.is_empty() && !value.trim().is_empty() {
-            for mut unknown in env::find_unknown([String::from(name)]) {
-                unknown.message = unknown.message.replacen(name, &source.to_string(), 1);
-                layer.add_unknown(unknown);
-            }
+        if let Some(honoured) = env::find_honoured(name) {
+            layer.set_etcd2(honoured, source, value);
+        } else if keys.is_empty() && !value.trim().is_empty() {
+            env::report_unknown(layer, &source, name, value)?;
         }
     }
     Ok(rest)
@@ -186,10 +185,7 @@ impl Parser<'_> {
                         .note(old::note(&source.to_string(), &current.to_string()));
                     option
                 }
-                None => {
-                    self.layer.add_unknown(describe_unknown(&source, &file_key));
-                    return Ok(());
-                }
+                None => return self.set_other(source, &file_key, value.get_ref()),
             },
         };
         let text = to_text(option.form.kind(), value.get_ref()).map_err(|(shown, expected)| {
@@ -200,9 +196,67 @@ impl Parser<'_> {
                 expected,
             }
         })?;
-        self.layer.set(option.key, source, text);
+        // An empty key of a sample file does not undo a variable in the same file.
+        if !text.is_empty() || !self.layer.has_value(option.key) {
+            self.layer.set(option.key, source, text);
+        }
         Ok(())
     }
+
+    /// Handles a key that is not in the table of options.
+    fn set_other(
+        &mut self,
+        source: Source,
+        key: &FileKey,
+        value: &DeValue<'_>,
+    ) -> Result<(), Error> {
+        let name = match key.section {
+            Some(section) => format!("{section}_{}", key.key),
+            None => key.key.clone(),
+        };
+        if let Some(honoured) = etcd2::find_honoured(&name) {
+            self.layer.set_etcd2(honoured, source, &show(value));
+            return Ok(());
+        }
+        check_protection(&source, &name, value)?;
+        check_protection(&source, &key.key, value)?;
+        self.layer
+            .add_unknown(describe_unknown(&source, key).with_value(&name, &show(value)));
+        Ok(())
+    }
+}
+
+/// Fails if an unknown key, or one below it, asks for protection.
+fn check_protection(source: &Source, name: &str, value: &DeValue<'_>) -> Result<(), Error> {
+    protection::check(source, name, &show(value))?;
+    let mut below: Vec<_> = list_nested(value);
+    for _ in 0..WARNINGS_MAX {
+        let Some((name, value)) = below.pop() else {
+            return Ok(());
+        };
+        protection::check(source, name, &show(value))?;
+        below.extend(list_nested(value));
+    }
+    Err(Error::Invalid {
+        source: source.clone(),
+        value: name.to_owned(),
+        what: format!("has {WARNINGS_MAX} or more unknown options"),
+        expected: "the options that -h lists",
+    })
+}
+
+/// Returns the entries of a table, or of the tables in an array.
+fn list_nested<'v, 't>(value: &'v DeValue<'t>) -> Vec<(&'v str, &'v DeValue<'t>)> {
+    if let DeValue::Array(items) = value {
+        return items
+            .iter()
+            .flat_map(|item| list_nested(item.get_ref()))
+            .collect();
+    }
+    let entries = value.as_table().into_iter().flatten();
+    entries
+        .map(|(key, value)| (key.get_ref().as_ref(), value.get_ref()))
+        .collect()
 }
 
 /// Convert a value to the text of a flag.

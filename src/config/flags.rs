@@ -7,9 +7,10 @@ use clap::{Arg, Command};
 
 use super::argv;
 use super::error::Error;
+use super::etcd2;
 use super::layer::Layer;
 use super::old;
-use super::options::{Form, OPTIONS, Opt};
+use super::options::{Form, Key, OPTIONS, Opt};
 use super::source::Source;
 
 /// Read the arguments of `etcd`, without the name of the program. Values are not validated.
@@ -33,14 +34,10 @@ pub(super) fn read_table(
     options: &'static [Opt],
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<Layer, Error> {
-    let (normal, notes) = normalise(options, arguments)?;
+    let (normal, mut layer) = normalise(options, arguments)?;
     let matches = command(options)
         .try_get_matches_from(normal)
         .map_err(|error| explain(&error))?;
-    let mut layer = Layer::default();
-    for note in notes {
-        layer.note(note);
-    }
     for option in options {
         if let Some(text) = matches.get_one::<String>(option.name()) {
             layer.set(option.key, Source::Flag(option.flag()), text.clone());
@@ -66,14 +63,15 @@ fn command(options: &'static [Opt]) -> Command {
         .args(options)
 }
 
-/// Normalise every flag to `--name=value`. Also returns the warnings about
+/// Normalise every flag to `--name=value`. Also returns a layer with the options of etcd 2 and the warnings about
 /// deprecated spellings.
 fn normalise(
     options: &'static [Opt],
     arguments: impl IntoIterator<Item = OsString>,
-) -> Result<(Vec<String>, Vec<String>), Error> {
+) -> Result<(Vec<String>, Layer), Error> {
     let mut arguments = arguments.into_iter();
-    let (mut normal, mut notes) = (Vec::new(), Vec::new());
+    let (mut normal, mut layer) = (Vec::new(), Layer::default());
+    let verifies_clients = options.iter().any(|option| option.key == Key::CaFile);
     let mut switch = None;
     while let Some(argument) = arguments.next() {
         let argument = argument
@@ -84,35 +82,41 @@ fn normalise(
         };
         let current = old::FLAGS.iter().find(|(old, _)| *old == name);
         if let Some((_, current)) = current {
-            notes.push(old::note(&format!("-{name}"), &format!("-{current}")));
+            layer.note(old::note(&format!("-{name}"), &format!("-{current}")));
         }
-        let Some(option) = find(options, current.map_or(name, |(_, current)| current)) else {
-            // The parser reports it, with a suggestion. The next argument may be its value.
-            normal.push(format!("--{name}"));
-            break;
-        };
-        switch = None;
-        let value = match (option.form, value) {
-            (_, Some(value)) => String::from(value),
-            (Form::Switch, None) => {
-                switch = Some(option.flag());
-                String::from("true")
+        let honoured = etcd2::find_honoured(name).filter(|_| verifies_clients);
+        let (flag, form) = match (
+            find(options, current.map_or(name, |(_, current)| current)),
+            honoured,
+        ) {
+            (Some(option), _) => (option.flag(), option.form),
+            (None, Some(known)) if known.ends_with("_file") => {
+                (format!("-{name}"), Form::Value("FILE"))
             }
+            (None, Some(_)) => (format!("-{name}"), Form::Switch),
+            (None, None) => {
+                // The parser reports it, with a suggestion. The next argument may be its value.
+                normal.push(format!("--{name}"));
+                break;
+            }
+        };
+        switch = (form == Form::Switch && value.is_none()).then(|| flag.clone());
+        let value = match (form, value) {
+            (_, Some(value)) => String::from(value),
+            (Form::Switch, None) => String::from("true"),
             (Form::Value(placeholder), None) => match arguments.next() {
                 Some(value) => value
                     .into_string()
-                    .map_err(|_| Error::NotUtf8(Source::Flag(option.flag())))?,
-                None => {
-                    return Err(Error::ValueMissing {
-                        flag: option.flag(),
-                        placeholder,
-                    });
-                }
+                    .map_err(|_| Error::NotUtf8(Source::Flag(flag.clone())))?,
+                None => return Err(Error::ValueMissing { flag, placeholder }),
             },
         };
-        normal.push(format!("--{}={value}", option.name()));
+        match honoured {
+            Some(known) => layer.set_etcd2(known, Source::Flag(flag), &value),
+            None => normal.push(format!("-{flag}={value}")),
+        }
     }
-    Ok((normal, notes))
+    Ok((normal, layer))
 }
 
 fn find(options: &'static [Opt], name: &str) -> Option<&'static Opt> {

@@ -23,6 +23,12 @@ pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(S
     layer.remove(Key::PeersFile);
     // Validation stops at the first error: remove its cause and validate the rest.
     while let Err(error) = validate(&layer) {
+        if let Error::Invalid { source, .. } = &error
+            && layer.remove_etcd2(source)
+        {
+            found.push((source.to_string(), error.to_string()));
+            continue;
+        }
         let Some(key) = find_cause(&layer, &error) else {
             break;
         };

@@ -12,6 +12,8 @@ use super::value::InvalidValue;
 #[derive(Clone, Debug, Default)]
 pub struct Layer {
     values: BTreeMap<Key, (Source, String)>,
+    /// The options of etcd 2 that are read, by name.
+    etcd2: BTreeMap<&'static str, (Source, String)>,
     notes: Vec<String>,
     misspelled: Vec<String>,
 }
@@ -32,6 +34,30 @@ impl Layer {
     /// Set an option, replacing an earlier value.
     pub fn set(&mut self, key: Key, source: Source, text: String) {
         self.values.insert(key, (source, text));
+    }
+
+    /// Sets an option of etcd 2, unless the value is blank.
+    pub(super) fn set_etcd2(&mut self, name: &'static str, source: Source, text: &str) {
+        if !text.trim().is_empty() {
+            self.etcd2.insert(name, (source, text.trim().to_owned()));
+        }
+    }
+
+    /// Returns the source and the value of an option of etcd 2.
+    pub(super) fn find_etcd2(&self, name: &str) -> Option<&(Source, String)> {
+        self.etcd2.get(name)
+    }
+
+    /// Unsets the option of etcd 2 that came from `source`. Returns whether there was one.
+    pub(super) fn remove_etcd2(&mut self, source: &Source) -> bool {
+        let count = self.etcd2.len();
+        self.etcd2.retain(|_, (origin, _)| origin != source);
+        self.etcd2.len() < count
+    }
+
+    /// Tells whether an option is set and not empty.
+    pub(super) fn has_value(&self, key: Key) -> bool {
+        self.find(key).is_some_and(|(_, text)| !text.is_empty())
     }
 
     /// Unset an option.
@@ -77,6 +103,9 @@ impl Layer {
     pub(super) fn extend_below(&mut self, below: Self) {
         self.notes.extend(below.notes);
         self.misspelled.extend(below.misspelled);
+        for (name, value) in below.etcd2 {
+            self.etcd2.entry(name).or_insert(value);
+        }
         for (key, value) in below.values {
             self.values.entry(key).or_insert(value);
         }

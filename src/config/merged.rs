@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::client_auth;
 use super::error::Error;
 use super::layer::Layer;
 use super::options::{Key, Opt, Section};
@@ -20,7 +21,13 @@ impl Merged {
             merged.extend_below(layer);
         }
         merged.extend_below(Layer::from_defaults(options));
+        client_auth::resolve(&mut merged);
         Self(merged)
+    }
+
+    /// Checks that the client certificates which options of etcd 2 ask for are required.
+    pub(super) fn check_client_auth(&self) -> Result<(), Error> {
+        client_auth::check(&self.0)
     }
 
     /// The warnings of all layers, the highest first, and one for each ignored option that is set.

@@ -7,6 +7,7 @@
 
 pub mod address;
 pub mod argv;
+mod client_auth;
 pub mod credentials;
 pub mod discovery;
 pub mod env;
@@ -26,6 +27,7 @@ pub mod options;
 mod own_address;
 pub mod placeholder;
 pub mod print;
+pub(crate) mod protection;
 pub mod service;
 pub mod source;
 mod tls;
@@ -40,7 +42,6 @@ mod source_tests;
 mod tests;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 pub use address::{Listen, PortAddress};
 pub use discovery::DiscoveryUrl;
@@ -93,6 +94,18 @@ pub enum Invocation {
 ///
 /// The first error of [`flags::read`], [`env::read`], [`file::read`] or [`Merged::validate`].
 pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation, Error> {
+    read_with(arguments, &env::current())
+}
+
+/// Reads the configuration as [`read`] does, with `variables` as the environment.
+///
+/// # Errors
+///
+/// The same as for [`read`].
+pub fn read_with(
+    arguments: impl IntoIterator<Item = OsString>,
+    variables: &env::Variables,
+) -> Result<Invocation, Error> {
     let flags = flags::read(arguments)?;
     if flags.get(Key::Help, value::parse_bool)? == Some(true) {
         return Ok(Invocation::Help);
@@ -100,37 +113,17 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation,
     if flags.get(Key::Version, value::parse_bool)? == Some(true) {
         return Ok(Invocation::Version);
     }
-    let variables = env::read(|variable| std::env::var_os(variable))?;
-    let directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let credential = directory
-        .as_ref()
-        .map(|path| path.join(credentials::CONFIG));
-    let mut file = match flags.find(Key::Config).or(variables.find(Key::Config)) {
-        Some((_, "")) => Layer::default(),
-        Some((_, path)) => file::read(path)?,
-        None => match credential.filter(|path| path.is_file()) {
-            Some(path) => file::read(&path.to_string_lossy())?,
-            None => file::read_system()?,
-        },
-    };
-    let is_set = |key| flags.find(key).or(variables.find(key)).is_some();
-    let credentials = directory.map(|directory| credentials::read(&directory, is_set));
-    let credentials = credentials.unwrap_or_default();
-    credentials::remove_groups(&credentials, &mut file);
-    let layers = [flags, variables, credentials, file];
+    // The check of a reload may run without the credentials.
+    if flags.get(Key::Check, value::parse_bool)? != Some(true) {
+        credentials::check_passed(variables)?;
+    }
+    let layers = read_layers(flags, variables)?;
     let hostname = env::hostname();
     let derived = own_address::derive(&Merged::new(&[], layers.clone()), hostname.as_deref());
     let merged = Merged::new(options::OPTIONS, layers.into_iter().chain([derived]));
     let mut notes = merged.notes();
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let mut config = merged.validate(hostname.as_deref())?;
+    let config = merged.validate(hostname.as_deref())?;
     notes.extend(config.client_address_warning());
-    for unknown in env::find_unknown(names) {
-        if unknown.is_misspelled {
-            config.misspelled.push(unknown.message.clone());
-        }
-        notes.push(unknown.message);
-    }
     if merged.require(Key::PrintConfig, value::parse_bool)? {
         let text = print::print(&merged, &config);
         return Ok(Invocation::PrintConfig { text, notes });
@@ -140,4 +133,31 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation,
         return Ok(Invocation::Check { config, notes });
     }
     Ok(Invocation::Run { config, notes })
+}
+
+/// Returns the layers, the highest first: flags with variables, credentials, the configuration file.
+fn read_layers(mut given: Layer, variables: &env::Variables) -> Result<[Layer; 3], Error> {
+    given.extend_below(env::read_all(variables)?);
+    let directory = credentials::directory(variables);
+    let credential = directory
+        .as_ref()
+        .map(|path| path.join(credentials::CONFIG));
+    let mut file = match (
+        given.find(Key::Config),
+        credential.filter(|path| path.exists()),
+    ) {
+        (Some((_, "")), _) => Layer::default(),
+        (Some((_, path)), _) => file::read(path)?,
+        (None, None) => file::read_system()?,
+        (None, Some(path)) => {
+            let mut file = file::read(&path.to_string_lossy())?;
+            file.extend_below(client_auth::retain(
+                &file::read_system().unwrap_or_default(),
+            ));
+            file
+        }
+    };
+    let credentials =
+        directory.map(|directory| credentials::read_between(&directory, &given, &mut file));
+    Ok([given, credentials.unwrap_or_default(), file])
 }

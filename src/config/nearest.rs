@@ -14,6 +14,9 @@ pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Opt
     let distance_max = |name: &str| 1 + name.chars().count() / 6;
     let distance = |name: &str| {
         let of = |given: &str| {
+            if given.len().abs_diff(name.len()) > 4 + distance_max(given) {
+                return None;
+            }
             let distance = strsim::damerau_levenshtein(given, name);
             (distance <= distance_max(given)).then_some(distance)
         };

@@ -70,7 +70,8 @@ pub static OPTIONS: &[Opt] = &[
     value(Key::KeyFile, &["key-file"], &["ETCD_KEY_FILE"], "FILE", None, Section::Client,
         "Private key of -cert-file (PEM, not encrypted)."),
     value(Key::CaFile, &["ca-file"], &["ETCD_CA_FILE"], "FILE", None, Section::Client,
-        "CA certificate for verifying clients (PEM). Clients without a certificate are rejected."),
+        "CA certificate for verifying clients (PEM). Clients without a certificate are rejected. \
+         The names of etcd 2 work too: -trusted-ca-file, -client-cert-auth."),
     value(Key::PeerAddr, &["peer-addr"], &["ETCD_PEER_ADDR"], "HOST:PORT", Some("127.0.0.1:7001"), Section::Peer,
         "Address advertised to peers."),
     value(Key::PeerBindAddr, &["peer-bind-addr"], &["ETCD_PEER_BIND_ADDR"], "HOST[:PORT],...", None, Section::Peer,
@@ -86,7 +87,8 @@ pub static OPTIONS: &[Opt] = &[
     value(Key::PeerKeyFile, &["peer-key-file"], &["ETCD_PEER_KEY_FILE"], "FILE", None, Section::Peer,
         "Private key of -peer-cert-file (PEM, not encrypted)."),
     value(Key::PeerCaFile, &["peer-ca-file"], &["ETCD_PEER_CA_FILE"], "FILE", None, Section::Peer,
-        "CA certificate for verifying peers (PEM). Peers without a certificate are rejected."),
+        "CA certificate for verifying peers (PEM). Peers without a certificate are rejected. \
+         The names of etcd 2 work too: -peer-trusted-ca-file, -peer-client-cert-auth."),
     value(Key::PeerSecretFile, &["peer-secret-file"], &["ETCD_PEER_SECRET_FILE"], "FILE", None, Section::Peer,
         "File with the secret of the cluster, which a host must have to join (etcdctl secret new makes one); on more \
          lines the secrets that it replaced (default: the systemd credential etcd.peer-secret, if there is one)."),

@@ -90,11 +90,19 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation,
     if flags.get(Key::Version, value::parse_bool)? == Some(true) {
         return Ok(Invocation::Version);
     }
-    let variables = env::read_table(DISCOVERY_OPTIONS, |variable| std::env::var_os(variable))?;
-    let directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+    let environment = env::current();
+    for (name, value) in &environment {
+        env::check_protection(
+            "ETCD_DISCOVERY_",
+            &Source::Variable(name.clone()),
+            name,
+            &value.to_string_lossy(),
+        )?;
+    }
+    let variables = env::read_table(DISCOVERY_OPTIONS, |name| environment.get(name).cloned())?;
     let is_set = |key| flags.find(key).or(variables.find(key)).is_some();
-    let credentials = directory.map(|path| credentials::read_service(&path, is_set));
-    let config = validate([flags, variables, credentials.unwrap_or_default()])?;
+    let credentials = credentials::read_service(&environment, is_set)?;
+    let config = validate([flags, variables, credentials])?;
     Ok(Invocation::Run(Box::new(config)))
 }
 

@@ -12,6 +12,13 @@ pub struct Unknown {
 }
 
 impl Unknown {
+    /// Takes the value into account: a member that is to join an existing cluster must not found one.
+    pub(super) fn with_value(mut self, name: &str, value: &str) -> Self {
+        let name = name.to_ascii_lowercase().replace('-', "_");
+        self.is_misspelled |= name.ends_with("initial_cluster_state") && value.trim() == "existing";
+        self
+    }
+
     /// Describe the unknown `name`: a variable of etcd 2, or misspelled if it resembles the option `near`.
     pub(super) fn new(name: &str, short: &str, near: Option<&str>) -> Self {
         if let Some(option) = etcd2::find(&short.to_ascii_lowercase()) {

@@ -163,6 +163,7 @@ impl Merged {
             .unwrap_or_else(|| PathBuf::from(format!("{name}.etcd")));
         let (heartbeat_interval, election_timeout) = self.timing()?;
         let snapshot_count = self.require(Key::SnapshotCount, value::parse_positive)?;
+        self.check_client_auth()?;
         let client_tls = self.tls(Key::CertFile, Key::KeyFile, Key::CaFile)?;
         let peer_tls = self.tls(Key::PeerCertFile, Key::PeerKeyFile, Key::PeerCaFile)?;
         Ok(Config {
@@ -233,6 +234,12 @@ impl Merged {
             address => Ok(address.with_tls(tls)),
         })?;
         match self.get(bind_addr, |text| {
+            if !tls && text.to_ascii_lowercase().contains("https://") {
+                return invalid(
+                    "uses https, but no certificate is configured",
+                    "http, or a certificate and its key",
+                );
+            }
             PortAddress::new(advertised.clone(), Some(text))
         })? {
             Some(endpoint) => Ok(endpoint),

@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tracing::warn;
 
 use crate::config::{Listen, PortAddress};
 use crate::host::Failure;
@@ -141,7 +142,10 @@ impl Port {
         budget: Arc<Budget>,
     ) -> Result<Self, PortError> {
         let state = match inherited {
-            Some(listener) => State::Inherited(listener),
+            Some(listener) => {
+                warn_if_wider(&listener, listen, flag);
+                State::Inherited(listener)
+            }
             None => State::Reserved(bind(listen, flag).await?),
         };
         Ok(Self {
@@ -229,6 +233,19 @@ impl Port {
             // After a panic, too, the port is closed.
             let _ = serving.await;
         }
+    }
+}
+
+/// Warns if a socket unit opens a port to the network that the options keep on loopback.
+fn warn_if_wider(inherited: &std::net::TcpListener, listen: &Listen, flag: &str) {
+    if let (Listen::At(wanted), Ok(actual)) = (listen, inherited.local_addr())
+        && wanted.iter().all(|address| address.is_loopback())
+        && !actual.ip().to_canonical().is_loopback()
+    {
+        warn!(
+            "the inherited socket listens on {actual}, where other hosts can connect, although {flag} is on loopback \
+             ({listen}); disable the socket unit or change its ListenStream="
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
@@ -21,6 +21,8 @@ pub(super) enum SocketError {
     NotASocket(PathBuf),
     /// There is no group of this name.
     UnknownGroup(String),
+    /// The socket cannot be given to this group.
+    Group(String, nix::Error),
     /// The system refuses it.
     System(PathBuf, io::Error),
 }
@@ -38,6 +40,12 @@ impl fmt::Display for SocketError {
                 write!(f, "{} exists and is not a socket", path.display())
             }
             Self::UnknownGroup(name) => write!(f, "group {name} does not exist"),
+            Self::Group(name, error) => write!(
+                f,
+                "cannot give the socket to the group {name}: {error}; etcd must be in that group. For etcd.service, run \
+                 systemctl edit etcd and add the lines [Service], SupplementaryGroups={name}, PrivateUsers=no and \
+                 SystemCallFilter=@chown"
+            ),
             Self::System(path, error) => {
                 write!(f, "cannot listen on {}: {error}", path.display())
             }
@@ -49,7 +57,11 @@ impl std::error::Error for SocketError {}
 
 impl From<SocketError> for Failure {
     fn from(error: SocketError) -> Self {
-        Self::Other(error.to_string())
+        if matches!(error, SocketError::UnknownGroup(_) | SocketError::Group(..)) {
+            Self::Options(error.to_string())
+        } else {
+            Self::Other(error.to_string())
+        }
     }
 }
 
@@ -70,8 +82,10 @@ pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
         }
     };
     let listener = UnixListener::bind(path).map_err(system)?;
-    if let Some(group) = group {
-        chown(path, None, Some(group.gid)).map_err(|error| system(error.into()))?;
+    let created_with = fs::metadata(path).map_err(system)?.gid();
+    if let Some(group) = group.filter(|group| group.gid.as_raw() != created_with) {
+        chown(path, None, Some(group.gid))
+            .map_err(|error| SocketError::Group(group.name, error))?;
     }
     let mode = Permissions::from_mode(options.mode);
     fs::set_permissions(path, mode).map_err(system)?;

@@ -22,6 +22,7 @@ mod etcdctl_directories;
 mod etcdctl_json;
 mod etcdctl_redirects;
 mod exec_watch;
+mod fail_closed;
 mod false_peers;
 mod faults;
 mod force;

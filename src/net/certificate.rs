@@ -1,9 +1,20 @@
-//! The names in a certificate that was verified.
+//! The names and properties of a certificate.
+
+use std::io;
 
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use x509_parser::parse_x509_certificate;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
+use x509_parser::{oid_registry as oid, parse_x509_certificate};
+
+/// An extended key usage.
+#[derive(Clone, Copy)]
+pub(super) enum Usage {
+    Server,
+    Client,
+}
 
 /// The common name of the subject of a certificate that was verified; none if it has none.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
@@ -15,17 +26,79 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 /// Whether a certificate that was verified is for this host name or IP address.
 pub fn is_for_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let parsed = ParsedCertificate::try_from(certificate);
-    let name = ServerName::try_from(name);
+    let name = server_name(name);
     let both = parsed.ok().zip(name.ok());
     both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
 }
 
 /// Whether other certificates, or itself, can be verified by this one.
 pub(super) fn can_verify(certificate: &CertificateDer<'_>) -> bool {
-    parse_x509_certificate(certificate).is_ok_and(|(_, certificate)| {
-        // Self-signed ones often do not say that they are a CA's.
-        certificate.is_ca() || certificate.issuer().as_raw() == certificate.subject().as_raw()
+    // Self-signed ones often do not say that they are a CA's.
+    is_ca(certificate) || is_self_issued(certificate)
+}
+
+/// Returns the name that the certificate of `host` must have; an IPv6 zone is no part of it.
+pub(super) fn server_name(host: &str) -> io::Result<ServerName<'static>> {
+    let name = host.split('%').next().unwrap_or(host);
+    ServerName::try_from(name.to_owned()).map_err(io::Error::other)
+}
+
+pub(super) fn is_ca(certificate: &CertificateDer<'_>) -> bool {
+    holds(certificate, |parsed| parsed.is_ca())
+}
+
+pub(super) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+    holds(certificate, |parsed| {
+        parsed.issuer().as_raw() == parsed.subject().as_raw()
     })
+}
+
+pub(super) fn has_names(certificate: &CertificateDer<'_>) -> bool {
+    holds(certificate, |parsed| {
+        matches!(parsed.subject_alternative_name(), Ok(Some(_)))
+    })
+}
+
+/// Tells whether the extended key usage is absent or includes `usage`.
+pub(super) fn allows(certificate: &CertificateDer<'_>, usage: Usage) -> bool {
+    holds(certificate, |parsed| {
+        match (parsed.extended_key_usage(), usage) {
+            (Ok(Some(listed)), Usage::Server) => listed.value.server_auth,
+            (Ok(Some(listed)), Usage::Client) => listed.value.client_auth,
+            (listed, _) => listed.is_ok(),
+        }
+    })
+}
+
+pub(super) fn has_supported_signature(certificate: &CertificateDer<'_>) -> bool {
+    let supported = [
+        oid::OID_PKCS1_SHA256WITHRSA,
+        oid::OID_PKCS1_SHA384WITHRSA,
+        oid::OID_PKCS1_SHA512WITHRSA,
+        oid::OID_PKCS1_RSASSAPSS,
+        oid::OID_SIG_ECDSA_WITH_SHA256,
+        oid::OID_SIG_ECDSA_WITH_SHA384,
+        oid::OID_SIG_ED25519,
+    ];
+    holds(certificate, |parsed| {
+        supported.contains(&parsed.signature_algorithm.algorithm)
+    })
+}
+
+pub(super) fn has_supported_key(certificate: &CertificateDer<'_>) -> bool {
+    holds(certificate, |parsed| match parsed.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) => key.modulus.len() * 8 >= 2048,
+        Ok(PublicKey::EC(point)) => matches!(point.key_size(), 256 | 384),
+        _ => parsed.public_key().algorithm.algorithm == oid::OID_SIG_ED25519,
+    })
+}
+
+/// Tests a property; a certificate that cannot be parsed has none.
+fn holds(
+    certificate: &CertificateDer<'_>,
+    property: impl FnOnce(&X509Certificate<'_>) -> bool,
+) -> bool {
+    parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| property(&parsed))
 }
 
 /// When a certificate expires, in seconds since 1970; none if it cannot be parsed.

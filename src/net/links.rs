@@ -136,7 +136,7 @@ impl LinkTls {
             // The certificate is not verified, so any name will do.
             None => OWN_NAME,
         };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let name = super::certificate::server_name(host)?;
         let connector = TlsConnector::from(self.configs().client);
         let socket = BufReader::with_capacity(READ_BYTES, stream);
         let stream = with_timeout(connector.connect(name.clone(), socket)).await?;
@@ -195,7 +195,9 @@ impl Configs {
 /// The connection was closed, or what it sent is not TLS.
 pub async fn read_client_hello(stream: TcpStream) -> io::Result<Incoming> {
     let socket = BufReader::with_capacity(READ_BYTES, stream);
-    LazyConfigAcceptor::new(Acceptor::default(), socket).await
+    LazyConfigAcceptor::new(Acceptor::default(), socket)
+        .await
+        .map_err(super::explain::io_error)
 }
 
 /// Whether the client wants to open a link, and not to request a page.

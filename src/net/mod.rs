@@ -7,9 +7,13 @@
 mod authority;
 mod certificate;
 mod connect;
+pub(crate) mod explain;
 mod guarded;
 pub mod links;
+pub(crate) mod pem;
+mod pinned;
 mod race;
+pub(crate) mod roles;
 mod stream;
 mod thread;
 pub mod tls;

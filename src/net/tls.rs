@@ -17,7 +17,7 @@ use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{
@@ -25,9 +25,9 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{StartHandshake, TlsAcceptor, TlsConnector, client, server};
 
-use super::certificate;
 use super::guarded::Guarded;
-use super::validity;
+use super::pinned::Pinned;
+use super::{certificate, explain, pem, validity};
 use crate::config::TlsFiles;
 
 /// The timeout for a TLS handshake; then the connection is closed.
@@ -360,7 +360,7 @@ impl Connector {
         let (Some(current), Some((own, others))) = (self.current(), chain.split_first()) else {
             return false;
         };
-        let Ok(name) = ServerName::try_from(host.to_owned()) else {
+        let Ok(name) = certificate::server_name(host) else {
             return false;
         };
         let verified = current
@@ -382,7 +382,7 @@ impl Connector {
             Some(current) => current.connector,
             None => self.load().map_err(io::Error::other)?,
         };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let name = certificate::server_name(host)?;
         with_timeout(connector.connect(name, stream)).await
     }
 
@@ -413,6 +413,7 @@ pub(super) async fn with_timeout<T>(
             let what = "TLS handshake timed out";
             Err(io::Error::new(io::ErrorKind::TimedOut, what))
         })
+        .map_err(explain::io_error)
 }
 
 fn acceptor(files: &TlsFiles) -> Result<Accepting, Error> {
@@ -441,9 +442,10 @@ pub(super) fn server_config(
         None => builder.with_no_client_auth(),
         Some(ca) => {
             let mut roots = RootCertStore::empty();
-            add_ca_certificates(&mut roots, ca)?;
+            let listed = add_ca_certificates(&mut roots, ca)?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = verifier.build().map_err(|error| unusable(ca, &error))?;
+            let verifier = Pinned::new(verifier, listed);
             clients = Some(verifier.clone());
             builder.with_client_cert_verifier(verifier)
         }
@@ -469,27 +471,30 @@ pub(super) fn client_config(
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<(ClientConfig, Arc<dyn ServerCertVerifier>), Error> {
     let mut roots = RootCertStore::empty();
+    let mut listed = Vec::new();
     match trust {
-        Trust::Only(path) => add_ca_certificates(&mut roots, path)?,
+        Trust::Only(path) => listed = add_ca_certificates(&mut roots, path)?,
         Trust::SystemAnd(paths) => {
             // Damaged certificates are skipped, as by other programs of the system.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            listed.extend(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(listed.iter().cloned());
             for path in paths {
-                add_ca_certificates(&mut roots, path)?;
+                listed.extend(add_ca_certificates(&mut roots, path)?);
             }
         }
     }
     if roots.is_empty() {
         return Err(Error::NoCaCertificates);
     }
-    let roots = Arc::new(roots);
-    let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
+    let servers = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
         .map_err(|_| Error::NoCaCertificates)?;
+    let servers = Pinned::new(servers, listed);
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| Error::Library(error.to_string()))?
-        .with_root_certificates(roots);
+        .dangerous()
+        .with_custom_certificate_verifier(servers.clone());
     let config = match own {
         None => builder.with_no_client_auth(),
         Some(files) => {
@@ -521,10 +526,13 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 fn identity(files: &TlsFiles) -> Result<Identity, Error> {
     let chain = certificates(&files.cert)?;
     let pem = read(&files.key)?;
-    let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
-        let what = "not a private key in PEM format without a passphrase";
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| {
+        let what = "not a private key in PEM format without a passphrase (openssl pkey -in FILE converts one)";
         Error::Content(files.key.clone(), what)
     })?;
+    if ring::sign::any_supported_type(&key).is_err() {
+        return Err(Error::Content(files.key.clone(), explain::KEY));
+    }
     Ok((chain, key))
 }
 
@@ -535,27 +543,34 @@ fn mismatch(files: &TlsFiles, error: &rustls::Error) -> Error {
     ) {
         return Error::Mismatch(files.cert.clone(), files.key.clone());
     }
-    Error::Unusable(files.cert.clone(), error.to_string())
+    Error::Unusable(files.cert.clone(), explain::describe(error))
 }
 
-fn add_ca_certificates(roots: &mut RootCertStore, path: &Path) -> Result<(), Error> {
+/// Adds the certificates of a file to `roots`, and returns them.
+fn add_ca_certificates(
+    roots: &mut RootCertStore,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, Error> {
     let found = certificates(path)?;
     if !found.iter().any(certificate::can_verify) {
         let what = "contains no CA certificate, only those of servers or clients";
         return Err(Error::Content(path.to_path_buf(), what));
     }
-    for certificate in found {
-        let added = roots.add(certificate);
-        added.map_err(|error| Error::Unusable(path.to_path_buf(), error.to_string()))?;
+    if !found.iter().any(certificate::has_supported_key) {
+        return Err(Error::Content(path.to_path_buf(), explain::KEY));
     }
-    Ok(())
+    for certificate in &found {
+        let added = roots.add(certificate.clone());
+        added.map_err(|error| Error::Unusable(path.to_path_buf(), explain::describe(&error)))?;
+    }
+    Ok(found)
 }
 
 /// The certificates in a file: at least one.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let pem = read(path)?;
     let damaged = |_| Error::Content(path.to_path_buf(), "damaged PEM");
-    let found: Result<Vec<_>, Error> = CertificateDer::pem_slice_iter(&pem)
+    let found: Result<Vec<_>, Error> = CertificateDer::pem_slice_iter(pem.as_bytes())
         .map(|certificate| certificate.map_err(damaged))
         .collect();
     match found? {
@@ -567,8 +582,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|error| Error::Unreadable(path.to_path_buf(), error.to_string()))
+fn read(path: &Path) -> Result<String, Error> {
+    pem::read(path).map_err(|error| Error::Unreadable(path.to_path_buf(), error.to_string()))
 }
 
 #[cfg(test)]

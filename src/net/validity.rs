@@ -1,36 +1,38 @@
-//! The time in which a certificate is valid.
+//! The validity period of a certificate.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::ServerCertVerifier;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
+use tokio_rustls::rustls::CertificateError;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::parse_x509_certificate;
 
-/// How long before a certificate expires it is warned of.
+/// The time before a certificate's expiry from which there are warnings.
 const WARN_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Why the first certificate of a chain is not valid at a time, such as `expired on 2026-01-01T00:00:00Z`; none if it
-/// is.
+/// Checks that a certificate is valid at `time`.
+pub(super) fn check(
+    certificate: &CertificateDer<'_>,
+    time: UnixTime,
+) -> Result<(), CertificateError> {
+    let (_, parsed) =
+        parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let [not_before, not_after] = [parsed.validity().not_before, parsed.validity().not_after]
+        .map(|bound| u64::try_from(bound.timestamp()).unwrap_or(0))
+        .map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+    if time < not_before {
+        Err(CertificateError::NotValidYetContext { time, not_before })
+    } else if time > not_after {
+        Err(CertificateError::ExpiredContext { time, not_after })
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns why the first certificate of a chain is not valid at a time, such as `expired on 2026-01-01T00:00:00Z`.
 pub(super) fn find_problem(chain: &[CertificateDer<'_>], at: UnixTime) -> Option<String> {
-    let own = chain.first()?;
-    // The library checks the time before anything else, and gives it only in its error.
-    let mut roots = RootCertStore::empty();
-    roots.add(own.clone().into_owned()).ok()?;
-    let provider = Arc::new(ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-    let name = ServerName::try_from("localhost").ok()?;
-    let verified = verifier
-        .build()
-        .ok()?
-        .verify_server_cert(own, &[], &name, &[], at);
-    let Error::InvalidCertificate(problem) = verified.err()? else {
-        return None;
-    };
+    let problem = check(chain.first()?, at).err()?;
     if let CertificateError::ExpiredContext { not_after, .. } = problem {
         Some(format!("expired on {}", show(not_after)))
     } else if let CertificateError::NotValidYetContext { not_before, .. } = problem {
@@ -53,7 +55,7 @@ pub(super) fn describe_expiry(file: &Path, chain: &[CertificateDer<'_>]) -> Opti
     Some(format!("the certificate in {file} {expires}: renew it"))
 }
 
-fn show(time: UnixTime) -> String {
+pub(super) fn show(time: UnixTime) -> String {
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     Timestamp::from_second(seconds)
         .map_or_else(|_| String::from("a date far away"), |time| time.to_string())

@@ -1,16 +1,17 @@
 //! The TLS of a server: at its two ports, and to other servers.
 
+use tracing::warn;
+
 use crate::bootstrap::TokenDirectory;
+use crate::config::credentials::PEER_SECRET;
 use crate::config::{Config, DiscoveryUrl, TlsFiles};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::{PeerAccess, Secrets};
 use crate::net::links::LinkTls;
+use crate::net::roles;
 use crate::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use crate::transport::PeerPort;
-
-/// The systemd credential with the secrets of the cluster.
-const SECRET_CREDENTIAL: &str = "etcd.peer-secret";
 
 /// The TLS of a server, read before anything is changed. Clones share their state.
 #[derive(Clone)]
@@ -32,6 +33,21 @@ impl Tls {
     ///
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
     pub(super) fn open(config: &Config) -> Result<Self, Failure> {
+        let tls = Self::read(config)?;
+        let [client, peer] = try_roles(config);
+        if config.discovery.is_some() || !config.peers.is_empty() {
+            peer.clone()?;
+        }
+        // Other clients may accept what etcdctl does not, and a single member has no links.
+        for outcome in [client, peer] {
+            if let Some(problem) = outcome.unwrap_or_else(|failure| Some(failure.to_string())) {
+                warn!("{problem}");
+            }
+        }
+        Ok(tls)
+    }
+
+    fn read(config: &Config) -> Result<Self, Failure> {
         let invalid = |what: &'static str| {
             move |error: Error| {
                 let hidden = error.path().filter(|_| sandbox::is_service());
@@ -48,7 +64,7 @@ impl Tls {
         let pages = to_peers.map_err(invalid("to peers"))?;
         let links = LinkTls::open(config.peer_tls.clone()).map_err(invalid("between members"))?;
         let file = config.peer_secret_file.clone();
-        let file = file.or_else(|| systemd::credential(SECRET_CREDENTIAL));
+        let file = file.or_else(|| systemd::credential(PEER_SECRET));
         let secrets = Secrets::open(file)
             .map_err(|error| Failure::Options(format!("-peer-secret-file: {error}")))?;
         Ok(Self {
@@ -64,16 +80,19 @@ impl Tls {
         })
     }
 
-    /// Check the files named in the options, as a reload does. Returns a warning for each certificate that has expired, or
-    /// expires soon.
+    /// Checks the files named in the options, and tries each certificate in its roles. Returns the warnings.
     ///
     /// # Errors
     ///
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
     pub fn check(config: &Config) -> Result<Vec<String>, Failure> {
-        let tls = Self::open(config)?;
+        let tls = Self::read(config)?;
         tls.prepare()?;
-        Ok(tls.expiry_warnings())
+        let mut warnings = tls.expiry_warnings();
+        for outcome in try_roles(config) {
+            warnings.extend(outcome?);
+        }
+        Ok(warnings)
     }
 
     /// Reload certificates, keys, CAs and secrets, all or none; returns whether any are configured. Connections whose
@@ -112,6 +131,24 @@ impl Tls {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors.filter_map(Acceptor::expiry_warning).collect()
     }
+}
+
+/// Tries the certificates of the client port and of the peer port. A success may carry a warning.
+fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
+    let client = config
+        .client_tls
+        .as_ref()
+        .map(|files| roles::check_server(files, &config.client.advertised.host));
+    let peer = config
+        .peer_tls
+        .as_ref()
+        .map(|files| roles::check_peer(files, &config.peer.advertised.host));
+    [("clients", client), ("peers", peer)].map(|(port, outcome)| {
+        match outcome.unwrap_or(Ok(None)) {
+            Ok(warning) => Ok(warning.map(|warning| format!("TLS for {port}: {warning}"))),
+            Err(error) => Err(Failure::Options(format!("TLS for {port}: {error}"))),
+        }
+    })
 }
 
 /// The directory of the configured discovery token. The service's certificate must be signed by a CA of the system or

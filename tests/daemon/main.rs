@@ -8,6 +8,7 @@
 
 mod access;
 mod authority;
+mod certificates;
 mod cluster;
 mod cluster_version;
 mod directory_access;

@@ -33,7 +33,7 @@ fn print_config(content: impl AsRef<[u8]>) -> (i32, String) {
 }
 
 /// Returns the ways in which editors save `text`.
-fn variants(text: &str) -> [Vec<u8>; 5] {
+pub fn variants(text: &str) -> [Vec<u8>; 5] {
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     [
         text.trim_end().into(),
@@ -96,6 +96,16 @@ fn a_list_of_peers_may_have_comments() {
 }
 
 #[test]
+fn a_secret_reads_the_same_however_it_is_saved() {
+    for variant in variants(&format!("{} # current\n", "ab".repeat(32))) {
+        assert_eq!(
+            run_with_file(ETCD, "-check -peer-secret-file f", variant),
+            (0, String::new())
+        );
+    }
+}
+
+#[test]
 fn transactions_and_passwords_read_the_same_however_they_are_saved() {
     let cluster = Cluster::start(1);
     let etcdctl = |arguments: &str, content: &[u8]| {
@@ -148,6 +158,20 @@ fn oversize_files_get_a_short_refusal() {
             "longer than",
         ),
         (ETCD, "-check -peers-file /dev/zero", String::new(), "limit"),
+        (
+            ETCD,
+            config,
+            format!("[a]\n{}", lines("k")),
+            "unknown options",
+        ),
+        (
+            ETCD,
+            "-check -cert-file /dev/zero -key-file f",
+            String::new(),
+            "limit",
+        ),
+        (ETCD, "-check -peer-secret-file f", long(), "limit"),
+        (ETCDCTL, "--ca-file /dev/zero ls", String::new(), "limit"),
         (ETCDCTL, "txn /dev/zero", String::new(), "limit"),
         (ETCDCTL, "txn </dev/zero", String::new(), "limit"),
         (

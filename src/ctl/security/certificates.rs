@@ -23,9 +23,9 @@ const AUTHORITY: &str = "etcd CA";
 const AUTHORITY_DAYS: u16 = 3650;
 
 /// The files of a certificate's holder. They have the names of the systemd credentials that etcd.service reads.
-const CERTIFICATE: &str = "etcd.cert";
-const KEY: &str = "etcd.key";
-const CA: &str = "etcd.ca";
+pub(super) const CERTIFICATE: &str = "etcd.cert";
+pub(super) const KEY: &str = "etcd.key";
+pub(super) const CA: &str = "etcd.ca";
 
 /// The names by which programs on the same host connect.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -288,7 +288,7 @@ fn get_or_create_key(path: &Path, certificate: &Path) -> Result<KeyPair, Error> 
 }
 
 fn read(path: &Path) -> Result<String, Error> {
-    fs::read_to_string(path).map_err(|error| Error::File(path.to_owned(), error))
+    crate::net::pem::read(path).map_err(|error| Error::File(path.to_owned(), error))
 }
 
 /// Create a file that only its owner can read; an existing one is an error.

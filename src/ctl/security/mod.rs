@@ -1,6 +1,7 @@
 //! Commands for users, roles, certificates and secrets.
 
 pub(super) mod auth;
+mod browser;
 pub(super) mod certificates;
 pub(super) mod role;
 pub(super) mod secret;

@@ -10,7 +10,7 @@ use crate::ctl::{Exit, Global};
 const EXAMPLE: &str = "\
 Example: (umask 077; etcdctl secret new > peer-secret)
 
-Start all members with -peer-secret-file naming a copy of the same file. To replace the secret, put the new one on the
+Start all members with -peer-secret-file naming a copy of the same file. To replace the secret, put the new one on the \
 first line of every copy, reload the members, and remove the old line once all have the new one.";
 
 /// The command line.
@@ -29,11 +29,16 @@ pub(crate) fn command() -> Command {
 
 /// Print a new secret.
 pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
+    let secret = generate()?;
+    let json = json!({ "secret": secret });
+    Ok(global.output.print_result(&format!("{secret}\n"), &json)?)
+}
+
+/// Returns 256 random bits as hex digits.
+pub(super) fn generate() -> Result<String, Exit> {
     let mut bytes = [0; Secret::BYTES];
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| Exit::plain(1, "the system has no random numbers"))?;
-    let secret = Secret::new(bytes).to_hex();
-    let json = json!({ "secret": secret });
-    Ok(global.output.print_result(&format!("{secret}\n"), &json)?)
+    Ok(Secret::new(bytes).to_hex())
 }

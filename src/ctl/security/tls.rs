@@ -6,17 +6,21 @@ use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::json;
 
+use super::browser;
 use super::certificates::{Authority, Outcome, Subject};
 use crate::ctl::{Exit, Global};
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
 
-Writes ca.crt and ca.key, and for each host and client a directory with etcd.cert, etcd.key and etcd.ca. Copy the
+Writes ca.crt and ca.key, and for each host and client a directory with etcd.cert, etcd.key and etcd.ca. Copy the \
 directory of a host to its /etc/credstore, where etcd.service finds the files, or name them by options of etcd.
 
-All files are readable by their owner only. Files that exist are kept: run the command again with more hosts to add
-members. Keep ca.key where no member runs: who has it can be any client.";
+All files are readable by their owner only. Files that exist are kept: run the command again with more hosts to add \
+members. Keep ca.key where no member runs: its holder can impersonate any client.
+
+For the console, add --browser. In the browser, import ca.crt as an authority and the etcd.p12 of a client as your \
+certificate; its password is in etcd.p12.password.";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -56,6 +60,10 @@ pub(crate) fn command() -> Command {
                         .value_parser(clap::value_parser!(u16).range(1..=3650))
                         .default_value("365")
                         .help("Validity of new certificates, in days. The CA is valid for ten years."),
+                    Arg::new("browser")
+                        .long("browser")
+                        .action(ArgAction::SetTrue)
+                        .help("Also write etcd.p12 for each client, the PKCS#12 file that browsers import. Needs openssl."),
                     Arg::new("renew")
                         .long("renew")
                         .action(ArgAction::SetTrue)
@@ -84,6 +92,20 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     for subject in list("hosts").chain(list("clients")) {
         let outcome = authority.issue(subject, days, is_renewal).map_err(fail)?;
         files.push((directory.join(&subject.name), outcome));
+    }
+    for client in list("clients") {
+        let directory = directory.join(&client.name);
+        let bundle = browser::path(&directory);
+        let outcome = match (bundle.exists(), matches.get_flag("browser")) {
+            (true, _) if is_renewal => Outcome::Renewed,
+            (true, true) => Outcome::Kept,
+            (false, true) => Outcome::Created,
+            (_, false) => continue,
+        };
+        if outcome != Outcome::Kept {
+            browser::export(&directory, &client.name)?;
+        }
+        files.push((bundle, outcome));
     }
     let lines = files
         .iter()

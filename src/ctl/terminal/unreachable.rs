@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::client::{Cause, Error};
 use crate::cluster::Address;
 use crate::ctl::Exit;
+use crate::net::explain::{ALERT, INVALID, NOT_TLS, REJECTED, REQUIRED, UNKNOWN_CA};
 use crate::net::tls::Connector;
 use crate::net::{ConnectError, ConnectOptions, connect};
 
@@ -13,18 +14,6 @@ const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(2),
     keepalive: None,
 };
-
-/// Alerts by which a server rejects the client's certificate, as the TLS library names them.
-const REJECTED: [&str; 8] = [
-    "AccessDenied",
-    "BadCertificate",
-    "CertificateExpired",
-    "CertificateRevoked",
-    "CertificateUnknown",
-    "DecryptError",
-    "UnknownCA",
-    "UnsupportedCertificate",
-];
 
 /// Why one member cannot be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,9 +90,9 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
 async fn serves_tls(member: &Address, tls: &Connector) -> bool {
     match connect(&member.clone().with_tls(true), tls, OPTIONS).await {
         Ok(_) => true,
-        Err(ConnectError::Tls(_, error)) => {
-            error.starts_with("invalid peer certificate") || error.contains("fatal alert")
-        }
+        Err(ConnectError::Tls(_, error)) => [INVALID, REJECTED, REQUIRED, ALERT]
+            .iter()
+            .any(|start| error.starts_with(start)),
         Err(_) => false,
     }
 }
@@ -114,26 +103,24 @@ fn describe_tls(member: &Address, error: &str) -> Reason {
         text,
         is_certificate: true,
     };
-    if let Some(why) = error.strip_prefix("invalid peer certificate: ") {
-        return certificate(match why {
-            "UnknownIssuer" => "the server's certificate is not trusted: it is signed by an unknown CA; name the CA's \
-                                certificate with --ca-file"
-                .to_owned(),
-            why => format!("the server's certificate is not valid: {why}"),
+    if let Some(why) = error.strip_prefix(INVALID) {
+        return certificate(if why.starts_with(UNKNOWN_CA) {
+            format!(
+                "the server's certificate is not trusted: {why}; name the CA's certificate with --ca-file"
+            )
+        } else {
+            format!("the server's certificate is not valid: {why}")
         });
     }
-    if let Some((_, alert)) = error.split_once("fatal alert: ") {
-        if alert == "CertificateRequired" {
-            let text = "the server requires a client certificate: set --cert-file and --key-file";
-            return certificate(text.to_owned());
-        }
-        if REJECTED.contains(&alert) {
-            return certificate(format!(
-                "the server rejected the client certificate ({alert}): --cert-file must be signed by its CA"
-            ));
-        }
+    if let Some((_, why)) = error.split_once(REJECTED) {
+        return certificate(format!(
+            "the server rejected the client certificate (--cert-file): {why}"
+        ));
     }
-    let text = if error.contains("InvalidContentType") {
+    if error.contains(REQUIRED) {
+        return certificate(format!("{REQUIRED}: set --cert-file and --key-file"));
+    }
+    let text = if error.contains(NOT_TLS) {
         let plain = member.clone().with_tls(false).url();
         format!("this port serves plain HTTP, not TLS; use {plain}")
     } else {
@@ -142,47 +129,5 @@ fn describe_tls(member: &Address, error: &str) -> Reason {
     Reason {
         text,
         is_certificate: false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_of_tls_name_the_certificate_and_the_remedy() {
-        let member = Address::parse("https://a:1").expect("an address");
-        for (error, wanted, is_certificate) in [
-            ("invalid peer certificate: UnknownIssuer", "--ca-file", true),
-            (
-                "invalid peer certificate: certificate expired: x",
-                "server's certificate is not valid: certificate expired",
-                true,
-            ),
-            (
-                "received fatal alert: CertificateRequired",
-                "--cert-file",
-                true,
-            ),
-            (
-                "received fatal alert: UnknownCA",
-                "rejected the client certificate",
-                true,
-            ),
-            (
-                "received fatal alert: HandshakeFailure",
-                "HandshakeFailure",
-                false,
-            ),
-            (
-                "received corrupt message of type InvalidContentType",
-                "plain HTTP, not TLS; use http://a:1",
-                false,
-            ),
-        ] {
-            let reason = describe_tls(&member, error);
-            assert!(reason.text.contains(wanted), "{}", reason.text);
-            assert_eq!(reason.is_certificate, is_certificate, "{error}");
-        }
     }
 }

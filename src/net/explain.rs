@@ -1,0 +1,157 @@
+//! Errors of the TLS library as sentences with a cause and a remedy.
+
+use std::io;
+
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
+
+/// The start of the message when the certificate of the other side is not accepted.
+pub(crate) const INVALID: &str = "invalid peer certificate: ";
+
+/// The start of the message when the other side does not accept our certificate.
+pub(crate) const REJECTED: &str = "the other side rejected our certificate: ";
+
+/// The message when a server wants a certificate and got none.
+pub(crate) const REQUIRED: &str = "the server requires a client certificate";
+
+/// The message when the other side sends something else than TLS.
+pub(crate) const NOT_TLS: &str = "the other side speaks plain HTTP, not TLS";
+
+/// The start of the message for other alerts.
+pub(crate) const ALERT: &str = "the other side ended the TLS connection";
+
+pub(crate) const UNKNOWN_CA: &str = "it is signed by an unknown CA";
+
+pub(super) const IS_CA: &str = "it is marked as a CA (CA:TRUE), which is accepted only for a self-signed certificate \
+    that is itself in the CA file";
+
+pub(super) const SIGNATURE: &str = "its signature algorithm is not supported (SHA-1, ECDSA with SHA-512, or a CA with a \
+    P-521 or RSA-1024 key)";
+
+pub(super) const KEY: &str = "the key's type or size is not supported: it must be RSA with 2048 to 4096 bits, P-256, \
+    P-384 or Ed25519, not P-521 or RSA-1024; make one with etcdctl tls init, or with: openssl genpkey -algorithm EC \
+    -pkeyopt ec_paramgen_curve:P-256";
+
+/// Appends the commands that make a good certificate.
+pub(super) fn with_remedy(problem: &str) -> String {
+    format!(
+        "{problem}; make a new one with etcdctl tls init, or with: openssl x509 -req -sha256 -days 365 -in CSR -CA CA_CERT \
+         -CAkey CA_KEY -extfile <(printf 'subjectAltName=IP:ADDRESS\\nextendedKeyUsage=serverAuth,clientAuth')"
+    )
+}
+
+/// Replaces the message of an I/O error that comes from the TLS library.
+pub(super) fn io_error(error: io::Error) -> io::Error {
+    let Some(inner) = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>())
+    else {
+        return error;
+    };
+    let prefix = if matches!(inner, Error::InvalidCertificate(_)) {
+        INVALID
+    } else {
+        ""
+    };
+    io::Error::new(error.kind(), format!("{prefix}{}", describe(inner)))
+}
+
+/// Describes an error; for a certificate, in a sentence about "it".
+#[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
+pub(super) fn describe(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(error) => describe_certificate(error),
+        Error::AlertReceived(alert) => describe_alert(*alert),
+        Error::InvalidMessage(error) if format!("{error:?}") == "InvalidContentType" => {
+            NOT_TLS.to_owned()
+        }
+        Error::InvalidMessage(_) | Error::PeerMisbehaved(_) => {
+            "the other side sent an invalid TLS message".to_owned()
+        }
+        Error::PeerIncompatible(_) => {
+            "no TLS version (1.2, 1.3), cipher suite or key type in common with the other side"
+                .to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
+fn describe_certificate(error: &CertificateError) -> String {
+    use CertificateError as E;
+    let date = |time: &tokio_rustls::rustls::pki_types::UnixTime| super::validity::show(*time);
+    match error {
+        E::UnknownIssuer => UNKNOWN_CA.to_owned(),
+        E::BadSignature => {
+            format!("{UNKNOWN_CA} with the name of a trusted one, or by an RSA key below 2048 bits")
+        }
+        E::ExpiredContext { not_after, .. } => {
+            format!("certificate expired on {}; renew it", date(not_after))
+        }
+        E::NotValidYetContext { not_before, .. } => {
+            format!(
+                "it is not valid before {}; check the clocks",
+                date(not_before)
+            )
+        }
+        E::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
+            // The library writes a name as `DnsName("a")` or `IpAddress(b)`.
+            let names = presented
+                .iter()
+                .filter_map(|name| name.split(['(', ')']).nth(1));
+            let names: Vec<&str> = names.map(|name| name.trim_matches('"')).collect();
+            let (host, names) = (expected.to_str(), names.join(", "));
+            with_remedy(&format!(
+                "{host} is not among its subject alternative names [{names}]"
+            ))
+        }
+        E::InvalidPurpose | E::InvalidPurposeContext { .. } => with_remedy(
+            "its extended key usage lacks serverAuth (for a server) or clientAuth (for a client)",
+        ),
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => with_remedy(SIGNATURE),
+        E::Other(other) => with_remedy(describe_verifier_error(&other.to_string())),
+        _ => with_remedy("it is malformed"),
+    }
+}
+
+/// Describes an error of webpki, which rustls passes on without its type.
+fn describe_verifier_error(name: &str) -> &'static str {
+    match name {
+        "UnsupportedCertVersion" => "it is an X.509 version 1 certificate, without extensions",
+        "CaUsedAsEndEntity" => IS_CA,
+        "EndEntityUsedAsCa" => "an intermediate certificate of its chain lacks CA:TRUE",
+        "PathLenConstraintViolated" => "its chain is longer than the pathlen of a CA allows",
+        "NameConstraintViolation" => "the name constraints of its CA exclude one of its names",
+        "UnsupportedCriticalExtension" => "it has an unsupported critical extension",
+        _ => "it or its chain is malformed",
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
+fn describe_alert(alert: AlertDescription) -> String {
+    use AlertDescription as A;
+    let reason = match alert {
+        A::CertificateRequired => return REQUIRED.to_owned(),
+        A::UnknownCA => "it must be signed by a CA in that side's CA file".to_owned(),
+        A::CertificateExpired => "it has expired or is not valid yet".to_owned(),
+        A::CertificateRevoked => "it is revoked".to_owned(),
+        A::UnsupportedCertificate => describe_certificate(&CertificateError::InvalidPurpose),
+        A::DecryptError => with_remedy(&format!(
+            "it is signed by another CA of the same name, or {SIGNATURE}"
+        )),
+        A::CertificateUnknown => {
+            with_remedy("that side's log says why; often it is marked as a CA (CA:TRUE)")
+        }
+        A::BadCertificate | A::AccessDenied => "it is not trusted, or not for this name".to_owned(),
+        A::HandshakeFailure | A::ProtocolVersion => {
+            return format!(
+                "{ALERT}: no version, cipher suite or key type in common, or it requires a client certificate"
+            );
+        }
+        other => return format!("{ALERT} with alert {}", u8::from(other)),
+    };
+    format!("{REJECTED}{reason}")
+}

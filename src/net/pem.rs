@@ -1,0 +1,28 @@
+//! PEM files as editors, `cat` and YAML leave them.
+
+use std::io;
+use std::path::Path;
+
+use crate::user_file::{self, BOM};
+
+/// The size limit of a file, in bytes; the bundle of all public CAs has about 200 KiB.
+const SIZE_MAX: u64 = 4 * user_file::MIB;
+
+/// Reads a file without byte order marks, indentation and comments. The parser would skip a certificate whose first line
+/// has one of them.
+pub(crate) fn read(path: &Path) -> io::Result<String> {
+    let bytes = user_file::read_bytes(path, SIZE_MAX)?;
+    // The text between certificates may have any encoding.
+    let text = user_file::decode(bytes.clone())
+        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text = text
+        .replace(BOM, "")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    let lines = text
+        .split(['\r', '\n'])
+        .map(|line| user_file::strip_comment(line).trim());
+    Ok(lines
+        .filter(|line| !line.is_empty())
+        .flat_map(|line| [line, "\n"])
+        .collect())
+}

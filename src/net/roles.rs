@@ -1,0 +1,91 @@
+//! Tries a member's certificates in the roles that they will have.
+
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{self, ALL_VERSIONS};
+
+use super::certificate::{self, Usage};
+use super::tls::{Error, Trust, certificates, client_config, provider, server_config};
+use super::{explain, validity};
+use crate::config::TlsFiles;
+
+/// Checks the certificate of the client port, whose issuer need not be known here. Returns a warning if it is not for
+/// `host`: clients may use another name.
+pub(crate) fn check_server(files: &TlsFiles, host: &str) -> Result<Option<String>, Error> {
+    let chain = certificates(&files.cert)?;
+    if let Some(defect) = find_defect(&chain[0]) {
+        return Err(Error::Unusable(
+            files.cert.clone(),
+            explain::with_remedy(defect),
+        ));
+    }
+    let parsed = ParsedCertificate::try_from(&chain[0])
+        .ok()
+        .zip(certificate::server_name(host).ok());
+    let mismatch =
+        parsed.and_then(|(leaf, name)| rustls::client::verify_server_name(&leaf, &name).err());
+    Ok(mismatch.map(|error| format!("{}: {}", files.cert.display(), explain::describe(&error))))
+}
+
+/// Checks the certificate of the peer port at `host` as other members with the same CA file will. Returns a warning for
+/// what may work with their files.
+pub(crate) fn check_peer(files: &TlsFiles, host: &str) -> Result<Option<String>, Error> {
+    let warning = check_server(files, host)?;
+    let unusable = |why| Error::Unusable(files.cert.clone(), why);
+    let (chain, now) = (certificates(&files.cert)?, UnixTime::now());
+    let (leaf, intermediates) = (&chain[0], &chain[1..]);
+    if !certificate::allows(leaf, Usage::Client) {
+        let why = explain::with_remedy(
+            "its extended key usage lacks clientAuth, which members with a peer CA require",
+        );
+        return match files.ca {
+            Some(_) => Err(unusable(why)),
+            None => Ok(Some(format!("{}: {why}", files.cert.display()))),
+        };
+    }
+    // The dates have a check of their own.
+    let Some(ca) = files
+        .ca
+        .clone()
+        .filter(|_| validity::check(leaf, now).is_ok())
+    else {
+        return Ok(warning);
+    };
+    let name = certificate::server_name(host).map_err(|error| unusable(error.to_string()))?;
+    let (_, clients) = server_config(files, provider(), ALL_VERSIONS)?;
+    let (_, servers) = client_config(&Trust::Only(ca.clone()), None, provider(), ALL_VERSIONS)?;
+    let as_client =
+        clients.and_then(|verifier| verifier.verify_client_cert(leaf, intermediates, now).err());
+    let as_server = servers
+        .verify_server_cert(leaf, intermediates, &name, &[], now)
+        .err();
+    let Some(error) = as_server.or(as_client) else {
+        return Ok(None);
+    };
+    let why = format!(
+        "checked against {}, {}",
+        ca.display(),
+        explain::describe(&error)
+    );
+    // The CA file may list only the self-signed certificates of the other members.
+    if certificate::is_self_issued(leaf) && warning.is_none() {
+        return Ok(Some(format!("{}: {why}", files.cert.display())));
+    }
+    Err(unusable(why))
+}
+
+/// Returns the property for which `etcdctl` and members refuse a server's certificate, whichever CA they trust.
+fn find_defect(leaf: &CertificateDer<'_>) -> Option<&'static str> {
+    let is_issued = !certificate::is_self_issued(leaf);
+    if is_issued && certificate::is_ca(leaf) {
+        Some(explain::IS_CA)
+    } else if is_issued && !certificate::has_supported_signature(leaf) {
+        Some(explain::SIGNATURE)
+    } else if !certificate::allows(leaf, Usage::Server) {
+        Some("its extended key usage lacks serverAuth")
+    } else if !certificate::has_names(leaf) {
+        Some("it has no subject alternative names, and the common name does not count")
+    } else {
+        None
+    }
+}

@@ -46,6 +46,8 @@ function keyUrl(key, parameters = {}) {
 
 async function send(url, options = {}) {
   const headers = authorization ? { Authorization: authorization } : {};
+  // Keeps the member from asking the browser for its own login dialog.
+  headers['X-Requested-With'] = 'XMLHttpRequest';
   let response;
   try {
     response = await fetch(url, { cache: 'no-store', ...options, headers });

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use argon2::password_hash::SaltString;
 use argon2::password_hash::rand_core::OsRng;
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
-use tokio::sync::{AcquireError, Semaphore};
+use tokio::sync::{AcquireError, OnceCell, Semaphore};
 
 use crate::access::User;
 
@@ -35,13 +35,21 @@ pub(super) struct Busy;
 /// Hashes and verifies passwords.
 pub(super) struct Passwords {
     turns: Arc<Semaphore>,
-    /// One turn for each address that waits for a password to be verified: who tries many does not delay other addresses.
+    /// One permit per address, so one client cannot starve others.
     turns_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
+    /// The verifications in progress.
+    running: Mutex<HashMap<Login, Weak<Verification>>>,
     /// By user.
     verified: Mutex<HashMap<String, Verified>>,
     /// Secret keys of this process, for [`Passwords::digest`].
     keys: [RandomState; 2],
 }
+
+/// A user's name, its password number, and the digest of the password that was sent.
+type Login = (String, Option<u64>, [u64; 2]);
+
+/// The result that all simultaneous requests with the same [`Login`] share.
+type Verification = OnceCell<Result<bool, Busy>>;
 
 /// A password that was verified.
 struct Verified {
@@ -57,6 +65,7 @@ impl Default for Passwords {
         Self {
             turns: Arc::new(Semaphore::new(HASHES_MAX)),
             turns_of_addresses: Mutex::default(),
+            running: Mutex::default(),
             verified: Mutex::default(),
             keys: [RandomState::new(), RandomState::new()],
         }
@@ -92,9 +101,45 @@ impl Passwords {
         address: Option<IpAddr>,
     ) -> Result<bool, Busy> {
         let digest = self.digest(&password);
-        if user.is_some_and(|user| self.is_remembered(name, user, digest)) {
+        let is_cached = || user.is_some_and(|user| self.is_remembered(name, user, digest));
+        if is_cached() {
             return Ok(true);
         }
+        let verification = self.join((
+            name.to_owned(),
+            user.map(|user| user.password_number),
+            digest,
+        ));
+        // Another verification may have ended in between.
+        let verify = || async move {
+            Ok(is_cached() || self.verify_hash(name, user, password, address).await?)
+        };
+        *Box::pin(verification.get_or_init(verify)).await
+    }
+
+    /// Returns the running verification of a login, or a new one.
+    fn join(&self, login: Login) -> Arc<Verification> {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = running.get(&login).and_then(Weak::upgrade);
+        found
+            .filter(|found| !found.initialized())
+            .unwrap_or_else(|| {
+                let new = Arc::default();
+                running.retain(|_, other| other.strong_count() > 0);
+                running.insert(login, Arc::downgrade(&new));
+                new
+            })
+    }
+
+    /// Computes the hash, and caches a success.
+    async fn verify_hash(
+        &self,
+        name: &str,
+        user: Option<&User>,
+        password: String,
+        address: Option<IpAddr>,
+    ) -> Result<bool, Busy> {
+        let digest = self.digest(&password);
         let hash = user.map_or(NOBODY, |user| &user.password).to_owned();
         let verify = move || {
             let hash = PasswordHash::new(&hash);
@@ -218,6 +263,30 @@ mod tests {
         assert_eq!(verified, Ok(false));
         assert!(tries.iter().filter(|one| one.is_finished()).count() < 50);
         tries.iter().for_each(tokio::task::JoinHandle::abort);
+    }
+
+    #[tokio::test]
+    async fn simultaneous_logins_share_one_hash() {
+        let passwords = Passwords::default();
+        let user = User {
+            password: passwords.hash("secret".to_owned()).await.expect("hashed"),
+            password_number: 1,
+            roles: BTreeSet::new(),
+        };
+        let logins = (0..400_u32).map(|client| {
+            passwords.verify(
+                "u",
+                Some(&user),
+                "secret".to_owned(),
+                Some(client.to_be_bytes().into()),
+            )
+        });
+        // Closed once the first login has its permit, so a second hash would fail.
+        passwords.turns.forget_permits(HASHES_MAX - 1);
+        let close = async { passwords.turns.close() };
+        let (results, ()) =
+            futures_util::future::join(futures_util::future::join_all(logins), close).await;
+        assert_eq!(results, [Ok(true); 400]);
     }
 
     #[test]

@@ -34,6 +34,7 @@ mod http;
 mod identity;
 mod lifecycle;
 mod locks;
+mod logins;
 mod membership;
 mod mock_discovery;
 mod monitoring;

@@ -6,9 +6,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use super::secret;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::password;
-use crate::ctl::{Exit, Global, session};
+use crate::ctl::{Exit, Global, args, session};
 
 #[derive(Deserialize)]
 struct User {
@@ -52,6 +53,10 @@ pub(crate) fn command() -> Command {
             verb("add", "Create a user; asks for the password.", "add alice").arg(name(
                 "USER[:PASSWORD]",
                 "Name of the user, and the password.",
+            )).arg(args::switch(
+                "no-password",
+                "Create a user for a certificate or the unix socket, with a random password that is not shown. The name \
+                 may have colons.",
             )),
             verb("get", "Print a user with the roles.", "get alice").arg(user()),
             verb("list", "List all users.", "list"),
@@ -79,14 +84,32 @@ pub(crate) fn command() -> Command {
 
 /// Manage users.
 pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    let Some((verb, matches)) = matches.subcommand() else {
+        return Err(Exit::usage("user: expected a command"));
+    };
+    let name = read_name(matches);
+    match verb {
+        "add" if matches.get_flag("no-password") => add(global, name, Some(secret::generate()?)),
+        "add" => match name.split_once(':') {
+            Some((name, password)) => add(global, name, Some(password.to_owned())),
+            None => add(global, name, None),
+        },
+        "passwd" => {
+            session::run(global, async |session| {
+                expect(&send(session, Method::GET, &path("users", name), None).await?)?;
+                Ok(())
+            })?;
+            set_password(global, name, None, "Password updated")
+        }
+        _ => manage(global, verb, matches),
+    }
+}
+
+fn manage(global: &Global, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let Some((verb, matches)) = matches.subcommand() else {
-            return Err(Exit::usage("user: expected a command"));
-        };
         let name = read_name(matches);
         let path = path("users", name);
         match verb {
-            "add" => add(session, name).await,
             "list" => list(session).await,
             "get" => {
                 let answer = send(session, Method::GET, &path, None).await?;
@@ -100,13 +123,6 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
                 expect(&send(session, Method::DELETE, &path, None).await?)?;
                 print_done(session, &format!("User {name} removed"))
             }
-            "passwd" => {
-                expect(&send(session, Method::GET, &path, None).await?)?;
-                let password = password::ask("New password: ")?;
-                let change = json!({"user": name, "password": password});
-                expect(&send(session, Method::PUT, &path, Some(change)).await?)?;
-                print_done(session, "Password updated")
-            }
             verb => {
                 let roles = matches.get_many::<String>("roles");
                 let roles: Vec<&String> = roles.into_iter().flatten().collect();
@@ -118,25 +134,35 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     })
 }
 
-async fn add(session: &Session, given: &str) -> Result<(), Exit> {
-    let (name, password) = match given.split_once(':') {
-        Some((name, password)) => (name, Some(password.to_owned())),
-        None => (given, None),
-    };
+fn add(global: &Global, name: &str, password: Option<String>) -> Result<(), Exit> {
     if name.is_empty() {
         return Err(fail("No user name before the colon"));
     }
-    let path = path("users", name);
-    if send(session, Method::GET, &path, None).await?.is_success() {
-        return Err(fail(format!("User {name} already exists")));
-    }
-    let password = match password {
-        Some(password) => password,
-        None => password::ask("New password: ")?,
-    };
+    session::run(global, async |session| {
+        if send(session, Method::GET, &path("users", name), None)
+            .await?
+            .is_success()
+        {
+            return Err(fail(format!("User {name} already exists")));
+        }
+        Ok(())
+    })?;
+    set_password(global, name, password, &format!("User {name} created"))
+}
+
+/// Sets a password. Asks for a missing one before the session, since the prompt needs a process without other threads.
+fn set_password(
+    global: &Global,
+    name: &str,
+    password: Option<String>,
+    done: &str,
+) -> Result<(), Exit> {
+    let password = password.map_or_else(|| password::ask("New password: "), Ok)?;
     let user = json!({"user": name, "password": password});
-    expect(&send(session, Method::PUT, &path, Some(user)).await?)?;
-    print_done(session, &format!("User {name} created"))
+    session::run(global, async |session| {
+        expect(&send(session, Method::PUT, &path("users", name), Some(user)).await?)?;
+        print_done(session, done)
+    })
 }
 
 async fn list(session: &Session) -> Result<(), Exit> {

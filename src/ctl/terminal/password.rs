@@ -2,7 +2,11 @@
 
 use std::io::{self, BufRead, IsTerminal, Read, Write, stderr, stdin};
 use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
 
+use nix::sys::signal::{SigSet, Signal, raise};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 use crate::ctl::Exit;
@@ -11,6 +15,18 @@ use crate::user_file;
 
 /// The size limit of a password file, in bytes.
 const SIZE_MAX: u64 = 16 << 10;
+
+/// The signals that end or suspend the program at the prompt.
+const SIGNALS: [Signal; 5] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTERM,
+    Signal::SIGTSTP,
+];
+
+/// The time between two checks for them.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reads the password on the first line of a file. Further lines must be blank or comments.
 pub(crate) fn read_file(path: &Path) -> Result<String, Exit> {
@@ -55,15 +71,37 @@ fn read_line() -> io::Result<String> {
     user_file::read_from(line.as_slice(), SIZE_MAX)
 }
 
+/// Reads a line without echo. Signals are held back until the echo is restored, which requires that no other thread
+/// accepts them.
 fn read_hidden(prompt: &str) -> io::Result<String> {
     let shown = tcgetattr(stdin())?;
     let mut hidden = shown.clone();
     hidden.local_flags.remove(LocalFlags::ECHO);
-    tcsetattr(stdin(), SetArg::TCSAFLUSH, &hidden)?;
-    // Without a terminal for messages the prompt is not needed.
-    let _ = write!(stderr(), "{prompt}");
-    let read = read_line();
-    stderr::line("");
-    tcsetattr(stdin(), SetArg::TCSAFLUSH, &shown)?;
-    read
+    let signals = SigSet::from_iter(SIGNALS);
+    let pending = SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+    let hide = || {
+        signals.thread_block()?;
+        tcsetattr(stdin(), SetArg::TCSAFLUSH, &hidden)?;
+        // Without a terminal for messages the prompt is not needed.
+        let _ = write!(stderr(), "{prompt}");
+        nix::Result::Ok(())
+    };
+    let show = || {
+        stderr::line("");
+        tcsetattr(stdin(), SetArg::TCSAFLUSH, &shown).and(signals.thread_unblock())
+    };
+    hide()?;
+    let (sender, lines) = mpsc::channel();
+    std::thread::spawn(move || sender.send(read_line()));
+    loop {
+        if let Ok(line) = lines.recv_timeout(SIGNAL_INTERVAL) {
+            show()?;
+            return line;
+        }
+        if let Some(signal) = pending.read_signal()? {
+            show()?;
+            raise(Signal::try_from(signal.ssi_signo.cast_signed())?)?;
+            hide()?;
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN, VIA};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
@@ -12,9 +12,36 @@ use crate::http::passwords::{Busy, Passwords};
 use crate::http::{PeerNames, Port, Source};
 use crate::net;
 
-/// Headers of a proxy: the request comes from another client than the connection.
-const FORWARDED: HeaderName = HeaderName::from_static("forwarded");
-const X_FORWARDED: &str = "x-forwarded-";
+/// The starts of header names that proxies add: the request comes from another client than the connection.
+const PROXY_PREFIXES: &[&str] = &[
+    "cdn-loop",
+    "cf-",
+    "forwarded",
+    "proxy-",
+    "tailscale-",
+    "via",
+    "x-azure-",
+    "x-envoy-",
+    "x-forwarded",
+    "x-nginx-",
+    "x-original-",
+    "x-proxy",
+    "x-real-",
+    "x-remote-",
+    "x-scheme",
+    "x-varnish",
+];
+
+/// The ends of header names that carry the address of a proxy's client, such as `True-Client-IP`.
+const PROXY_SUFFIXES: &[&str] = &[
+    "-ip",
+    "_ip",
+    "-addr",
+    "_addr",
+    "clientip",
+    "forwarded-for",
+    "forwarded_for",
+];
 
 /// Why the caller of a request is not known.
 #[derive(Debug, PartialEq, Eq)]
@@ -114,9 +141,29 @@ pub(crate) fn is_of_host(origin: &HeaderValue, headers: &HeaderMap) -> bool {
 
 /// Whether a proxy passed the request on.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
-    headers
-        .keys()
-        .any(|name| *name == FORWARDED || *name == VIA || name.as_str().starts_with(X_FORWARDED))
+    // The usual headers of a client are skipped, since this runs for each local request.
+    let mut names = headers.keys().map(|name| name.as_str());
+    names.any(|name| {
+        !matches!(
+            name,
+            "host" | "accept" | "content-type" | "content-length" | "user-agent"
+        ) && (PROXY_PREFIXES.iter().any(|start| name.starts_with(start))
+            || PROXY_SUFFIXES.iter().any(|end| name.ends_with(end)))
+    })
+}
+
+/// Adds the challenge to a 401 response. Scripts of web pages get none: the browser would cover their login form with
+/// its own dialog.
+pub(crate) fn challenge(request: &HeaderMap, response: &mut HeaderMap) {
+    let is_fetch = request
+        .get("sec-fetch-dest")
+        .is_some_and(|value| value == "empty");
+    if !is_fetch && !request.contains_key("x-requested-with") && !request.contains_key(ORIGIN) {
+        response.insert(
+            WWW_AUTHENTICATE,
+            HeaderValue::from_static("Basic realm=\"etcd\", charset=\"UTF-8\""),
+        );
+    }
 }
 
 /// The name and the password of basic authentication.
@@ -133,7 +180,7 @@ fn parse_basic(value: &[u8]) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderValue;
+    use hyper::header::HeaderName;
 
     use super::*;
     use crate::access::{Change, ROOT};

@@ -30,7 +30,7 @@ use super::balance;
 use super::protocols::{Opened, PageStream, Protocols};
 use crate::host::log_limit::{LogLimit, network};
 use crate::http::auth::browser::{self, Invalid};
-use crate::http::auth::cors;
+use crate::http::auth::{caller, cors};
 use crate::http::http1::body;
 use crate::http::http1::events::{Events, Handover};
 use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
@@ -251,6 +251,9 @@ impl Connection {
             && let Err(exceeded) = guard.take(resource)
         {
             reply = reply::exceeded(&exceeded, endpoint.index());
+        }
+        if reply.status() == 401 {
+            caller::challenge(request.headers(), reply.headers_mut());
         }
         if let Some(origin) = origin {
             cors::allow(reply.headers_mut(), origin);

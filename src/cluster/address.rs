@@ -11,7 +11,8 @@ const PEER_PORT: u16 = 7001;
 /// A host and a port, not yet resolved, and whether the server there uses TLS.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
-    /// A name or an IP address; an IPv6 address is without brackets here. At the client side also the path of a unix
+    /// A name or an IP address; an IPv6 address is without brackets here, and may end with `%ZONE`.
+    /// At the client side also the path of a unix
     /// socket, see [`Address::parse_server`].
     pub host: String,
     /// The port; 0 for one that the system chooses.
@@ -60,6 +61,12 @@ impl Address {
         Self { tls, ..self }
     }
 
+    /// Returns this address without an IPv6 zone, which has no meaning on other hosts.
+    pub(crate) fn without_zone(&self) -> Self {
+        let host = self.host.split('%').next().unwrap_or_default().to_owned();
+        Self { host, ..*self }
+    }
+
     /// Whether it is the same host and port, with TLS or without. The case of a host name makes no difference.
     pub fn is_same_endpoint(&self, other: &Self) -> bool {
         self.host.eq_ignore_ascii_case(&other.host) && self.port == other.port
@@ -68,7 +75,7 @@ impl Address {
     /// Whether it is an address of the loopback interface.
     pub fn is_loopback(&self) -> bool {
         let name = self.host.to_ascii_lowercase();
-        match self.host.parse::<IpAddr>() {
+        match self.without_zone().host.parse::<IpAddr>() {
             Ok(IpAddr::V4(address)) => address.is_loopback(),
             Ok(IpAddr::V6(address)) => address.is_loopback(),
             Err(_) => name == "localhost" || name.ends_with(".localhost"),
@@ -93,7 +100,7 @@ impl Address {
             return format!("unix://{}", self.host);
         }
         let scheme = if self.tls { "https" } else { "http" };
-        format!("{scheme}://{self}")
+        format!("{scheme}://{self}").replace('%', "%25")
     }
 
     /// Parse `host:port`, `http://host:port/` or `https://host:port/`; the last is an address with TLS.
@@ -175,19 +182,23 @@ fn strip_scheme(text: &str) -> Result<(&str, bool), InvalidAddress> {
 }
 
 fn split_port(text: &str) -> Result<(String, Option<u16>), InvalidAddress> {
+    if text.contains('@') {
+        return invalid("has a user name, which is no part of an address", EXPECTED);
+    }
+    if text.contains('/') {
+        return invalid("has a path, which is no part of an address", EXPECTED);
+    }
     if let Some(rest) = text.strip_prefix('[') {
         let Some((inside, after)) = rest.split_once(']') else {
             return invalid("has [ without ]", EXPECTED);
         };
-        let Ok(address) = inside.parse::<Ipv6Addr>() else {
-            return invalid("has no IPv6 address in its brackets", EXPECTED);
-        };
+        let host = parse_ipv6(inside)?;
         let port = match after.strip_prefix(':') {
             Some(digits) => Some(parse_port(digits)?),
             None if after.is_empty() => None,
             None => return invalid("has text after its ]", EXPECTED),
         };
-        return Ok((address.to_string(), port));
+        return Ok((host, port));
     }
     match text.split_once(':') {
         Some((_, rest)) if rest.contains(':') => {
@@ -195,6 +206,26 @@ fn split_port(text: &str) -> Result<(String, Option<u16>), InvalidAddress> {
         }
         Some((name, digits)) => Ok((parse_host(name)?, Some(parse_port(digits)?))),
         None => Ok((parse_host(text)?, None)),
+    }
+}
+
+/// Parses an IPv6 address with an optional zone after `%`, or after `%25` as in URLs.
+fn parse_ipv6(text: &str) -> Result<String, InvalidAddress> {
+    let encoded = text.split_once("%25").filter(|(_, zone)| !zone.is_empty());
+    let (address, zone) = encoded.or(text.split_once('%')).unzip();
+    let Ok(address) = address.unwrap_or(text).parse::<Ipv6Addr>() else {
+        return invalid("has no IPv6 address in its brackets", EXPECTED);
+    };
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    match zone {
+        None => Ok(address.to_string()),
+        Some(zone) if (1..16).contains(&zone.len()) && zone.bytes().all(is_part) => {
+            Ok(format!("{address}%{zone}"))
+        }
+        Some(_) => invalid(
+            "has no interface name after its %",
+            "an address such as [fe80::1%eth0]:7001",
+        ),
     }
 }
 
@@ -266,6 +297,8 @@ mod tests {
             ("http://node_1/", "node_1:7001"),
             ("10.0.0.1:7002/", "10.0.0.1:7002"),
             ("[::1]:9", "[::1]:9"),
+            ("[fe80::1%eth0]:9", "[fe80::1%eth0]:9"),
+            ("http://[fe80::1%25eth0.2]", "[fe80::1%eth0.2]:7001"),
             ("http://[fe80::1]/", "[fe80::1]:7001"),
         ] {
             let address = peer_address(text).expect(text);
@@ -289,6 +322,7 @@ mod tests {
             "[::1",
             "[::1]7001",
             "[a]:1",
+            "[fe80::1%]:1",
             "a b:1",
             "a\r\nb",
             "ftp://a",

@@ -46,7 +46,11 @@ impl PortAddress {
             Some(list) => {
                 let parse = |text: &str| Address::parse_with_port(text.trim(), advertised.port);
                 let parse = |text| parse(text).map(|address| resolve_localhost(&address));
-                Listen::At(list.split(',').map(parse).collect::<Result<_, _>>()?)
+                let mut addresses = list.split(',').map(parse).collect::<Result<_, _>>()?;
+                if advertised.host.contains(':') {
+                    add_ipv6_wildcards(&mut addresses);
+                }
+                Listen::At(addresses)
             }
             None if advertised.is_loopback() => Listen::At(vec![resolve_localhost(&advertised)]),
             None => Listen::Everywhere {
@@ -54,6 +58,20 @@ impl PortAddress {
             },
         };
         Ok(Self { advertised, listen })
+    }
+}
+
+/// Makes `0.0.0.0` cover IPv6 too, for a member that advertises an IPv6 address. For other members it stays IPv4 only:
+/// their firewall may not know of IPv6.
+fn add_ipv6_wildcards(addresses: &mut Vec<Address>) {
+    for address in addresses.clone() {
+        let is_ipv6 = |other: &Address| other.port == address.port && other.host.contains(':');
+        if address.is_unspecified() && !addresses.iter().any(is_ipv6) {
+            addresses.push(Address {
+                host: String::from("::"),
+                ..address
+            });
+        }
     }
 }
 

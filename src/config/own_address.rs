@@ -42,13 +42,15 @@ fn find_own<'p>(
     own: &[IpAddr],
     hostname: Option<&str>,
 ) -> Option<&'p Address> {
-    peers.iter().find(|peer| match peer.host.parse() {
-        Ok(address) => own.contains(&address),
-        Err(_) => {
-            let short = peer.host.split('.').next();
-            hostname.is_some_and(|name| name == peer.host || Some(name) == short)
-        }
-    })
+    peers
+        .iter()
+        .find(|peer| match peer.without_zone().host.parse() {
+            Ok(address) => own.contains(&address),
+            Err(_) => {
+                let short = peer.host.split('.').next();
+                hostname.is_some_and(|name| name == peer.host || Some(name) == short)
+            }
+        })
 }
 
 /// The addresses of the interfaces of this host.

@@ -2,12 +2,14 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
+use super::race::race;
 use super::stream::Stream;
 use super::tls::Connector;
 use crate::cluster::Address;
@@ -120,14 +122,25 @@ async fn try_addresses(to: &Address) -> Result<TcpStream, ConnectError> {
     let addresses = lookup_host((to.host.as_str(), to.port))
         .await
         .map_err(|error| no_name(&error.to_string()))?;
-    let mut last = no_name("it has no address");
-    for address in addresses {
-        match TcpStream::connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = to_connect_error(error),
-        }
-    }
-    Err(last)
+    let connected = connect_any(addresses.collect()).await;
+    connected.map_err(|mut errors| {
+        errors
+            .pop()
+            .map_or_else(|| no_name("it has no address"), to_connect_error)
+    })
+}
+
+/// Connects as in RFC 8305: the attempts overlap and alternate between IPv6 and IPv4, so that a silent address or a
+/// filtered family does not hide the others.
+async fn connect_any(mut addresses: Vec<SocketAddr>) -> Result<TcpStream, Vec<io::Error>> {
+    let resolved = addresses.clone();
+    addresses.sort_by_key(|address| {
+        let mut family = resolved
+            .iter()
+            .filter(|other| other.is_ipv4() == address.is_ipv4());
+        family.position(|other| other == address)
+    });
+    race(&addresses, TcpStream::connect).await
 }
 
 fn to_connect_error(error: io::Error) -> ConnectError {
@@ -166,6 +179,25 @@ mod tests {
         assert_eq!(refused, ConnectError::Refused);
         let kind = io::Error::from(refused).kind();
         assert_eq!(kind, io::ErrorKind::ConnectionRefused);
+    }
+
+    #[tokio::test]
+    async fn a_silent_address_does_not_hide_the_next() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        // With its backlog full, a listener drops further SYNs.
+        let full = socket.listen(0).expect("listening");
+        let silent = full.local_addr().expect("bound");
+        let _waiting = TcpStream::connect(silent).await.expect("connected");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let open = listener.local_addr().expect("bound");
+        let connected = timeout(
+            Duration::from_secs(30),
+            connect_any(vec![silent, silent, open]),
+        )
+        .await;
+        let stream = connected.expect("in time").expect("connected");
+        assert_eq!(stream.peer_addr().ok(), Some(open));
     }
 
     #[tokio::test]

@@ -30,6 +30,19 @@ where
     E: Send + 'static,
     F: Future<Output = Result<T, E>> + Send + 'static,
 {
+    race(hosts, attempt).await
+}
+
+/// Runs [`staggered_race`] over any kind of address.
+pub(super) async fn race<A: Clone, T, E, F>(
+    hosts: &[A],
+    attempt: impl Fn(A) -> F,
+) -> Result<T, Vec<E>>
+where
+    T: Send + 'static,
+    E: Send + 'static,
+    F: Future<Output = Result<T, E>> + Send + 'static,
+{
     let mut remaining = hosts.iter().enumerate();
     let mut running = JoinSet::new();
     let mut errors = Vec::new();

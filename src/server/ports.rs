@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -261,7 +262,7 @@ async fn bind(listen: &Listen, flag: &'static str) -> Result<Vec<TcpSocket>, Por
                 SocketAddr::from(([0_u16; 8], *port)),
                 SocketAddr::from(([0_u8; 4], *port)),
             ];
-            let socket = bind_first(all).map_err(|error| failed(listen, error))?;
+            let socket = bind_first(all, false).map_err(|error| failed(listen, error))?;
             return Ok(vec![socket]);
         }
         Listen::At(addresses) => addresses,
@@ -280,15 +281,22 @@ async fn bind(listen: &Listen, flag: &'static str) -> Result<Vec<TcpSocket>, Por
             flag,
             error,
         })?;
-        let socket = bind_first(resolved);
+        let has_ipv4 = addresses
+            .iter()
+            .any(|other| other.port == address.port && other.host.parse::<Ipv4Addr>().is_ok());
+        let socket = bind_first(resolved, has_ipv4);
         let listen = || Listen::At(vec![address.clone()]);
         sockets.push(socket.map_err(|error| failed(&listen(), error))?);
     }
     Ok(sockets)
 }
 
-/// A socket at the first of these addresses that this host has: without IPv6, IPv4 is enough.
-fn bind_first(addresses: impl IntoIterator<Item = SocketAddr>) -> io::Result<TcpSocket> {
+/// A socket at the first of these addresses that this host has: without IPv6, IPv4 is enough. `[::]` accepts IPv4
+/// too unless `is_v6_only`, whatever `net.ipv6.bindv6only` says.
+fn bind_first(
+    addresses: impl IntoIterator<Item = SocketAddr>,
+    is_v6_only: bool,
+) -> io::Result<TcpSocket> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
         let socket = if address.is_ipv4() {
@@ -297,6 +305,9 @@ fn bind_first(addresses: impl IntoIterator<Item = SocketAddr>) -> io::Result<Tcp
             TcpSocket::new_v6()
         };
         let bound = socket.and_then(|socket| {
+            if address.is_ipv6() {
+                SockRef::from(&socket).set_only_v6(is_v6_only)?;
+            }
             // First without SO_REUSEADDR, so that no other process can bind this port before it is opened. Some kernels
             // remember the option of the bind, even if it is cleared afterwards.
             if socket.bind(address).is_err() {
@@ -342,10 +353,10 @@ mod tests {
 
     #[tokio::test]
     async fn no_other_process_gets_a_reserved_port() {
-        let reserved = bind_first([SocketAddr::from(([127, 0, 0, 1], 0))]);
+        let reserved = bind_first([SocketAddr::from(([127, 0, 0, 1], 0))], false);
         let reserved = reserved.expect("a port");
         let address = reserved.local_addr().expect("bound");
-        let other = bind_first([address]).map(drop);
+        let other = bind_first([address], false).map(drop);
         let error = other.expect_err("the port is taken");
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         open(reserved, "-addr").expect("it is still there");

@@ -38,6 +38,7 @@ mod logins;
 mod membership;
 mod mock_discovery;
 mod monitoring;
+mod networks;
 mod notify;
 mod outages;
 mod peer_flood;

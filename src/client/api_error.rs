@@ -1,11 +1,10 @@
 //! The error that the v2 API responds with.
 
-use std::fmt;
-
 use serde::Deserialize;
 
 /// An error of the API.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[error("{error_code}: {message} ({cause}) [{index}]")]
 #[serde(rename_all = "camelCase")]
 pub struct ApiError {
     /// The error code.
@@ -18,16 +17,4 @@ pub struct ApiError {
     /// The store's index.
     #[serde(default)]
     pub index: u64,
-}
-
-impl fmt::Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            error_code,
-            message,
-            cause,
-            index,
-        } = self;
-        write!(f, "{error_code}: {message} ({cause}) [{index}]")
-    }
 }

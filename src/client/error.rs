@@ -1,6 +1,5 @@
 //! The errors of a client.
 
-use std::fmt;
 use std::time::Duration;
 
 use super::api_error::ApiError;
@@ -14,11 +13,13 @@ const HISTORY_CLEARED: u64 = 401;
 const UNAUTHORIZED: u64 = 110;
 
 /// Why a request has no successful response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No member received the request; the cause for each. Nothing was done.
+    #[error("{}", list_causes(.0))]
     NoMember(Vec<(Address, Cause)>),
     /// The request was sent and no complete response came: it may or may not have been done.
+    #[error("{member}: {cause}; the request may have been executed")]
     NoResponse {
         /// The member.
         member: Address,
@@ -28,8 +29,10 @@ pub enum Error {
         index: Option<u64>,
     },
     /// The API refused the request.
+    #[error("{0}")]
     Api(ApiError),
     /// The response is not one of the v2 API.
+    #[error("{member}: invalid response with status {status}: {cause}")]
     InvalidResponse {
         /// The member.
         member: Address,
@@ -41,39 +44,55 @@ pub enum Error {
 }
 
 /// Why one member gave no usable response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// No connection was opened.
+    #[error("{0}")]
     Connect(ConnectError),
     /// No response within this time.
+    #[error("no response within {} s", .0.as_secs_f64())]
     Timeout(Duration),
     /// The connection failed before a response; the HTTP library's message.
+    #[error("connection failed: {0}")]
     Connection(String),
     /// The response ended early; the HTTP library's message.
+    #[error("response interrupted: {0}")]
     Interrupted(String),
     /// The request's target is not a valid URI.
+    #[error("{0:?} is not a valid request target")]
     Target(String),
     /// A redirect to this location, which is not valid.
+    #[error("redirected to {0:?}, not a valid URL")]
     BadRedirect(String),
     /// A redirect from https to this location, which is not encrypted.
+    #[error("redirected from https to {0:?}, which is not encrypted")]
     InsecureRedirect(String),
     /// The body of the response has more than this many bytes.
+    #[error("response longer than {0} bytes")]
     TooLong(usize),
     /// More redirects than are followed.
+    #[error("too many redirects")]
     TooManyRedirects,
     /// The response to `/v2/machines` has this status.
+    #[error("status {0} in response to a request for the members")]
     NoMembers(u16),
     /// The response to `/v2/machines` has this entry, and what is wrong with it.
+    #[error("listed a member {0:?}, which {1}")]
     BadMember(String, String),
     /// The response is not one of the v2 API.
+    #[error("not a server of the v2 API")]
     NotTheApi,
     /// The response has this status and no error of the API.
+    #[error("response with status {0}")]
     Status(u16),
     /// The API refused the request for now.
+    #[error("{0}")]
     Api(ApiError),
     /// The response to a watch is not an event; the parser's message.
+    #[error("response to a watch is not an event: {0}")]
     NotAnEvent(String),
     /// The member sent an event that it had sent before.
+    #[error("an event was sent twice")]
     RepeatedEvent,
 }
 
@@ -121,64 +140,12 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoMember(tried) if tried.is_empty() => write!(f, "no member is known"),
-            Self::NoMember(tried) => {
-                for (index, (member, cause)) in tried.iter().enumerate() {
-                    let separator = if index == 0 { "" } else { "; " };
-                    write!(f, "{separator}{member}: {cause}")?;
-                }
-                Ok(())
-            }
-            Self::NoResponse { member, cause, .. } => {
-                write!(f, "{member}: {cause}; the request may have been executed")
-            }
-            Self::Api(error) => error.fmt(f),
-            Self::InvalidResponse {
-                member,
-                status,
-                cause,
-            } => write!(
-                f,
-                "{member}: invalid response with status {status}: {cause}"
-            ),
-        }
+fn list_causes(tried: &[(Address, Cause)]) -> String {
+    if tried.is_empty() {
+        return "no member is known".to_owned();
     }
-}
-
-impl std::error::Error for Error {}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect(error) => error.fmt(f),
-            Self::Timeout(limit) => write!(f, "no response within {} s", limit.as_secs_f64()),
-            Self::Connection(error) => write!(f, "connection failed: {error}"),
-            Self::Interrupted(error) => write!(f, "response interrupted: {error}"),
-            Self::Target(target) => write!(f, "{target:?} is not a valid request target"),
-            Self::BadRedirect(location) => write!(f, "redirected to {location:?}, not a valid URL"),
-            Self::InsecureRedirect(location) => {
-                write!(
-                    f,
-                    "redirected from https to {location:?}, which is not encrypted"
-                )
-            }
-            Self::TooLong(bytes_max) => write!(f, "response longer than {bytes_max} bytes"),
-            Self::TooManyRedirects => write!(f, "too many redirects"),
-            Self::NoMembers(status) => {
-                write!(
-                    f,
-                    "status {status} in response to a request for the members"
-                )
-            }
-            Self::BadMember(url, problem) => write!(f, "listed a member {url:?}, which {problem}"),
-            Self::NotTheApi => write!(f, "not a server of the v2 API"),
-            Self::Status(status) => write!(f, "response with status {status}"),
-            Self::Api(error) => error.fmt(f),
-            Self::NotAnEvent(error) => write!(f, "response to a watch is not an event: {error}"),
-            Self::RepeatedEvent => write!(f, "an event was sent twice"),
-        }
-    }
+    let causes = tried
+        .iter()
+        .map(|(member, cause)| format!("{member}: {cause}"));
+    causes.collect::<Vec<_>>().join("; ")
 }

@@ -90,21 +90,14 @@ impl Input {
 }
 
 /// Why a command cannot be run at present.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandMissing {
     /// The file exists and is not executable.
+    #[error("command {0} is not executable")]
     NotExecutable(String),
     /// No file of this name was found.
+    #[error("command {0} not found")]
     NotFound(String),
-}
-
-impl fmt::Display for CommandMissing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotExecutable(name) => write!(f, "command {name} is not executable"),
-            Self::NotFound(name) => write!(f, "command {name} not found"),
-        }
-    }
 }
 
 impl CommandSpec {

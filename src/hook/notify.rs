@@ -10,6 +10,7 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 use super::status::{self, EXTENSION, HookStatus, Statuses};
+use crate::host::atomic_file;
 
 /// The shortest time between two reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -133,9 +134,7 @@ impl Notify {
 }
 
 fn write(path: &Path, status: &HookStatus) -> io::Result<()> {
-    let beside = path.with_extension("status-new");
-    std::fs::write(&beside, serde_json::to_vec(status)?)?;
-    std::fs::rename(&beside, path)
+    atomic_file::write_unsynced(path, &serde_json::to_vec(status)?, 0o644)
 }
 
 /// Send STOPPING=1: no more events are taken.

@@ -1,7 +1,6 @@
 //! One watch that runs its command for each change: carries out what `queue` and `ledger` decide.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,27 +29,20 @@ use crate::hook::status::{self, HookStatus};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a watch ended before the shutdown.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     /// The cluster cannot be reached, or refused the watch.
+    #[error("{0}")]
     Cluster(Error),
     /// The state file cannot be used.
+    #[error("{0}")]
     State(StateError),
     /// The task of the watch panicked.
+    #[error("watch failed: {0}")]
     Lost(JoinError),
     /// No signal handler can be installed.
+    #[error("cannot install a signal handler: {0}")]
     Signal(std::io::Error),
-}
-
-impl fmt::Display for RunError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cluster(error) => error.fmt(f),
-            Self::State(error) => error.fmt(f),
-            Self::Lost(error) => write!(f, "watch failed: {error}"),
-            Self::Signal(error) => write!(f, "cannot install a signal handler: {error}"),
-        }
-    }
 }
 
 /// The source of changes.

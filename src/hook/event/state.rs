@@ -114,51 +114,31 @@ pub(crate) enum Loaded {
 }
 
 /// Why a state file cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     /// The lock file cannot be opened.
+    #[error("cannot open {0}: {1}")]
     Lock(PathBuf, io::Error),
     /// Another process has the lock.
+    #[error("{0} is in use by another process")]
     InUse(PathBuf),
     /// The file cannot be read.
+    #[error("cannot read {0}: {1}")]
     Read(PathBuf, io::Error),
     /// The first line is not that of a state file of this version.
+    #[error(
+        "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
+    )]
     Format(PathBuf),
     /// A line, from 1, is not valid.
+    #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
     Damaged(PathBuf, usize, serde_json::Error),
     /// The file belongs to a watch of the first of these subjects, not of the second.
+    #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
     OtherSubject(PathBuf, Subject, Subject),
     /// The last write, at shutdown, failed.
+    #[error("cannot save the state: {0}")]
     Write(io::Error),
-}
-
-impl fmt::Display for StateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const ADVICE: &str = "remove it to start from the current state";
-        match self {
-            Self::Lock(path, error) => write!(f, "cannot open {}: {error}", path.display()),
-            Self::InUse(path) => write!(f, "{} is in use by another process", path.display()),
-            Self::Read(path, error) => write!(f, "cannot read {}: {error}", path.display()),
-            Self::Format(path) => write!(
-                f,
-                "{}: not a state file of exec-watch, or of another version; {ADVICE}",
-                path.display()
-            ),
-            Self::Damaged(path, line, error) => write!(
-                f,
-                "{}: line {line} is damaged ({error}); {ADVICE}",
-                path.display()
-            ),
-            Self::OtherSubject(path, found, wanted) => {
-                write!(
-                    f,
-                    "{} is the state of a watch of {found}, not of {wanted}; remove it, or use another file",
-                    path.display()
-                )
-            }
-            Self::Write(error) => write!(f, "cannot save the state: {error}"),
-        }
-    }
 }
 
 impl fmt::Display for Subject {

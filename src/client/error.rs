@@ -12,7 +12,7 @@ const HISTORY_CLEARED: u64 = 401;
 /// The API's error code for missing rights or a wrong password.
 const UNAUTHORIZED: u64 = 110;
 
-/// Why a request has no successful response.
+/// The error of a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No member received the request; the cause for each. Nothing was done.
@@ -23,7 +23,7 @@ pub enum Error {
     NoResponse {
         /// The member.
         member: Address,
-        /// What went wrong.
+        /// The cause.
         cause: Box<Cause>,
         /// The store's index in the headers of the response, if they came.
         index: Option<u64>,
@@ -38,12 +38,12 @@ pub enum Error {
         member: Address,
         /// The response's status.
         status: u16,
-        /// What is wrong with it.
+        /// The defect of the response.
         cause: String,
     },
 }
 
-/// Why one member gave no usable response.
+/// The cause of a failure at one member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// No connection was opened.
@@ -96,11 +96,11 @@ pub enum Cause {
     RepeatedEvent,
 }
 
-/// Why a request to one member failed, and how far it got.
+/// A failed request to one member, and how far it got.
 pub(super) struct Failure {
     /// Whether the member may have received the request.
     pub(super) sent: bool,
-    /// What went wrong.
+    /// The cause.
     pub(super) cause: Cause,
     /// The store's index, if the response's headers came.
     pub(super) index: Option<u64>,

@@ -43,7 +43,7 @@ use error::Failure;
 use response::Response;
 use sync::lock;
 
-/// How often a write with an idempotency key is sent to all members again if its response was lost.
+/// The number of times that a write with an idempotency key is sent to all members again if its response was lost.
 const REPEATS_MAX: usize = 3;
 
 /// The delay before that.
@@ -63,7 +63,7 @@ pub enum Step<'a> {
 
 /// A client of one cluster. Many tasks may use it at once.
 pub struct Client {
-    /// Those it was made with.
+    /// The endpoints it was created with.
     configured: Vec<Address>,
     members: Mutex<Vec<Address>>,
     /// The time to fetch the members again; none if that was not asked for.
@@ -77,9 +77,9 @@ pub struct Client {
     /// The cluster's id in the last response that had one.
     cluster_id: Mutex<Option<String>>,
     /// Whether writes have an idempotency key.
-    has_keys: bool,
+    sends_idempotency_key: bool,
     /// Whether the last response came from a member of this project, which knows these keys.
-    knows_keys: AtomicBool,
+    server_deduplicates: AtomicBool,
     /// Whether a member has responded at a unix socket, where it knows the caller's user id.
     is_local: AtomicBool,
     /// Whether a redirect has led to a server that is not known to be a member.
@@ -98,8 +98,8 @@ impl Client {
             observer: |_| {},
             timeout: None,
             cluster_id: Mutex::new(None),
-            has_keys: false,
-            knows_keys: AtomicBool::new(false),
+            sends_idempotency_key: false,
+            server_deduplicates: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
             has_left_cluster: AtomicBool::new(false),
         }
@@ -118,7 +118,7 @@ impl Client {
     #[must_use]
     pub fn with_idempotency_keys(self) -> Self {
         Self {
-            has_keys: true,
+            sends_idempotency_key: true,
             ..self
         }
     }
@@ -172,7 +172,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
+    /// The errors of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
     pub async fn get(&self, key: &str, get: &Get) -> Result<Event, Error> {
         self.send(&get.request(key)).await?.event()
     }
@@ -181,7 +181,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
+    /// The errors of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
     pub async fn put(&self, key: &str, put: &Put) -> Result<Event, Error> {
         self.send(&put.request(key)).await?.event()
     }
@@ -190,7 +190,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
+    /// The errors of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
     pub async fn post(&self, directory: &str, put: &Put) -> Result<Event, Error> {
         self.send(&put.request_in_order(directory)).await?.event()
     }
@@ -199,7 +199,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
+    /// The errors of [`Client::send`], [`Error::Api`] and [`Error::InvalidResponse`].
     pub async fn delete(&self, key: &str, delete: &Delete) -> Result<Event, Error> {
         self.send(&delete.request(key)).await?.event()
     }
@@ -274,7 +274,7 @@ impl Client {
     /// Add an idempotency key to a write, if this client does that.
     fn add_key<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
         let is_write = request.method != Method::GET;
-        if !self.has_keys || !is_write || request.idempotency_key.is_some() {
+        if !self.sends_idempotency_key || !is_write || request.idempotency_key.is_some() {
             return Cow::Borrowed(request);
         }
         Cow::Owned(Request {
@@ -285,7 +285,7 @@ impl Client {
 
     /// Whether the member that responded last applies a write with an idempotency key once, however often it is sent.
     pub(crate) fn repeats_writes(&self) -> bool {
-        self.knows_keys.load(Ordering::Relaxed)
+        self.server_deduplicates.load(Ordering::Relaxed)
     }
 
     /// Whether the members apply a request once, however often it is sent.
@@ -363,7 +363,8 @@ impl Client {
         }
         self.note_cluster_id(&response);
         let answer = Answer::new(responder, response);
-        self.knows_keys.store(answer.is_oxetcd, Ordering::Relaxed);
+        self.server_deduplicates
+            .store(answer.is_oxetcd, Ordering::Relaxed);
         Ok(answer)
     }
 }

@@ -107,7 +107,7 @@ pub struct Delete {
 }
 
 impl Request {
-    /// A page, such as `/version`.
+    /// Creates a GET request for an endpoint, such as `/version`.
     pub fn page(path: &str) -> Self {
         Self {
             method: Method::GET,

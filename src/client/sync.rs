@@ -87,7 +87,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The members of a `/v2/machines` page: URLs separated by commas.
+/// The members of a `/v2/machines` response: URLs separated by commas.
 pub(super) fn parse_members(page: &str) -> Result<Vec<Address>, Cause> {
     page.split(',')
         .map(|url| {

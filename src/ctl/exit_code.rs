@@ -25,7 +25,7 @@ const UNHEALTHY: u8 = 5;
 /// The beginning of a line for people, with two spaces as in 0.4.
 const PREFIX: &str = "Error:  ";
 
-/// Why a command failed: a line on stderr, and the exit code.
+/// The failure of a command: a line on stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     /// 1 for invalid arguments or a local error, 2 if no member could be reached, 3 if a certificate was not

@@ -4,6 +4,7 @@
 //! normalized by `config::argv` and parsed by clap, and the flags of every command are read into [`Global`]. A
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 
+mod aliases;
 mod args;
 mod backup;
 pub mod bench;
@@ -17,7 +18,6 @@ mod keys;
 mod lock;
 mod manual;
 mod number;
-mod other_names;
 mod replaced;
 mod security;
 mod session;
@@ -98,11 +98,12 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     if !exit.message.is_empty() {
-        let is_json = wants_json(arguments);
-        match std::io::stderr().is_terminal() {
-            _ if is_json => stderr::line(exit.to_json()),
-            true => stderr::line(terminal::output::escape_controls(&exit.message)),
-            false => stderr::line(exit.message),
+        if wants_json(arguments) {
+            stderr::line(exit.to_json());
+        } else if std::io::stderr().is_terminal() {
+            stderr::line(terminal::output::escape_controls(&exit.message));
+        } else {
+            stderr::line(exit.message);
         }
     }
     exit.code.into()
@@ -201,7 +202,7 @@ fn foreign_name(error: &clap::Error) -> Option<String> {
         Some(rest) if rest.starts_with('[') => {
             format!(
                 "use 'etcdctl {}'; see 'etcdctl --help'",
-                other_names::find(name)?
+                aliases::find(name)?
             )
         }
         _ => return None,

@@ -147,7 +147,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Those of [`Session::send`]; stdout cannot be written.
+    /// The errors of [`Session::send`]; stdout cannot be written.
     pub(crate) async fn print_file(&self, request: &Request) -> Result<(), Exit> {
         let (answer, event) = self.send(request).await?;
         Ok(self.output.print_file(&answer, &event)?)
@@ -157,7 +157,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Those of [`Session::send`]; stdout cannot be written.
+    /// The errors of [`Session::send`]; stdout cannot be written.
     pub(crate) async fn print_directory(&self, request: &Request) -> Result<(), Exit> {
         let (answer, _) = self.send(request).await?;
         Ok(self.output.print_directory(&answer)?)

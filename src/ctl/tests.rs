@@ -49,7 +49,7 @@ fn the_definitions_are_valid() {
     names.sort();
     names.dedup();
     assert_eq!(names.len(), count);
-    assert!(names.iter().all(|name| other_names::find(name).is_none()));
+    assert!(names.iter().all(|name| aliases::find(name).is_none()));
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(crate) struct CommandSpec {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// What a command is given for one run.
+/// The environment and stdin of one run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Input {
     /// Variables that the environment of the command's specification may override.
@@ -89,7 +89,7 @@ impl Input {
     }
 }
 
-/// Why a command cannot be run at present.
+/// A command that cannot be executed at present.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandMissing {
     /// The file exists and is not executable.
@@ -135,7 +135,7 @@ impl CommandSpec {
     }
 }
 
-/// How a command ended.
+/// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// It exited with this code.

@@ -30,7 +30,7 @@ pub(crate) struct HookStatus {
     pub(crate) cut_off_by: Option<String>,
     /// When the command that has run longest was started; none if no command runs.
     pub(crate) running_since: Option<u64>,
-    /// Why the last attempt failed; none if it succeeded.
+    /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
     /// Whether it was stopped by a failure (`on-failure: stop`).
     pub(crate) stopped: bool,
@@ -44,7 +44,7 @@ pub(crate) struct HookStatus {
     pub(crate) process: Option<(u32, u64)>,
 }
 
-/// A failure that is pending, or that no later attempt has made good.
+/// Consecutive failed attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failing {
     /// The reason in a few words.
@@ -55,7 +55,7 @@ pub(crate) struct Failing {
     pub(crate) since: u64,
 }
 
-/// What a hook does at present.
+/// The present state of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     /// No process runs it.
@@ -87,7 +87,7 @@ impl Condition {
 }
 
 impl HookStatus {
-    /// What the hook does.
+    /// Returns the state of the hook.
     pub(crate) fn condition(&self) -> Condition {
         match self {
             Self { process: None, .. } => Condition::NotRunning,
@@ -139,7 +139,7 @@ impl HookStatus {
         });
     }
 
-    /// What there is to say about it besides its condition.
+    /// Returns the causes and times that explain its condition.
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
         if let Some(failing) = &self.failing {

@@ -25,7 +25,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3);
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
 const POLL_SHORT: Duration = Duration::from_secs(1);
 
-/// How a watch at one member ended.
+/// The end of a watch at one member.
 enum End {
     /// The member ended it; the watch may resume at any member.
     Ended,

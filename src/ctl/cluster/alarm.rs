@@ -8,7 +8,7 @@ use crate::client::Request;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global, Output, session};
 
-/// The page of the alarms.
+/// The endpoint of the alarms.
 const PAGE: &str = "/v2/alarms";
 
 /// The command line.

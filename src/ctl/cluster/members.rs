@@ -1,4 +1,4 @@
-//! The list of members with names and URLs, from the page that the server has for it.
+//! The list of members with names and URLs, from the endpoint that the server has for it.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ async fn list_of_0_4(session: &Session) -> Result<Vec<Member>, Exit> {
     Ok(event.node.nodes.iter().map(to_member).collect())
 }
 
-/// The leader's id or peer URL; none if there is no leader, or no page that names it.
+/// The leader's id or peer URL; none if there is no leader, or no endpoint that names it.
 async fn find_leader(session: &Session) -> Result<Option<String>, Exit> {
     let answer = session
         .client

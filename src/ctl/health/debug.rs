@@ -16,7 +16,7 @@ use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, session};
 
-/// The pages of each member.
+/// The endpoints requested from each member.
 const PAGES: [&str; 7] = [
     "/readyz?verbose",
     "/health",

@@ -1,9 +1,9 @@
-//! What is wrong with a cluster, decided from the metrics of its members. Pure.
+//! The diagnosis of a cluster from the metrics of its members. Pure.
 
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     /// Nothing is wrong.
@@ -28,13 +28,13 @@ impl Level {
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub(crate) level: Level,
-    /// What was checked.
+    /// The name of the check.
     pub(crate) check: &'static str,
-    /// What was found.
+    /// The observation.
     pub(crate) text: String,
-    /// What to do; empty if nothing.
+    /// The remedy; empty if none is needed.
     pub(crate) advice: String,
 }
 
@@ -130,18 +130,19 @@ fn unreachable(answered: &[Answered]) -> Finding {
         Some(format!("{}: {error}", one.member.name))
     });
     let silent: Vec<String> = silent.collect();
-    match silent.is_empty() {
-        true => finding(Level::Good, "members", "all members answer", ""),
-        false => finding(
+    if silent.is_empty() {
+        finding(Level::Good, "members", "all members answer", "")
+    } else {
+        finding(
             Level::Problem,
             "members",
             silent.join("; "),
             "start its etcd, or remove it for good: etcdctl member remove NAME",
-        ),
+        )
     }
 }
 
-/// How many members the cluster can lose.
+/// Checks how many members the cluster can lose.
 fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
     let check = "quorum";
     let voters = answered.len();
@@ -161,9 +162,10 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
         _ if voters.is_multiple_of(2) => "one member fewer would be as safe: use an odd number",
         _ => "",
     };
-    let level = match advice.is_empty() {
-        true => Level::Good,
-        false => Level::Warning,
+    let level = if advice.is_empty() {
+        Level::Good
+    } else {
+        Level::Warning
     };
     finding(level, check, text, advice)
 }
@@ -215,14 +217,15 @@ fn lag(members: &[Member<'_>]) -> Finding {
         .iter()
         .filter(|(_, report)| last - applied(report) > LAG_MAX);
     let behind: Vec<&str> = behind.map(|(name, _)| *name).collect();
-    match behind.is_empty() {
-        true => finding(Level::Good, "replication", "all members are up to date", ""),
-        false => finding(
+    if behind.is_empty() {
+        finding(Level::Good, "replication", "all members are up to date", "")
+    } else {
+        finding(
             Level::Warning,
             "replication",
             format!("far behind: {}", behind.join(", ")),
             "it may be catching up after a restart; otherwise check its disk and network",
-        ),
+        )
     }
 }
 
@@ -231,14 +234,15 @@ fn clocks(members: &[Member<'_>]) -> Finding {
     const SKEW_MAX: f64 = 0.5;
     let ahead = || members.iter().map(|(_, report)| report.clock_ahead);
     let skew = ahead().fold(f64::MIN, f64::max) - ahead().fold(f64::MAX, f64::min);
-    match members.len() > 1 && skew > SKEW_MAX {
-        true => finding(
+    if members.len() > 1 && skew > SKEW_MAX {
+        finding(
             Level::Warning,
             "clocks",
             format!("the clocks of the members differ by {skew:.1} s"),
             "synchronize them (chrony, systemd-timesyncd); TTLs do not depend on them, certificates do",
-        ),
-        false => finding(Level::Good, "clocks", "the clocks of the members agree", ""),
+        )
+    } else {
+        finding(Level::Good, "clocks", "the clocks of the members agree", "")
     }
 }
 
@@ -247,19 +251,20 @@ fn versions(members: &[Member<'_>]) -> Finding {
     let mut versions: Vec<String> = members.iter().map(|(_, report)| version(report)).collect();
     versions.sort();
     versions.dedup();
-    match versions.len() > 1 {
-        true => finding(
+    if versions.len() > 1 {
+        finding(
             Level::Warning,
             "versions",
             format!("members run {}", versions.join(" and ")),
             "complete the upgrade",
-        ),
-        false => finding(
+        )
+    } else {
+        finding(
             Level::Good,
             "versions",
             format!("all members run {}", versions.join("")),
             "",
-        ),
+        )
     }
 }
 

@@ -1,6 +1,6 @@
 //! The metrics of members, as `/metrics` shows them.
 
-/// The values of a page.
+/// The samples of one scrape.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics(Vec<Value>);
 
@@ -22,7 +22,7 @@ impl Value {
 }
 
 impl Metrics {
-    /// Parse a page in the text format of Prometheus. Lines that are not valid are skipped.
+    /// Parses metrics in the text format of Prometheus. Lines that are not valid are skipped.
     pub(crate) fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         Self(lines.filter_map(parse_line).collect())

@@ -43,7 +43,7 @@ struct MemberStatus {
     id: String,
     #[serde(rename = "clientURL")]
     client_url: String,
-    /// Why there is no more.
+    /// The reason why the state is missing or incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     /// The state in the table if it has sent none.
@@ -202,9 +202,10 @@ fn format_table(all: &[MemberStatus]) -> String {
                 row[10].clone_from(&member.id);
                 return row;
             };
-            let alarms = match state.alarms.is_empty() {
-                true => "none".to_owned(),
-                false => state.alarms.join(","),
+            let alarms = if state.alarms.is_empty() {
+                "none".to_owned()
+            } else {
+                state.alarms.join(",")
             };
             let if_known = |text| {
                 if member.error.is_none() {

@@ -80,9 +80,10 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             Output::Json => format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end()),
             Output::Simple | Output::Extended => format_values(&transacted.results),
         })?;
-        match transacted.succeeded {
-            true => Ok(()),
-            false => Err(Exit::plain(NOT_SUCCEEDED, "a comparison did not hold")),
+        if transacted.succeeded {
+            Ok(())
+        } else {
+            Err(Exit::plain(NOT_SUCCEEDED, "a comparison did not hold"))
         }
     })
 }

@@ -80,9 +80,10 @@ impl Output {
 /// Stdout cannot be written.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    match stdout.is_terminal() {
-        true => stdout.write_all(escape_controls(text).as_bytes())?,
-        false => stdout.write_all(text.as_bytes())?,
+    if stdout.is_terminal() {
+        stdout.write_all(escape_controls(text).as_bytes())?
+    } else {
+        stdout.write_all(text.as_bytes())?
     }
     stdout.flush()
 }
@@ -96,9 +97,10 @@ pub(crate) fn escape_controls(text: &str) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        match is_escaped(c) {
-            true => escaped.push_str(&format!("\\x{:02x}", u32::from(c))),
-            false => escaped.push(c),
+        if is_escaped(c) {
+            escaped.push_str(&format!("\\x{:02x}", u32::from(c)))
+        } else {
+            escaped.push(c)
         }
     }
     Cow::Owned(escaped)

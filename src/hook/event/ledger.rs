@@ -1,4 +1,4 @@
-//! Which changes of a watch are handled. Pure.
+//! The record of handled changes. Pure.
 //!
 //! The ledger has the index up to which every change is handled, the positions above it that are handled, and
 //! the keys that existed at that point with the index of their last change. After a gap in the event history,

@@ -1,4 +1,4 @@
-//! Which change may run now: changes of one key in order, those of different keys concurrently. Pure: the time
+//! The scheduling of commands: changes of one key in order, those of different keys concurrently. Pure: the time
 //! is a parameter.
 //!
 //! A change of a whole directory (created, removed, expired) also stays in order with the changes below it.
@@ -25,7 +25,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The longest delay before a retry.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// How commands run for changes.
+/// The scheduling options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// The number of commands that may run at once.

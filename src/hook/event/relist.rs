@@ -1,4 +1,4 @@
-//! What changed while no events were received: the tree as it is now, compared with the known keys. Pure.
+//! The changes made while no events were received: the tree as it is now, compared with the known keys. Pure.
 //!
 //! A key that is new or has another index than the known one is a change with the action `set`, a key that no
 //! longer exists one with `delete`. A directory with children is represented by its children. Keys that were
@@ -34,10 +34,10 @@ struct Listed {
     has_children: bool,
 }
 
-/// Which of the existing nodes become changes.
+/// The existing nodes that become changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
-    /// Those that changed, with the action `set`.
+    /// The changed ones, with the action `set`.
     Changed,
     /// All, with the action `get`.
     All,

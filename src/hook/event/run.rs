@@ -28,7 +28,7 @@ use crate::hook::status::{self, HookStatus};
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a watch ended before the shutdown.
+/// An error that ends a watch before the shutdown.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     /// The cluster cannot be reached, or refused the watch.

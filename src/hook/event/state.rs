@@ -113,7 +113,7 @@ pub(crate) enum Loaded {
     OtherSubject(Subject),
 }
 
-/// Why a state file cannot be used.
+/// An error of the state file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     /// The lock file cannot be opened.

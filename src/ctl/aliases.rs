@@ -1,7 +1,7 @@
 //! Commands by the names that other programs have for them.
 
 /// (A name in other programs, the command of this one.) For misspelled names clap finds the nearest one.
-const OTHER_NAMES: &[(&str, &str)] = &[
+const ALIASES: &[(&str, &str)] = &[
     ("add", "mk"),
     ("backup", "snapshot save"),
     ("cat", "get"),
@@ -31,6 +31,6 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 
 /// The command that other programs call `name`.
 pub(super) fn find(name: &str) -> Option<&'static str> {
-    let found = OTHER_NAMES.iter().find(|(other, _)| *other == name);
+    let found = ALIASES.iter().find(|(other, _)| *other == name);
     found.map(|(_, command)| *command)
 }

@@ -4,7 +4,8 @@ use std::fs;
 
 use super::hooks::Hooks;
 use super::{Watcher, lines, wait, wait_for_lines};
-use crate::etcdctl::{at, run};
+use crate::cluster::Cluster;
+use crate::etcdctl::{at, lock_down, run};
 
 const ORDERS: (&str, &str) = (
     "orders.yaml",
@@ -74,6 +75,56 @@ impl Hooks {
 }
 
 #[test]
+fn hooks_that_lose_their_rights_say_so_and_catch_up() {
+    let hooks = Hooks::new(&[
+        ORDERS,
+        ("state.yaml", "key: /o\nonce: true\ncommand: echo >>ran\n"),
+    ]);
+    let _watcher = hooks.serve();
+    hooks.wait_for_status("2 up to date");
+    lock_down(hooks.scene.cluster.members[0].client);
+    hooks.as_root("set /o/2 b");
+    hooks.wait_for_status("2 waiting for the cluster (");
+    hooks.wait_for_status("110");
+    let (code, findings) = hooks.report("doctor");
+    assert!(
+        code == Some(5) && findings.contains("this host: 2 waiting"),
+        "{findings}"
+    );
+    assert!(
+        hooks
+            .report("hook metrics")
+            .1
+            .contains("oxetcd_hook_waiting{hook=\"orders\"} 1")
+    );
+    let runs = || lines(&hooks.scene.directory.path().join("ran")).len();
+    let before = runs();
+    hooks.as_root("role grant guest --path /* --read");
+    hooks.as_root("set /o/3 c");
+    wait_for_lines(&hooks.scene.out(), &["set /o/2 b", "set /o/3 c"]);
+    wait(|| runs() > before, || hooks.report("hook status").1);
+    hooks.wait_for_status("2 up to date");
+}
+
+#[test]
+fn keys_that_become_readable_are_handled() {
+    let hooks = Hooks::new(&[ORDERS]);
+    lock_down(hooks.scene.cluster.members[0].client);
+    hooks.as_root("role grant guest --path /o --read");
+    hooks.as_root("role grant guest --path /o/open --read");
+    let _watcher = hooks.serve();
+    hooks.as_root("set /o/closed 1");
+    hooks.as_root("set /o/open 2");
+    wait_for_lines(&hooks.scene.out(), &["set /o/open 2"]);
+    hooks.as_root("role grant guest --path /o/* --read");
+    hooks.as_root("set /o/last 3");
+    wait_for_lines(
+        &hooks.scene.out(),
+        &["set /o/open 2", "set /o/closed 1", "set /o/last 3"],
+    );
+}
+
+#[test]
 fn a_hook_that_never_reached_a_member_has_a_status() {
     let mut hooks = Hooks::new(&[ORDERS]);
     hooks.scene.cluster.members[0].kill();
@@ -127,6 +178,37 @@ fn another_value_at_the_handled_index_is_a_difference() {
     let _watcher = hooks.serve();
     hooks.restore();
     wait_for_lines(&hooks.scene.out(), &["set /o/a saved"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_hook_leaves_the_socket_only_while_access_control_is_off() {
+    let hooks = Hooks::new(&[ORDERS]);
+    let mut cluster = Cluster::prepare(3, &[]);
+    let socket = cluster.directory().join("sock").display().to_string();
+    cluster.members[2].add_argument(&format!("-unix-socket={socket}"));
+    cluster.members.iter_mut().for_each(|member| member.start());
+    cluster.wait_until_formed();
+    let (other, socket) = (
+        cluster.members[0].client,
+        format!("--peers={},unix://{socket}", cluster.members[0].client),
+    );
+    let _watcher = Watcher::start(
+        hooks.scene.directory.path(),
+        &[other],
+        &[&RUN[..], &[&socket]].concat(),
+    );
+    hooks.wait_for_status("up to date");
+    cluster.members[2].kill();
+    at(other, "set /o/1 a", 0, "");
+    wait_for_lines(&hooks.scene.out(), &["set /o/1 a"]);
+    lock_down(other);
+    // A guest's watch would be accepted, and show nothing.
+    at(other, "-u root:pw role grant guest --path /o --read", 0, "");
+    hooks.wait_for_status("access control is on");
+    at(other, "-u root:pw set /o/2 b", 0, "");
+    cluster.members[2].start();
+    wait_for_lines(&hooks.scene.out(), &["set /o/1 a", "set /o/2 b"]);
 }
 
 #[test]

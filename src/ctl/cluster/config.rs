@@ -21,7 +21,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ),
     (
         "removeDelay",
-        "seconds of absence after which a standby replaces a member",
+        "seconds after which an unreachable member is removed",
     ),
     ("syncInterval", "seconds between two checks of a standby"),
 ];

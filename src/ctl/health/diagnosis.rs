@@ -151,11 +151,12 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
     if living < needed {
         let text =
             format!("{living} of {voters} members answer, and {needed} are needed for writes");
-        let advice = "start the others; docs/operations.md describes a lost quorum";
+        let advice = "start the others; docs/troubleshooting.md describes a lost quorum";
         return finding(Level::Problem, check, text, advice);
     }
     let margin = living - needed;
-    let text = format!("{voters} members, of which {margin} more may fail");
+    let text =
+        format!("{living} of {voters} members are up; the cluster survives the loss of {margin}");
     let advice = match (voters, margin) {
         (1, _) => "a single member has no replica: add two",
         (_, 0) => "the next failure stops all writes: start or add a member",
@@ -310,7 +311,7 @@ fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
             "compare /hash of all members, and restart the one that differs with an empty data directory"
         }
         "NOSPACE" => "make room on the disk, or delete keys; etcdctl alarm list has the reason",
-        _ => "docs/operations.md describes it",
+        _ => "docs/monitoring.md describes it",
     };
     Some((Level::Problem, format!("alarm {name}"), advice))
 }

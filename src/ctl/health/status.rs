@@ -226,10 +226,10 @@ fn format_table(all: &[MemberStatus]) -> String {
                 format_uptime(state.uptime),
                 state.version.clone(),
                 member.id.clone(),
-                format!(
+                if_known(format!(
                     "{}/{}",
                     state.cluster_version, state.supported_cluster_version
-                ),
+                )),
             ]
         })
         .collect();

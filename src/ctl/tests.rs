@@ -39,6 +39,24 @@ fn every_command_has_a_description_and_an_example() {
 }
 
 #[test]
+fn the_reference_lists_every_command() {
+    let page = include_str!("../../docs/etcdctl.md");
+    let is_shown = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
+    for verb in command().get_subcommands().filter(is_shown) {
+        let inner = verb.get_subcommands().filter(is_shown);
+        for name in inner
+            .map(|inner| format!("{verb} {inner}"))
+            .chain([verb.to_string()])
+        {
+            assert!(
+                page.contains(&format!("`{name}")),
+                "docs/etcdctl.md lacks {name}"
+            );
+        }
+    }
+}
+
+#[test]
 fn the_definitions_are_valid() {
     command().debug_assert();
     let mut names: Vec<String> = VERBS

@@ -1,7 +1,8 @@
 //! Whether the environment of this process agrees with the files of its unit.
 //!
 //! etcd-cloudinit may write a drop-in while the service is starting. A member must not found or join a cluster
-//! under the wrong name because of that.
+//! under the wrong name because of that. Whatever is not understood counts as agreement, since a false difference
+//! would restart the service for ever.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +12,7 @@ use super::environment::{self, Environment};
 use crate::host::Failure;
 
 /// The directories of unit files and drop-ins, the highest priority first: systemd.unit(5).
-const UNIT_PATHS: [&str; 12] = [
+const UNIT_PATHS: [&str; 13] = [
     "etc/systemd/system.control",
     "run/systemd/system.control",
     "run/systemd/transient",
@@ -22,6 +23,7 @@ const UNIT_PATHS: [&str; 12] = [
     "run/systemd/system.attached",
     "run/systemd/generator",
     "usr/local/lib/systemd/system",
+    "lib/systemd/system",
     "usr/lib/systemd/system",
     "run/systemd/generator.late",
 ];
@@ -60,6 +62,9 @@ pub fn list_changed_variables() -> Vec<String> {
     };
     let root = Path::new("/");
     let expected = read_unit(root, &unit);
+    if expected.is_opaque {
+        return Vec::new();
+    }
     let mut values = expected.variables.clone();
     for path in &expected.files {
         // Files that this process cannot read decide nothing.
@@ -85,6 +90,9 @@ pub fn list_changed_variables() -> Vec<String> {
 
 /// The first variable whose value differs from the files.
 fn find_difference(expected: &Environment, own: impl Fn(&str) -> Option<String>) -> Option<&str> {
+    if expected.is_opaque {
+        return None;
+    }
     expected
         .variables
         .iter()
@@ -109,55 +117,86 @@ fn parse_unit(cgroups: &str) -> Option<String> {
     })
 }
 
-/// Read the unit file and the drop-ins below `root`.
+/// Reads the unit file and the drop-ins below `root`.
 fn read_unit(root: &Path, unit: &str) -> Environment {
-    let texts: Vec<String> = find_files(root, unit)
+    let (files, mut is_opaque) = find_files(root, unit);
+    let texts: Vec<String> = files
         .iter()
-        .filter_map(|path| fs::read(path).ok())
-        .filter_map(|bytes| String::from_utf8(bytes).ok())
+        .filter_map(|path| fs::read_to_string(path).ok())
         .collect();
-    let line = |path: &str| {
-        let text = fs::read_to_string(root.join(path)).ok()?;
-        text.lines().next().map(|line| line.trim().to_owned())
+    // A drop-in with a secret may be readable only by root.
+    is_opaque |= texts.len() < files.len();
+    // %H is left undecided: it is the host name at the last daemon-reload, which may have changed since.
+    let specifier = |specifier| match specifier {
+        'm' => Some(
+            fs::read_to_string(root.join("etc/machine-id"))
+                .ok()?
+                .trim()
+                .to_owned(),
+        ),
+        'n' => Some(unit.to_owned()),
+        'N' => unit.strip_suffix(".service").map(str::to_owned),
+        _ => None,
     };
-    environment::read(
-        texts.iter().map(String::as_str),
-        |specifier| match specifier {
-            'm' => line("etc/machine-id"),
-            'H' => line("proc/sys/kernel/hostname").or_else(|| line("etc/hostname")),
-            'n' => Some(unit.to_owned()),
-            'N' | 'p' => unit.strip_suffix(".service").map(str::to_owned),
-            'i' | 'I' => Some(String::new()),
-            _ => None,
-        },
-    )
+    let mut environment = environment::read(texts.iter().map(String::as_str), specifier);
+    environment.is_opaque |= is_opaque;
+    environment
 }
 
-/// The unit file and its drop-ins, in the order in which systemd reads them: drop-ins sorted by name, and of
-/// files with the same name the first one.
-fn find_files(root: &Path, unit: &str) -> Vec<PathBuf> {
-    let folders = || UNIT_PATHS.iter().map(|path| root.join(path));
-    let main = folders()
+/// Returns the unit file and its drop-ins in the order in which systemd reads them: drop-ins sorted by name, and of
+/// files with the same name the first one. Also returns whether systemd may read others.
+fn find_files(root: &Path, unit: &str) -> (Vec<PathBuf>, bool) {
+    let folders = UNIT_PATHS.map(|path| root.join(path));
+    let main = folders
+        .iter()
         .map(|folder| folder.join(unit))
         .find(|path| path.exists());
+    // An instance has no file of its own name.
+    let mut is_opaque = main.is_none();
     let mut drop_ins = BTreeMap::new();
-    for of in [unit, "service"] {
-        for folder in folders() {
-            let Ok(entries) = fs::read_dir(folder.join(format!("{of}.d"))) else {
-                continue;
-            };
-            for path in entries.flatten().map(|entry| entry.path()) {
-                if path
-                    .extension()
-                    .is_some_and(|extension| extension == "conf")
-                    && let Some(name) = path.file_name()
-                {
-                    drop_ins.entry(name.to_owned()).or_insert(path);
+    for name in &list_names(&folders, unit) {
+        for folder in &folders {
+            let entries = fs::read_dir(folder.join(format!("{name}.d")));
+            is_opaque |= entries
+                .as_ref()
+                .is_err_and(|error| error.kind() != std::io::ErrorKind::NotFound);
+            for entry in entries.into_iter().flatten().flatten() {
+                let file = entry.file_name().to_string_lossy().into_owned();
+                if file.ends_with(".conf") && !file.starts_with('.') {
+                    let (owner, _) = drop_ins.entry(file).or_insert((name.clone(), entry.path()));
+                    // The precedence among the names of a unit is not modelled.
+                    is_opaque |= owner != name;
                 }
             }
         }
     }
-    main.into_iter().chain(drop_ins.into_values()).collect()
+    let drop_ins = drop_ins.into_values().map(|(_, path)| path);
+    (main.into_iter().chain(drop_ins).collect(), is_opaque)
+}
+
+/// Lists the names whose drop-ins apply to a unit: its own, its aliases, their prefixes up to a dash, and its type.
+fn list_names(folders: &[PathBuf], unit: &str) -> Vec<String> {
+    let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
+    let aliases = entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()))
+        .filter(|entry| {
+            let targets = [fs::read_link(entry.path()), fs::canonicalize(entry.path())];
+            targets
+                .iter()
+                .flatten()
+                .any(|target| target.ends_with(unit))
+        })
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names = Vec::new();
+    for name in std::iter::once(unit.to_owned()).chain(aliases) {
+        names.push(name.clone());
+        names.extend(
+            name.rmatch_indices('-')
+                .map(|(at, _)| format!("{}.service", &name[..=at])),
+        );
+    }
+    names.push(String::from("service"));
+    names
 }
 
 /// Exclude the variables that environment files set. If one cannot be read, exclude all.
@@ -170,7 +209,7 @@ fn exclude_files(root: &Path, expected: &mut Environment) {
                 expected.undecided.extend(names);
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(_) => expected.variables.clear(),
+            Err(_) => expected.is_opaque = true,
         }
     }
 }

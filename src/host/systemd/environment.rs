@@ -4,6 +4,9 @@
 //! that the files alone do not decide are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::sandbox::explain_hidden;
 
 /// The environment of a service, as far as its files decide it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -14,6 +17,8 @@ pub(super) struct Environment {
     pub files: Vec<String>,
     /// Names of variables that the files do not decide.
     pub undecided: BTreeSet<String>,
+    /// Whether something that is not understood may set any variable.
+    pub is_opaque: bool,
 }
 
 /// The environment defined by the texts of unit files, in the order in which they are read. `specifier` returns
@@ -61,8 +66,25 @@ fn apply(
         "EnvironmentFile" if value.is_empty() => environment.files.clear(),
         "EnvironmentFile" => {
             let path = value.strip_prefix('-').unwrap_or(value);
-            environment.files.extend(expand(path, &specifier));
+            match expand(path, &specifier) {
+                Some(path) if is_plain_path(&path) => environment.files.push(path),
+                _ => environment.is_opaque = true,
+            }
         }
+        // A wrapper, such as a shell or env, may change variables.
+        "ExecStart" => {
+            let is_ours = |program: &String| {
+                matches!(program.rsplit('/').next(), Some("etcd" | "etcd-discovery"))
+            };
+            environment.is_opaque |= !words(value).first().is_none_or(is_ours);
+        }
+        // The service sees other files than systemd does, or gets variables from PAM.
+        "RootDirectory"
+        | "RootImage"
+        | "TemporaryFileSystem"
+        | "BindPaths"
+        | "BindReadOnlyPaths"
+        | "PAMName" => environment.is_opaque = true,
         "UnsetEnvironment" | "PassEnvironment" => {
             for word in words(value) {
                 let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
@@ -71,6 +93,11 @@ fn apply(
         }
         _ => {}
     }
+}
+
+/// Returns whether a path has no wildcard and is visible to the service.
+fn is_plain_path(path: &str) -> bool {
+    !path.contains(['*', '?', '[', '{', '\\']) && explain_hidden(Path::new(path)).is_none()
 }
 
 /// The names of the variables in an environment file.
@@ -105,12 +132,14 @@ fn directives(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut in_service = false;
     let mut line = String::new();
-    for physical in text.lines() {
+    // The empty line ends a continuation at the end of the file.
+    for physical in text.trim_start_matches('\u{feff}').lines().chain([""]) {
         let physical = physical.strip_suffix('\r').unwrap_or(physical);
         if physical.trim_start().starts_with(['#', ';']) {
             continue;
         }
-        if let Some(start) = physical.strip_suffix('\\') {
+        let backslashes = physical.len() - physical.trim_end_matches('\\').len();
+        if let Some(start) = physical.strip_suffix('\\').filter(|_| backslashes % 2 == 1) {
             line.push_str(start);
             line.push(' ');
             continue;

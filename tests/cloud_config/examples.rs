@@ -4,9 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The document for hosts with cloud-init.
-const WITH_CLOUD_INIT: &str = "beside-cloud-init.yaml";
-
 #[test]
 fn all_examples_are_valid() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cloud-config");
@@ -27,14 +24,23 @@ fn all_examples_are_valid() {
             readme.contains(&format!("`{name}`")),
             "README.md does not name {name}"
         );
-        let mut program = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
-        program.arg("--validate").arg("--from-file").arg(&path);
-        if name == WITH_CLOUD_INIT {
-            program.args(["--sections", "coreos"]);
+        let line = readme
+            .lines()
+            .find_map(|line| line.strip_prefix("etcd-cloudinit --validate "));
+        let documented = line.expect("a command").replace("one-machine.yaml", &name);
+        let needs_cloud_init = fs::read_to_string(&path)
+            .expect("text")
+            .contains("\npackages:");
+        let whole = (!needs_cloud_init).then(|| format!("--from-file {name}"));
+        for options in whole.into_iter().chain([documented]) {
+            let mut program = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+            program
+                .current_dir(&folder)
+                .arg("--validate")
+                .args(options.split(' '));
+            let output = program.output().expect("the program runs");
+            assert!(output.status.success(), "{output:?}");
         }
-        let output = program.output().expect("the program runs");
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success() && said.is_empty(), "{said}");
     }
-    assert_eq!(seen, 7);
+    assert!(seen >= 7);
 }

@@ -64,6 +64,13 @@ const TOP: &[&str] = &[
     "write_files",
 ];
 
+/// Common sections of cloud-init, which may read the same document.
+const CLOUD_INIT: &str = "ansible apt bootcmd ca_certs chef chpasswd disable_root disk_setup final_message fqdn fs_setup \
+    groups growpart keyboard locale manage_resolv_conf merge_how mounts ntp output package_reboot_if_required \
+    package_update package_upgrade packages password phone_home power_state preserve_hostname puppet resize_rootfs \
+    resolv_conf rsyslog runcmd salt_minion snap ssh_deletekeys ssh_import_id ssh_keys ssh_pwauth swap timezone \
+    wireguard yum_repos zypper";
+
 /// The sections below `coreos`.
 const COREOS: &[&str] = &[
     "etcd",
@@ -162,6 +169,12 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
         if !TOP.contains(&entry.name.as_str()) {
             if sections.has_top("coreos") && nearest(&entry.name, ["coreos"]).is_some() {
                 entry.refuse_misspelled("a cloud-config", &["coreos"], report);
+            } else if sections.are_all() && CLOUD_INIT.split(' ').any(|name| name == entry.name) {
+                let message = format!(
+                    "{} is applied only by cloud-init; ignored (use --sections coreos)",
+                    entry.name
+                );
+                report.warning(entry.position, message);
             } else if sections.are_all() {
                 report_invalid(&entry, report);
                 entry.report_unknown("a cloud-config", TOP, report);

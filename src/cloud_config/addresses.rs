@@ -148,7 +148,7 @@ impl Addresses {
 }
 
 /// The kind of an interface's address; `None` for loopback, link-local, unspecified and multicast addresses.
-fn kind(address: IpAddr) -> Option<Kind> {
+pub(super) fn kind(address: IpAddr) -> Option<Kind> {
     match address {
         IpAddr::V4(v4) if v4.is_loopback() || v4.is_link_local() || v4.is_unspecified() => None,
         IpAddr::V4(v4) if v4.is_private() || is_shared(v4) => Some(Kind::PrivateIpv4),
@@ -161,7 +161,7 @@ fn kind(address: IpAddr) -> Option<Kind> {
 }
 
 /// Whether an address is in 100.64.0.0/10, the shared address space of carrier-grade NAT (RFC 6598).
-fn is_shared(address: Ipv4Addr) -> bool {
+pub(super) fn is_shared(address: Ipv4Addr) -> bool {
     let [first, second, ..] = address.octets();
     first == 100 && second & 0xc0 == 64
 }

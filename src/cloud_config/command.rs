@@ -1,6 +1,5 @@
 //! The command line of `etcd-cloudinit`, and one run of the program.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
@@ -9,11 +8,13 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
-use super::addresses::{Addresses, InvalidAddress, Kind};
+use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
 use super::document::Sections;
+use super::host_addresses;
+use super::paths::ENVIRONMENT;
 use super::prepare::{Context, Outcome, prepare};
-use super::report::{Position, Report};
+use super::report::Report;
 use super::sources::{Loaded, Source};
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
@@ -118,6 +119,9 @@ pub fn command() -> Command {
             flag("detect-addresses")
                 .help("Set addresses that are not given otherwise from the network interfaces"),
             flag("write-environment").help("Write the addresses of the host to /etc/environment"),
+            flag("export-addresses")
+                .help("Like --write-environment, but later runs replace these lines instead of using them")
+                .conflicts_with("write-environment"),
             Arg::new("ssh-user")
                 .long("ssh-user")
                 .value_name("USER")
@@ -171,6 +175,7 @@ struct Options {
     sections: Sections,
     detect_addresses: bool,
     write_environment: bool,
+    export_addresses: bool,
     ssh_user: String,
     json: bool,
 }
@@ -211,6 +216,7 @@ impl Options {
             sections,
             detect_addresses: matches.get_flag("detect-addresses"),
             write_environment: matches.get_flag("write-environment"),
+            export_addresses: matches.get_flag("export-addresses"),
             ssh_user: text("ssh-user").unwrap_or_default(),
             json: text("output").as_deref() == Some("json"),
         })
@@ -223,18 +229,11 @@ impl Options {
         };
         let Some(bytes) = &loaded.bytes else {
             stderr::line(format_args!(
-                "etcd-cloudinit: {}: no document, nothing to apply",
+                "etcd-cloudinit: {}: no cloud-config, nothing to apply",
                 loaded.name
             ));
             return ExitCode::SUCCESS;
         };
-        if loaded.shared && bytes.starts_with(b"#!") {
-            stderr::line(format_args!(
-                "etcd-cloudinit: {}: a script, which cloud-init runs itself; nothing to apply",
-                loaded.name
-            ));
-            return ExitCode::SUCCESS;
-        }
         let mut out = std::io::stdout();
         let mut report = Report::default();
         let mut host = Host::new(&self.root, self.dry_run, &mut out);
@@ -249,6 +248,9 @@ impl Options {
             return self.print(&loaded.name, &report);
         }
         stderr::print(report.to_text(&loaded.name));
+        if self.export_addresses && outcome.is_some() {
+            export_addresses(&mut host, &context.addresses);
+        }
         match outcome {
             Some(Outcome::Nothing) => ExitCode::SUCCESS,
             Some(Outcome::Plan(plan)) => match host.apply(&plan) {
@@ -277,41 +279,19 @@ impl Options {
         Context {
             sections: self.sections.clone(),
             ssh_user: self.ssh_user.clone(),
-            addresses: self.addresses(host, loaded, report),
+            addresses: host_addresses::choose(
+                host,
+                &self.root,
+                loaded,
+                self.detect_addresses,
+                report,
+            ),
             host: host.state(),
             metadata: loaded.metadata.clone(),
             environment: self
                 .write_environment
-                .then(|| host.text("/etc/environment").unwrap_or_default()),
+                .then(|| host.text(ENVIRONMENT).unwrap_or_default()),
         }
-    }
-
-    /// The addresses of the config drive, of the environment, of `/etc/environment`, of cloud-init and, with
-    /// `--detect-addresses`, of the interfaces, in order of precedence.
-    fn addresses(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Addresses {
-        let file = host.text("/etc/environment").unwrap_or_default();
-        let of_file = |name: &str| {
-            let value = |line: &str| {
-                let (key, value) = line.split_once('=')?;
-                (key.trim() == name).then(|| String::from(value.trim().trim_matches(['"', '\''])))
-            };
-            file.lines().filter_map(value).next_back().map(Cow::Owned)
-        };
-        let of_environment = |name: &str| std::env::var(name).ok().map(Cow::Owned);
-        let mut all = Addresses::default();
-        if !loaded.shared {
-            all = loaded.addresses;
-        }
-        all = all.or(note_invalid(
-            Addresses::from_variables(of_environment),
-            report,
-        ));
-        all = all.or(note_invalid(Addresses::from_variables(of_file), report));
-        all = all.or(loaded.addresses);
-        if self.detect_addresses {
-            all = all.or(Addresses::from_list(super::interfaces::list_addresses()));
-        }
-        all
     }
 
     fn print(&self, name: &str, report: &Report) -> ExitCode {
@@ -327,15 +307,13 @@ impl Options {
     }
 }
 
-/// Reports the variables that are not an address as notes: a document that refers to one is rejected.
-fn note_invalid(
-    (addresses, errors): (Addresses, Vec<InvalidAddress>),
-    report: &mut Report,
-) -> Addresses {
-    for error in errors {
-        report.note(Position::default(), error.to_string());
+/// Exports the addresses to `/etc/environment`. A failure, as on a read-only `/etc`, does not keep etcd from starting.
+fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
+    if let Err(error) = host.edit(ENVIRONMENT, |text| host_addresses::export(text, addresses)) {
+        stderr::line(format_args!(
+            "etcd-cloudinit: warning: cannot write the addresses to {ENVIRONMENT}: {error}"
+        ));
     }
-    addresses
 }
 
 /// Addresses reserved for documentation (RFC 5737, RFC 3849).

@@ -2,25 +2,87 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::Path;
 
 use nix::ifaddrs::getifaddrs;
 
-/// The addresses of all interfaces: first those of the interfaces with a default route, so that the address of
-/// a container bridge is not taken for that of the host, then the others in the kernel's order. Empty if the
-/// kernel cannot list them.
+use super::addresses::{Kind, is_shared, kind};
+
+/// Name prefixes of network cards and of bonds and VLANs on them. In a container these have no device in sysfs.
+const PHYSICAL: [&str; 4] = ["eth", "en", "bond", "vlan"];
+
+/// Name prefixes of the interfaces that lead only to the containers and virtual machines of this host.
+const INTERNAL: [&str; 7] = [
+    "docker", "podman", "cni", "flannel", "virbr", "lxcbr", "lxdbr",
+];
+
+/// An address with its interface.
+pub(super) struct InterfaceAddress {
+    pub interface: String,
+    pub address: IpAddr,
+    pub has_default_route: bool,
+    pub is_physical: bool,
+}
+
+/// Returns the addresses of the interfaces, the best of each kind first. Empty if the kernel cannot list them.
 pub fn list_addresses() -> Vec<IpAddr> {
-    let Ok(interfaces) = getifaddrs() else {
-        return Vec::new();
-    };
-    let addresses = interfaces.filter_map(|interface| {
-        let address = interface.address?;
-        let v4 = || Some(IpAddr::V4(address.as_sockaddr_in()?.ip()));
-        let v6 = || Some(IpAddr::V6(address.as_sockaddr_in6()?.ip()));
-        Some((interface.interface_name, v4().or_else(v6)?))
-    });
+    rank(&list()).iter().map(|one| one.address).collect()
+}
+
+/// Lists the addresses by the metric of their interface's default route, then in the kernel's order.
+pub(super) fn list() -> Vec<InterfaceAddress> {
     let table = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let routed = default_routes(&table("/proc/net/route"), &table("/proc/net/ipv6_route"));
-    sort_addresses(addresses.collect(), &routed)
+    let addresses = getifaddrs().into_iter().flatten().filter_map(|entry| {
+        let address = entry.address?;
+        let v4 = || Some(IpAddr::V4(address.as_sockaddr_in()?.ip()));
+        let v6 = || Some(IpAddr::V6(address.as_sockaddr_in6()?.ip()));
+        // eth0:1 is the label of an address of eth0.
+        let interface = entry.interface_name.split(':').next()?.to_owned();
+        Some(InterfaceAddress {
+            address: v4().or_else(v6)?,
+            has_default_route: routed.contains(&interface),
+            is_physical: PHYSICAL.iter().any(|prefix| interface.starts_with(prefix))
+                || Path::new(&format!("/sys/class/net/{interface}/device")).exists(),
+            interface,
+        })
+    });
+    let mut addresses: Vec<_> = addresses
+        .filter(|one| one.has_default_route || !is_internal(&one.interface))
+        .collect();
+    addresses.sort_by_key(|one| {
+        routed
+            .iter()
+            .position(|name| *name == one.interface)
+            .unwrap_or(routed.len())
+    });
+    addresses
+}
+
+fn is_internal(interface: &str) -> bool {
+    // Docker names the bridge of a user's network after its id.
+    let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    INTERNAL.iter().any(|prefix| interface.starts_with(prefix))
+        || interface.strip_prefix("br-").is_some_and(is_id)
+}
+
+/// Orders addresses, the best of each kind first. A private address on the interface to the internet, such as
+/// DigitalOcean's anchor address, comes after that of a private network.
+pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
+    let is_public = |address| matches!(kind(address), Some(Kind::PublicIpv4 | Kind::PublicIpv6));
+    let is_uplink =
+        |address| is_public(address) || matches!(address, IpAddr::V4(v4) if is_shared(v4));
+    let mut ranked: Vec<_> = addresses.iter().collect();
+    ranked.sort_by_key(|one| {
+        let is_virtual = !one.is_physical && !one.has_default_route;
+        let is_on_uplink = addresses.iter().any(|other| {
+            other.interface == one.interface
+                && other.address.is_ipv4() == one.address.is_ipv4()
+                && is_uplink(other.address)
+        });
+        (is_virtual, is_on_uplink, !one.has_default_route)
+    });
+    ranked
 }
 
 /// The interfaces of the default routes by metric, those of IPv4 first. The columns are described in proc(5):
@@ -51,14 +113,6 @@ fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
         .collect()
 }
 
-fn sort_addresses(mut addresses: Vec<(String, IpAddr)>, first: &[String]) -> Vec<IpAddr> {
-    addresses.sort_by_key(|(interface, _)| {
-        let index = first.iter().position(|one| one == interface);
-        index.unwrap_or(first.len())
-    });
-    addresses.into_iter().map(|(_, address)| address).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,19 +135,6 @@ mod tests {
             ["eth0", "wlan0", "eth1"]
         );
         assert!(default_routes("", "x\n\n").is_empty());
-        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
-        let addresses = [
-            ("lo", "127.0.0.1"),
-            ("docker0", "172.17.0.1"),
-            ("wlan0", "192.168.0.9"),
-            ("eth0", "192.168.2.5"),
-        ]
-        .map(|(interface, text)| (String::from(interface), address(text)));
-        let ordered = sort_addresses(addresses.into(), &default_routes(ROUTES, ""));
-        assert_eq!(
-            ordered,
-            ["192.168.2.5", "192.168.0.9", "127.0.0.1", "172.17.0.1"].map(address)
-        );
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub mod command;
 pub mod document;
 pub mod form;
 pub mod hook_record;
+mod host_addresses;
 pub mod interfaces;
 pub mod merge;
 pub mod paths;

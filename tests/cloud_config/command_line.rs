@@ -11,7 +11,7 @@ use crate::case::{Blob, Case, Host};
 use crate::commands;
 use crate::http_server::Server;
 
-fn case(text: &str) -> Case {
+pub fn case(text: &str) -> Case {
     let text = serde_json::json!({"name": "", "input": text, "validate": []});
     serde_json::from_value(text).expect("a case")
 }
@@ -24,7 +24,7 @@ fn run(host: &Host, text: &str, options: &[&str]) -> Output {
     host.run(&case(text), &document, options)
 }
 
-fn stderr_of(output: &Output) -> String {
+pub fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -355,6 +355,7 @@ fn document_and_addresses_come_from_cloud_init() {
 
 /// In a container `/etc/hosts` is a mount point, which a rename cannot replace.
 #[test]
+#[ignore = "needs user and mount namespaces"]
 fn a_mounted_file_is_overwritten() {
     let host = Host::new(&case(""));
     let (hosts, document) = (host.path("/etc/hosts"), host.path("/tmp/input"));
@@ -364,9 +365,7 @@ fn a_mounted_file_is_overwritten() {
     fs::write(&document, "#cloud-config\nmanage_etc_hosts: localhost\n").expect("a file");
     let script = "mount --bind \"$1/tmp/mounted\" \"$1/etc/hosts\" || exit 77\n\
                   \"$2\" --from-file \"$1/tmp/input\" --root \"$1\" && cat \"$1/etc/hosts\" && ls -A \"$1/etc\"";
-    let Some(output) = in_a_namespace(&host, script) else {
-        return;
-    };
+    let output = in_a_namespace(&host, script);
     assert!(output.status.success(), "{}", stderr_of(&output));
     assert!(
         stderr_of(&output).contains("/etc/hosts is a mount point; overwritten in place"),
@@ -381,6 +380,7 @@ fn a_mounted_file_is_overwritten() {
 
 /// A read-only path is found before any file is written, unless its content is right already.
 #[test]
+#[ignore = "needs user and mount namespaces"]
 fn a_read_only_path_is_found_before_any_write() {
     let host = Host::new(&case(""));
     fs::create_dir(host.path("/fixed")).expect("a folder");
@@ -389,9 +389,7 @@ fn a_read_only_path_is_found_before_any_write() {
     let script = "touch \"$1/fixed/z\"; chmod 0644 \"$1/fixed/z\"; mount --bind \"$1/fixed\" \"$1/fixed\" || exit 77\n\
                   mount -o remount,bind,ro \"$1/fixed\" || exit 77\n\
                   \"$2\" --from-file \"$1/tmp/input\" --root \"$1\"; code=$?; ls -A \"$1\"; exit $code";
-    let Some(output) = in_a_namespace(&host, script) else {
-        return;
-    };
+    let output = in_a_namespace(&host, script);
     assert_eq!(output.status.code(), Some(1), "{}", stderr_of(&output));
     let said_of = format!(
         "/fixed/z: {}: Read-only file system",
@@ -404,31 +402,20 @@ fn a_read_only_path_is_found_before_any_write() {
     );
     assert!(!host.path("/x").exists());
     let script = script.replace("touch ", "printf w >");
-    let output = in_a_namespace(&host, &script).expect("it could be had before");
+    let output = in_a_namespace(&host, &script);
     assert!(output.status.success(), "{}", stderr_of(&output));
     assert!(host.path("/x").exists());
 }
 
-/// Run a script in a mount namespace, with the host's root and the program. None, with a message, if that is not
-/// permitted.
-fn in_a_namespace(host: &Host, script: &str) -> Option<Output> {
-    let output = Command::new("unshare")
-        .args(["--user", "--map-root-user", "--mount", "sh", "-c"])
+/// Runs a script in a mount and a network namespace, with the host's root and the program as arguments.
+pub fn in_a_namespace(host: &Host, script: &str) -> Output {
+    Command::new("unshare")
+        .args(["--user", "--map-root-user", "--mount", "--net", "sh", "-c"])
         .args([script, "sh"])
         .arg(host.path("/"))
         .arg(env!("CARGO_BIN_EXE_etcd-cloudinit"))
-        .output();
-    let allowed = |output: &Output| output.status.success() || !refused(output);
-    let output = output.ok().filter(allowed);
-    if output.is_none() {
-        println!("skipped: nothing can be mounted here");
-    }
-    output
-}
-
-/// Whether the namespace or the mount was not permitted.
-fn refused(output: &Output) -> bool {
-    output.status.code() == Some(77) || stderr_of(output).contains("unshare")
+        .output()
+        .expect("unshare runs")
 }
 
 #[test]

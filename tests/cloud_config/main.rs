@@ -6,6 +6,7 @@
 
 #![allow(unreachable_pub, reason = "a test is a crate of its own")]
 
+mod addresses;
 mod case;
 mod command_line;
 mod documents;

@@ -1,7 +1,9 @@
 //! The host that a plan is applied to: its state before, and the order of the work.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::error::Error;
@@ -36,7 +38,7 @@ pub struct Host<'o> {
     /// Whether the host was changed.
     pub(super) has_changed: bool,
     /// Held until the host is dropped.
-    lock: Option<std::fs::File>,
+    lock: Option<fs::File>,
 }
 
 /// Maximum size of a system file that is read, in bytes.
@@ -126,6 +128,34 @@ impl<'o> Host<'o> {
         let target = root::resolve(&self.root, path).ok()?;
         let text = disk::read(&target, SYSTEM_FILE_BYTES_MAX).ok()?;
         Some(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Changes a text file of the host and keeps its mode. A missing file counts as empty.
+    pub(crate) fn edit(
+        &mut self,
+        path: &str,
+        change: impl FnOnce(&str) -> String,
+    ) -> io::Result<()> {
+        let target = root::resolve(&self.root, path)?;
+        let old = match disk::read(&target, SYSTEM_FILE_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            bytes => String::from_utf8(bytes?).map_err(io::Error::other)?,
+        };
+        let new = change(&old);
+        if new == old {
+            return Ok(());
+        }
+        if self.mode == Mode::Dry {
+            return writeln!(self.out, "write {path}");
+        }
+        let mode = fs::metadata(&target).map_or(0o644, |file| file.mode() & 0o777);
+        disk::Wanted {
+            content: new.as_bytes(),
+            mode,
+            owner: None,
+        }
+        .write(&target)
+        .map(drop)
     }
 
     /// Applies a plan.

@@ -1,23 +1,20 @@
 //! The user-data that cloud-init was given for this boot.
 
+use std::io::Read;
 use std::path::Path;
 
-use serde_json::Value;
+use flate2::read::MultiGzDecoder;
 
 use super::error::SourceError;
-use super::loaded::{Loaded, read, read_if_exists};
-use super::metadata::find_addresses;
-use crate::cloud_config::addresses::Addresses;
+use super::loaded::{Loaded, read_if_exists};
+use super::metadata;
 use crate::cloud_config::form;
 
 /// The directory where cloud-init stores the user-data of this boot.
 const DIRECTORY: &str = "var/lib/cloud/instance";
 
-/// The file where cloud-init stores the metadata of the host.
-const INSTANCE: &str = "run/cloud-init/instance-data.json";
-
 /// Loads the user-data as it was given; if that is not a cloud-config (it may be in several parts), the one
-/// that cloud-init made of it.
+/// that cloud-init made of it. There is no document if the user-data has no cloud-config.
 ///
 /// # Errors
 ///
@@ -25,43 +22,51 @@ const INSTANCE: &str = "run/cloud-init/instance-data.json";
 /// - [`SourceError::NoUserData`]: there is none.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = root.join(DIRECTORY);
-    let mut document = None;
-    for name in ["user-data.txt", "cloud-config.txt"] {
+    let read = |name: &str| {
         let path = directory.join(name);
-        let Some(bytes) = read_if_exists(&path)? else {
-            continue;
-        };
-        let is_cloud_config = form::is_cloud_config(&bytes);
-        if is_cloud_config || document.is_none() {
-            document = Some((path, bytes));
-        }
-        if is_cloud_config {
-            break;
-        }
-    }
-    let Some((path, bytes)) = document else {
-        return Err(SourceError::NoUserData(directory));
+        read_if_exists(&path).map(|bytes| Some((path, bytes?)))
     };
+    let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
+        (None, None) => return Err(SourceError::NoUserData(directory)),
+        // cloud-init leaves that file empty if no part is a cloud-config.
+        (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
+            (path, is_meant_as_document(&given).then_some(given))
+        }
+        (Some((_, given)), Some((path, merged)))
+            if !form::is_cloud_config(&given) && form::is_cloud_config(&merged) =>
+        {
+            (path, Some(merged))
+        }
+        (Some((path, given)), _) | (None, Some((path, given))) => {
+            let text = given.trim_ascii();
+            let is_other = text.is_empty() || is_script(text);
+            (path, (!is_other).then_some(given))
+        }
+    };
+    let instance = metadata::read_instance_data(root).unwrap_or_default();
     Ok(Loaded {
         name: path.display().to_string(),
-        bytes: Some(bytes),
-        addresses: instance_addresses(root),
+        bytes,
+        addresses: metadata::from_instance_data(&instance),
         shared: true,
         ..Loaded::default()
     })
 }
 
-/// The addresses of the host in the metadata that the provider gave to cloud-init.
-fn instance_addresses(root: &Path) -> Addresses {
-    let parse = |bytes: Vec<u8>| serde_json::from_slice::<Value>(&bytes).ok();
-    match read(&root.join(INSTANCE)).ok().and_then(parse) {
-        Some(instance) => find_addresses(&[
-            instance.pointer("/ds/meta_data"),
-            instance.pointer("/v1"),
-            instance.pointer("/ds"),
-        ]),
-        None => Addresses::default(),
-    }
+/// Returns whether user-data that cloud-init did not take for a cloud-config is meant as one, such as a `coreos`
+/// section below a mistyped first line. If it were ignored, each host would found a cluster of its own.
+fn is_meant_as_document(given: &[u8]) -> bool {
+    let mut unpacked = Vec::new();
+    let mut gzip = MultiGzDecoder::new(given).take(form::DOCUMENT_BYTES_MAX as u64);
+    let text = gzip.read_to_end(&mut unpacked).map_or(given, |_| &unpacked);
+    let mut lines = text
+        .split(|byte| *byte == b'\n')
+        .take_while(|line| !is_script(line));
+    form::is_cloud_config(text) || lines.any(|line| line.starts_with(b"coreos:"))
+}
+
+fn is_script(text: &[u8]) -> bool {
+    text.starts_with(b"#!") || text.starts_with(b"#cloud-boothook")
 }
 
 #[cfg(test)]

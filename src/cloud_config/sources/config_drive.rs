@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::error::SourceError;
 use super::loaded::{Loaded, read, read_if_exists};
-use super::metadata::find_addresses;
+use super::metadata::{find_addresses, from_network_data, read_json};
 use crate::cloud_config::merge::Metadata;
 
 /// Loads the document and the metadata of a config drive, which may be mounted below `root`.
@@ -31,15 +31,11 @@ pub(super) fn load(directory: &str, root: &Path) -> Result<Loaded, SourceError> 
         true => read_if_exists(&path)?,
         false => Some(read(&path)?),
     };
-    let path = latest.join("meta_data.json");
-    // Some providers leave the file empty.
-    let Some(bytes) = read_if_exists(&path)?.filter(|bytes| !bytes.is_empty()) else {
-        return Ok(loaded);
-    };
-    let value: Value =
-        serde_json::from_slice(&bytes).map_err(|error| SourceError::Json { path, error })?;
+    let value = read_json(&latest.join("meta_data.json"))?;
+    let ec2 = read_json(&directory.join("ec2/latest/meta-data.json"))?;
+    let network = read_json(&latest.join("network_data.json"))?;
     loaded.metadata = to_metadata(&value);
-    loaded.addresses = find_addresses(&[Some(&value)]);
+    loaded.addresses = find_addresses(&[Some(&value), Some(&ec2)]).or(from_network_data(&network));
     // Metadata is applied even without a document.
     if loaded.bytes.is_none() && loaded.metadata != Metadata::default() {
         loaded.bytes = Some(Vec::new());
@@ -62,20 +58,15 @@ fn to_metadata(value: &Value) -> Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cloud_config::addresses::Kind;
 
     #[test]
     fn metadata_is_parsed() {
-        let value: Value = serde_json::from_str(
-            r#"{"hostname": "h", "public_keys": {"k": "ssh-rsa A"}, "local-ipv4": "10.9.9.9", "public-ipv4": "x"}"#,
-        )
-        .expect("JSON");
+        let value: Value =
+            serde_json::from_str(r#"{"hostname": "h", "public_keys": {"k": "ssh-rsa A"}}"#)
+                .expect("JSON");
         let metadata = to_metadata(&value);
         assert_eq!(metadata.hostname.as_deref(), Some("h"));
         assert_eq!(metadata.ssh_authorized_keys, ["ssh-rsa A"]);
-        let addresses = find_addresses(&[Some(&value)]);
-        assert_eq!(addresses.get(Kind::PrivateIpv4), "10.9.9.9".parse().ok());
-        assert_eq!(addresses.get(Kind::PublicIpv4), None);
     }
 
     #[test]

@@ -1,40 +1,191 @@
-//! The addresses in the metadata of cloud providers.
+//! The addresses in the metadata that cloud-init, a config drive or Afterburn leaves on disk.
+
+use std::net::IpAddr;
+use std::path::Path;
 
 use serde_json::Value;
 
+use super::error::SourceError;
+use super::loaded::read_if_exists;
 use crate::cloud_config::addresses::{Addresses, Kind};
+use crate::cloud_config::interfaces::{self, InterfaceAddress};
 
-/// The keys of each kind of address, as the providers spell them.
-const KEYS: [(Kind, [&str; 3]); 4] = [
-    (
-        Kind::PrivateIpv4,
-        ["local-ipv4", "local_ipv4", "private_ipv4"],
-    ),
-    (
-        Kind::PublicIpv4,
-        ["public-ipv4", "public_ipv4", "public-ip"],
-    ),
-    (
-        Kind::PrivateIpv6,
-        ["local-ipv6", "local_ipv6", "private_ipv6"],
-    ),
-    (Kind::PublicIpv6, ["public-ipv6", "public_ipv6", "ipv6"]),
+/// The file where cloud-init stores the metadata of the host.
+pub(crate) const INSTANCE_DATA: &str = "/run/cloud-init/instance-data.json";
+
+/// The files of Afterburn on Fedora CoreOS, Flatcar and Container Linux.
+pub(crate) const AFTERBURN_FILES: [&str; 3] = [
+    "/run/metadata/afterburn",
+    "/run/metadata/flatcar",
+    "/run/metadata/coreos",
 ];
 
-/// The addresses in several objects, of which an earlier one overrides a later one.
+/// The objects of the instance data that hold a provider's metadata: most providers, EC2, OpenStack, and others.
+const OBJECTS: [&str; 6] = [
+    "/ds/meta_data",
+    "/ds/meta-data",
+    "/ds/ec2_metadata",
+    "/ds/ec2-metadata",
+    "/v1",
+    "/ds",
+];
+
+/// Returns the JSON pointers of an address in a provider's metadata: `interfaces` is DigitalOcean's, `imds` Azure's.
+fn pointers(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::PrivateIpv4 => &[
+            "/local-ipv4",
+            "/local_ipv4",
+            "/private_ipv4",
+            "/interfaces/private/0/ipv4/ip_address",
+            "/imds/network/interface/0/ipv4/ipAddress/0/privateIpAddress",
+        ],
+        Kind::PublicIpv4 => &[
+            "/public-ipv4",
+            "/public_ipv4",
+            "/public-ip",
+            "/interfaces/public/0/ipv4/ip_address",
+            "/imds/network/interface/0/ipv4/ipAddress/0/publicIpAddress",
+        ],
+        Kind::PrivateIpv6 => &[
+            "/local-ipv6",
+            "/local_ipv6",
+            "/private_ipv6",
+            "/interfaces/private/0/ipv6/ip_address",
+            "/imds/network/interface/0/ipv6/ipAddress/0/privateIpAddress",
+        ],
+        Kind::PublicIpv6 => &[
+            "/public-ipv6",
+            "/public_ipv6",
+            "/ipv6",
+            "/interfaces/public/0/ipv6/ip_address",
+        ],
+    }
+}
+
+/// Returns the names of an address among Afterburn's attributes, without the prefix and the provider.
+fn attributes(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::PrivateIpv4 => &[
+            "IPV4_LOCAL",
+            "IPV4_PRIVATE",
+            "IPV4_DYNAMIC",
+            "IP_LOCAL",
+            "LOCAL_IPV4",
+            "PRIVATE_IPV4",
+        ],
+        Kind::PublicIpv4 => &["IPV4_PUBLIC", "IPV4_VIRTUAL", "IP_EXTERNAL", "PUBLIC_IPV4"],
+        Kind::PrivateIpv6 => &["IPV6_PRIVATE", "PRIVATE_IPV6"],
+        Kind::PublicIpv6 => &["IPV6_PUBLIC", "PUBLIC_IPV6", "IPV6"],
+    }
+}
+
+/// Reads a JSON file; null if it is missing or, as with some providers, empty.
+pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
+    let Some(bytes) = read_if_exists(path)?.filter(|bytes| !bytes.is_empty()) else {
+        return Ok(Value::Null);
+    };
+    serde_json::from_slice(&bytes).map_err(|error| SourceError::Json {
+        path: path.to_path_buf(),
+        error,
+    })
+}
+
+/// Reads cloud-init's instance data below `root`; null if there is none.
+pub(crate) fn read_instance_data(root: &Path) -> Result<Value, SourceError> {
+    read_json(&root.join(INSTANCE_DATA.trim_start_matches('/')))
+}
+
+/// Returns the addresses in cloud-init's instance data.
+pub(crate) fn from_instance_data(instance: &Value) -> Addresses {
+    find_addresses(&OBJECTS.map(|object| instance.pointer(object)))
+        .or(from_network_data(&instance["ds"]["network_json"]))
+}
+
+/// Returns DigitalOcean's anchor address, which looks private but is not on the private network.
+pub(crate) fn find_anchor(instance: &Value) -> Option<IpAddr> {
+    let anchor = instance.pointer("/ds/meta_data/interfaces/public/0/anchor_ipv4/ip_address")?;
+    anchor.as_str()?.parse().ok()
+}
+
+/// Returns the addresses in several objects, of which an earlier one overrides a later one.
 pub(super) fn find_addresses(objects: &[Option<&Value>]) -> Addresses {
     let mut addresses = Addresses::default();
-    for (kind, names) in KEYS {
-        let texts = objects
-            .iter()
-            .flatten()
-            .flat_map(|object| names.iter().filter_map(|name| object.get(name)?.as_str()));
-        for text in texts {
-            // A value that is not an address is skipped.
-            if addresses.get(kind).is_none() {
-                let _ = addresses.set(kind, text);
+    for object in objects.iter().flatten() {
+        for kind in Kind::ALL {
+            for pointer in pointers(kind) {
+                offer(
+                    &mut addresses,
+                    kind,
+                    object.pointer(pointer).and_then(Value::as_str),
+                );
+            }
+        }
+        // Hetzner does not list its networks in the order of the interfaces.
+        let first = items(&object["private-networks"])
+            .min_by_key(|network| network["interface_num"].as_u64());
+        offer(
+            &mut addresses,
+            Kind::PrivateIpv4,
+            first.and_then(|network| network["ip"].as_str()),
+        );
+    }
+    addresses
+}
+
+/// Returns the addresses in OpenStack's `network_data.json`. It has none for a network with DHCP, which may be the
+/// main one, so then only the interfaces can tell.
+pub(super) fn from_network_data(data: &Value) -> Addresses {
+    let networks = || items(&data["networks"]);
+    if networks().any(|network| network["type"] == "ipv4_dhcp") {
+        return Addresses::default();
+    }
+    let is_default = |route: &Value| {
+        matches!(
+            route["network"].as_str(),
+            Some("0.0.0.0" | "0.0.0.0/0" | "::" | "::/0")
+        )
+    };
+    let listed: Vec<_> = networks()
+        .filter_map(|network| {
+            Some(InterfaceAddress {
+                interface: network["link"].to_string(),
+                address: network["ip_address"]
+                    .as_str()?
+                    .split('/')
+                    .next()?
+                    .parse()
+                    .ok()?,
+                has_default_route: items(&network["routes"]).any(is_default),
+                is_physical: true,
+            })
+        })
+        .collect();
+    Addresses::from_list(interfaces::rank(&listed).iter().map(|one| one.address))
+}
+
+/// Returns the addresses in a file of Afterburn, with lines such as `AFTERBURN_GCP_IP_LOCAL_0=10.128.0.2`.
+pub(crate) fn from_afterburn(text: &str) -> Addresses {
+    let mut addresses = Addresses::default();
+    for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
+        let attribute = name.splitn(3, '_').nth(2).unwrap_or_default();
+        let attribute = attribute.strip_suffix("_0").unwrap_or(attribute);
+        for kind in Kind::ALL {
+            if attributes(kind).contains(&attribute) {
+                offer(&mut addresses, kind, Some(value));
             }
         }
     }
     addresses
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Sets an address that is not known yet. A text that is not an address is skipped.
+fn offer(addresses: &mut Addresses, kind: Kind, text: Option<&str>) {
+    if addresses.get(kind).is_none() {
+        let _ = addresses.set(kind, text.unwrap_or_default());
+    }
 }

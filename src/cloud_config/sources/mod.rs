@@ -4,7 +4,7 @@ mod cloud_init;
 mod config_drive;
 mod error;
 mod loaded;
-mod metadata;
+pub(super) mod metadata;
 mod url;
 
 use std::path::Path;

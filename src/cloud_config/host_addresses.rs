@@ -1,0 +1,117 @@
+//! Chooses the addresses of the host among their sources, and exports them to `/etc/environment`.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use super::addresses::{Addresses, InvalidAddress, Kind};
+use super::apply::Host;
+use super::interfaces;
+use super::paths::ENVIRONMENT;
+use super::plan::merge_environment;
+use super::report::{Position, Report};
+use super::sources::{Loaded, metadata};
+use crate::host::stderr;
+
+/// The comment above each exported line. Such lines are not a source: they may be those of an earlier boot, or of the
+/// host that an image was made from.
+const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
+
+/// Chooses each address from the first source that has it, and logs it with its origin. The interfaces are a source
+/// only with `detect`.
+pub(super) fn choose(
+    host: &Host<'_>,
+    root: &Path,
+    loaded: &Loaded,
+    detect: bool,
+    report: &mut Report,
+) -> Addresses {
+    let mut chosen = Addresses::default();
+    let mut offer = |addresses: Addresses, origin: &str| {
+        for kind in Kind::ALL {
+            if let (None, Some(address)) = (chosen.get(kind), addresses.get(kind)) {
+                let name = kind.name();
+                stderr::line(format_args!(
+                    "etcd-cloudinit: ${name} is {address}, from {origin}"
+                ));
+            }
+        }
+        chosen = chosen.or(addresses);
+    };
+    if !loaded.shared {
+        offer(loaded.addresses, "the config drive");
+    }
+    let variables = Addresses::from_variables(|name| std::env::var(name).ok().map(Cow::Owned));
+    offer(note_invalid(variables, report), "the environment");
+    let file = without_exported(&host.text(ENVIRONMENT).unwrap_or_default());
+    offer(note_invalid(parse_environment(&file), report), ENVIRONMENT);
+    let instance = metadata::read_instance_data(root)
+        .inspect_err(|error| report.note(Position::default(), error.to_string()))
+        .unwrap_or_default();
+    offer(
+        metadata::from_instance_data(&instance),
+        metadata::INSTANCE_DATA,
+    );
+    for path in metadata::AFTERBURN_FILES {
+        offer(
+            metadata::from_afterburn(&host.text(path).unwrap_or_default()),
+            path,
+        );
+    }
+    if detect {
+        let anchor = metadata::find_anchor(&instance);
+        for one in interfaces::rank(&interfaces::list()) {
+            if Some(one.address) != anchor {
+                offer(
+                    Addresses::from_list([one.address]),
+                    &format!("the interface {}", one.interface),
+                );
+            }
+        }
+    }
+    if instance["v1"]["platform"] == "gce" && chosen.get(Kind::PublicIpv4).is_none() {
+        report.note(Position::default(), "cloud-init stores no addresses on GCE; $public_ipv4 needs Afterburn or COREOS_PUBLIC_IPV4");
+    }
+    chosen
+}
+
+/// Returns the text of `/etc/environment` with the addresses that the operator's own lines do not set.
+pub(super) fn export(text: &str, addresses: &Addresses) -> String {
+    let mut text = without_exported(text);
+    let own = merge_environment("", &parse_environment(&text).0);
+    for line in merge_environment("", addresses).lines() {
+        if !own.lines().any(|own| own == line) {
+            text.extend([EXPORTED, "\n", line, "\n"]);
+        }
+    }
+    text
+}
+
+fn without_exported(text: &str) -> String {
+    let mut kept = String::new();
+    let mut lines = text.lines().peekable();
+    while let Some(line) = lines.next() {
+        if line == EXPORTED {
+            lines.next_if(|next| next.starts_with("COREOS_"));
+        } else {
+            kept.extend([line, "\n"]);
+        }
+    }
+    kept
+}
+
+fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
+    Addresses::from_variables(|name| {
+        let mut assignments = text.lines().filter_map(|line| line.split_once('='));
+        let (_, value) = assignments.rfind(|(key, _)| key.trim() == name)?;
+        Some(Cow::Borrowed(value.trim().trim_matches(['"', '\''])))
+    })
+}
+
+/// Reports the variables that are not an address as notes: a document that refers to one is rejected.
+fn note_invalid(parsed: (Addresses, Vec<InvalidAddress>), report: &mut Report) -> Addresses {
+    let (addresses, errors) = parsed;
+    for error in errors {
+        report.note(Position::default(), error.to_string());
+    }
+    addresses
+}

@@ -77,6 +77,32 @@ seed() {
   cat >"$folder/user-data"
 }
 
+# A member and its hooks wait for a cluster that is down. Neither runcmd nor an upgrade waits for them.
+case_cluster_down() {
+  local before
+  HOSTS_BASE=$(hosts_cloud_base)
+  export HOSTS_BASE
+  install_on_disk h1
+  { print_hook_config 'peers: "127.0.0.1:7002", max-retry-attempts: 1000'; echo 'runcmd: [touch /run/ran]'; } | seed h1
+  systemctl --root "$(host_disk h1)" enable --quiet etcd-hooks
+  host_start h1
+  within 90 host_run h1 test -e /run/ran
+  is_active h1 multi-user.target
+  has_state h1 etcd activating
+  before=$(print_property h1 etcd InvocationID)
+  host_run h1 timeout 60 dpkg -i /root/oxetcd.deb >/dev/null
+  within 20 has_restarted h1 etcd "$before"
+
+  # A hook that was running, and cannot become ready after its restart.
+  host_run h1 'echo ETCD_PEERS= >>/etc/default/etcd && systemctl restart etcd'
+  check_hook_runs h1
+  host_run h1 'systemctl stop etcd && rm -r /var/lib/etcd-hooks/*'
+  before=$(print_property h1 etcd-hooks InvocationID)
+  host_run h1 timeout 60 dpkg -i /root/oxetcd.deb >/dev/null
+  within 20 has_restarted h1 etcd-hooks "$before"
+  has_state h1 etcd inactive
+}
+
 # The image is unpacked, since a container has no loop devices.
 case_sysext() {
   local disk
@@ -94,4 +120,29 @@ case_sysext() {
   is merged host_run h1 curl -s http://127.0.0.1:7001/name
   is yes host_run h1 etcdctl get /seen
   check_hook_runs h1
+}
+
+# starts_with_drop_in FILE TEXT [MODE]: check that a member without data starts with a drop-in that moves its data.
+starts_with_drop_in() {
+  local file
+  file=$(host_disk h1)/etc/systemd/system/$1
+  printf '%b' "$2" | command install -D -m "${3:-644}" /dev/stdin "$file"
+  host_run h1 'systemctl daemon-reload && systemctl stop etcd && rm -rf /var/lib/etcd/* &&
+    echo "renamed$$" >/etc/hostname && hostname -F /etc/hostname &&
+    systemctl start etcd && test -e /var/lib/etcd/moved/member' || fail "no start with $1: $2"
+  rm "$file"
+}
+
+case_drop_ins() {
+  local moved=ETCD_DATA_DIR=/var/lib/etcd/moved line
+  install_on_disk h1
+  host_boot h1
+  host_run h1 "echo $moved | tee /etc/etcd/a.env >/root/a.env"
+  starts_with_drop_in etcd2.service.d/alias.conf "[Service]\nEnvironment=$moved\n"
+  starts_with_drop_in etcd.service.d/private.conf "[Service]\nEnvironment=$moved\n" 600
+  starts_with_drop_in etcd.service.d/windows.conf "\xef\xbb\xbf[Service]\r\nEnvironment=$moved\r\n"
+  for line in 'EnvironmentFile=/etc/etcd/*.env' EnvironmentFile=%E/etcd/a.env EnvironmentFile=-/root/a.env \
+    "Environment=$moved ETCD_NAME=%H" "Environment=$moved \\\\" "ExecStart=\nExecStart=env $moved etcd"; do
+    starts_with_drop_in etcd.service.d/a.conf "[Service]\n$line\n"
+  done
 }

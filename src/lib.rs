@@ -10,6 +10,7 @@
 //! - [`transport`]: messages and snapshots between members.
 //! - [`membership`]: joining, leaving and administration, and the pages of the peer port for them.
 //! - [`bootstrap`]: at startup only: what a member does with its data directory, and how it finds its cluster.
+//! - `service`: client operations with their authorization and retries, independent of the protocol.
 //! - [`http`]: the v2 API on the client port, and the pages of the peer port.
 //! - [`limits`]: what clients may use at the same time.
 //! - [`console`]: the page for browsers, served by `http`.
@@ -65,6 +66,7 @@ pub mod membership;
 pub mod metrics;
 pub mod net;
 pub mod server;
+mod service;
 pub mod store;
 pub mod transport;
 mod user_file;

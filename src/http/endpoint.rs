@@ -61,7 +61,7 @@ impl Endpoint {
     /// Whether access control is enabled, so that passwords are verified.
     pub(super) fn has_users(&self) -> bool {
         match self {
-            Self::Member(_, pages) => pages.handle.applied().store.access().enabled,
+            Self::Member(_, pages) => pages.service.has_access_control(),
             Self::Standby(..) | Self::Service(..) => false,
         }
     }
@@ -70,7 +70,7 @@ impl Endpoint {
     pub(super) fn longest_log_write(&self) -> Duration {
         match self {
             Self::Member(_, pages) => {
-                let view = pages.handle.applied();
+                let view = pages.service.applied();
                 view.metrics.longest_log_write.get(view.origin.elapsed())
             }
             Self::Standby(..) | Self::Service(..) => Duration::ZERO,

@@ -15,14 +15,12 @@ mod ops;
 mod passwords;
 pub mod port;
 mod reply;
-mod rights;
 mod route;
 mod standby;
 mod starting;
 mod v2;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -54,11 +52,12 @@ pub use route::clean;
 pub use standby::StandbyPages;
 pub use starting::starting;
 
-use crate::access::{Caller, Need, Rules};
+use crate::access::{Caller, Need};
 use crate::cluster::{ClusterId, MemberId};
 use crate::consensus::Handle;
 use crate::membership::admin::Administration;
 use crate::net::tls::Connector;
+use crate::service::Service;
 use crate::transport::Stats;
 use auth::caller::Unidentified;
 use auth::denied::Denied;
@@ -102,12 +101,11 @@ pub struct MemberDescription {
 
 /// The pages of a member, for both ports.
 pub struct Pages {
-    handle: Handle,
+    service: Arc<Service>,
     member: MemberDescription,
     administration: Administration,
     policy: ConnectionPolicy,
     passwords: Passwords,
-    watchers: Arc<AtomicU64>,
     last_event: v2::nodes::LastEvent,
     survey: ops::status::Survey,
 }
@@ -133,11 +131,10 @@ impl Pages {
     ) -> Arc<Self> {
         Arc::new(Self {
             administration,
-            handle,
+            service: Service::new(handle),
             member,
             policy,
             passwords: Passwords::default(),
-            watchers: Arc::default(),
             last_event: v2::nodes::LastEvent::default(),
             survey: ops::status::Survey::default(),
         })
@@ -171,10 +168,8 @@ impl Pages {
         if let Some(allow) = page.refuses(request.method()) {
             return reply::not_allowed(allow);
         }
-        if let Page::Keys(key) = page
-            && self.is_open(page, request.method())
-        {
-            return v2::keys::answer(self, Caller::Anonymous, key, request).await;
+        if let Page::Keys(key) = page {
+            return v2::keys::answer(self, port, source, key, request).await;
         }
         // Large futures are boxed: that of each request would have room for them, and is moved several times.
         Box::pin(self.answer_admitted(port, source, page, request)).await
@@ -193,7 +188,7 @@ impl Pages {
             Err(reply) => return reply,
         };
         match page {
-            Page::Keys(key) => v2::keys::answer(self, caller, key, request).await,
+            Page::Keys(key) => v2::keys::answer(self, port, source, key, request).await,
             Page::Transaction => Box::pin(v2::transaction::answer(self, caller, request)).await,
             Page::Auth(page) => {
                 Box::pin(v2::auth::answer(self, page, request.method(), &body)).await
@@ -261,7 +256,7 @@ impl Pages {
         if !needs_latest {
             return Ok(());
         }
-        let waited = Box::pin(self.handle.barrier()).await;
+        let waited = Box::pin(self.service.barrier()).await;
         let has_message = matches!(page, Page::Auth(_) | Page::Member(_));
         waited.map_err(|refused| match has_message {
             true => reply::refused_message(refused),
@@ -278,10 +273,11 @@ impl Pages {
         request: &Request<Incoming>,
     ) -> Result<Caller, Reply> {
         let need = page.need(request.method());
-        if self.is_open(page, request.method()) {
+        let rules = self.service.rules();
+        // Without access control, keys are open to everyone.
+        if need.map_or(!rules.enabled, |need| need == Need::Nothing) {
             return Ok(Caller::Anonymous);
         }
-        let rules = self.rules();
         let listener = (port, &self.policy.peer_names);
         let headers = request.headers();
         let identify = auth::caller::identify(listener, source, headers, &rules, &self.passwords);
@@ -304,21 +300,8 @@ impl Pages {
         })
     }
 
-    /// Whether everyone may use a page. That is so for keys while access control is off.
-    fn is_open(&self, page: Page<'_>, method: &Method) -> bool {
-        match page.need(method) {
-            Some(need) => need == Need::Nothing,
-            None => !self.handle.applied().store.access().enabled,
-        }
-    }
-
-    /// Users and roles as of now.
-    fn rules(&self) -> Arc<Rules> {
-        self.handle.applied().store.access().clone()
-    }
-
     /// The current index of the store.
     fn index(&self) -> u64 {
-        self.handle.applied().store.index()
+        self.service.applied().store.index()
     }
 }

@@ -7,13 +7,13 @@ use hyper::{Response, StatusCode};
 use super::auth::denied::Denied;
 use super::http1::body::Body;
 use super::v2::json;
-use super::v2::nodes::{self, Clock};
+use super::v2::nodes;
 use super::v2::params::Rejection;
 use crate::access;
 use crate::cluster::{ClusterId, Refusal, RefusalKind};
-use crate::consensus::{Position, Refused};
 use crate::limits::Exceeded;
 use crate::membership::api;
+use crate::service::{Clock, Position, Refused, ServiceError};
 use crate::store::{self, Code, FoundNode, Outcome};
 
 /// A response.
@@ -68,6 +68,16 @@ pub(super) fn watching(position: Position, events: Body) -> Reply {
         .headers_mut()
         .insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
     reply
+}
+
+/// The response to a failed client operation.
+pub(super) fn service_error(failure: &ServiceError, index: u64) -> Reply {
+    match failure {
+        ServiceError::Denied => denied(&Denied::Credentials, index),
+        ServiceError::Store(failure) => error(failure),
+        ServiceError::Access(refusal) => refused_access(refusal),
+        ServiceError::Unavailable(reason) => refused(*reason, index),
+    }
 }
 
 /// An error of the store.

@@ -126,6 +126,20 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "nothing points back up",
     ),
     (
+        "src/service",
+        &[
+            "hyper",
+            "http::",
+            "serde_json",
+            "crate::http",
+            "crate::server",
+            "crate::transport",
+            "crate::wal",
+            "crate::client",
+        ],
+        "client operations know no protocol",
+    ),
+    (
         "src/http",
         &[
             "crate::server",
@@ -253,6 +267,41 @@ fn only_consensus_names_the_raft_crate() {
     let complaints: Vec<String> = outside
         .flat_map(|source| misnamed(&source, &words, "Raft is fenced behind consensus"))
         .collect();
+    report(&complaints);
+}
+
+/// Files of `src/http` that report the member's state, or set up its threads. They serve no keys.
+const STATUS_FILES: &[&str] = &[
+    "mod.rs",
+    "endpoint.rs",
+    "admin/",
+    "conn/",
+    "ops/",
+    "v2/about.rs",
+    "v2/alarms.rs",
+    "v2/members.rs",
+    "v2/stats.rs",
+];
+
+#[test]
+fn handlers_reach_consensus_only_through_the_service() {
+    let mut complaints = Vec::new();
+    for source in sources("src/http") {
+        let file = source.path.trim_start_matches("src/http/");
+        // The handle is passed through `mod.rs` to the service. Connections use tokio's `Handle`.
+        let mut words = vec!["consensus::handle", "consensus::input"];
+        if file != "mod.rs" && !file.starts_with("conn/") && file != "http1/socket.rs" {
+            words.push("Handle");
+        }
+        if !STATUS_FILES.iter().any(|status| file.starts_with(status)) {
+            words.extend(["consensus", "applied", "AppliedState"]);
+        }
+        complaints.extend(misnamed(
+            &source,
+            &words,
+            "client operations go through service/",
+        ));
+    }
     report(&complaints);
 }
 

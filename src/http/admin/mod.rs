@@ -73,7 +73,7 @@ async fn settings(pages: &Pages, method: &Method, json: Bytes) -> Reply {
             }
         }
     } else {
-        pages.handle.applied().settings()
+        pages.service.applied().settings()
     };
     reply::json(format!("{settings}\n"))
 }
@@ -122,7 +122,7 @@ async fn remove(pages: &Pages, name: &str) -> Reply {
 /// The store's hash, and the index of the last applied entry: members at the same index have the same hash.
 fn hash(pages: &Pages) -> Reply {
     let (store, position) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         (view.store.clone(), view.position())
     };
     let hash = store.hash();
@@ -138,7 +138,7 @@ fn hash(pages: &Pages) -> Reply {
 }
 
 fn members_and_leader(pages: &Pages) -> (Vec<Member>, Option<MemberId>) {
-    let view = pages.handle.applied();
+    let view = pages.service.applied();
     (
         view.store.members().cloned().collect(),
         view.raft_status.leader,

@@ -42,7 +42,7 @@ impl Check {
 
 /// Whether the process lives: a restart may help if it does not.
 pub(crate) async fn live(pages: &Pages) -> Vec<Check> {
-    let failure = match timeout(DRIVER_TIMEOUT, pages.handle.driver_health()).await {
+    let failure = match timeout(DRIVER_TIMEOUT, pages.service.driver_health()).await {
         Ok(Ok(_)) => None,
         Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
         Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
@@ -65,7 +65,7 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
 
 /// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
 pub(crate) fn ready(pages: &Pages, query: Option<&str>) -> Vec<Check> {
-    let view = pages.handle.applied();
+    let view = pages.service.applied();
     let status = view.raft_status;
     let unsynced = view.metrics.unsynced(view.origin.elapsed());
     let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
@@ -147,7 +147,7 @@ pub(crate) fn health(pages: &Pages, query: Option<&str>) -> Reply {
         .filter(|check| !is_excluded(query, check.name))
         .find_map(|check| check.failure);
     let (etcd_index, votes) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         (view.store.index(), view.is_voter(pages.member.id))
     };
     let is_healthy = reason.is_none();

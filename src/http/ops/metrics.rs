@@ -17,12 +17,12 @@ use crate::transport::stats::Reading;
 pub(crate) async fn member(pages: &Pages, request: &HeaderMap) -> Reply {
     let mut sample = Sample::default();
     {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         sample_raft(&mut sample, pages, &view);
         sample_store(&mut sample, &view);
         sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
     }
-    let pending = pages.handle.pending_writes();
+    let pending = pages.service.pending_writes();
     sample.set("etcd_server_proposals_pending", pending as u64);
     sample_peers(
         &mut sample,
@@ -133,7 +133,7 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
 
 fn sample_peers(sample: &mut Sample, pages: &Pages, reading: &Reading) {
     let members: Vec<_> = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         let members = view.store.members();
         members
             .map(|member| (member.id, member.name.clone()))

@@ -62,7 +62,7 @@ pub(crate) async fn respond<B>(
     if id == pages.member.id {
         return monitoring::member(pages, endpoint, request).await;
     }
-    let member = member_by_id(&pages.handle.applied(), id);
+    let member = member_by_id(&pages.service.applied(), id);
     let Some(member) = member else {
         return reply::not_found();
     };

@@ -108,7 +108,7 @@ pub(crate) async fn console(pages: &Pages, caller: &Caller, request: &HeaderMap)
     let Some(cluster) = cluster(pages).await else {
         return reply::unmade(pages.index());
     };
-    let rules = pages.rules();
+    let rules = pages.service.rules();
     let permissions = rules.permissions_of(caller);
     let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
     let user = match caller {
@@ -144,7 +144,7 @@ async fn cluster(pages: &Pages) -> Option<Arc<ClusterStatus>> {
 /// Ask all members.
 async fn survey(pages: &Pages) -> ClusterStatus {
     let (members, counters, elapsed) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         let members: Vec<Member> = view.store.members().cloned().collect();
         (members, view.store.counters(), view.origin.elapsed())
     };
@@ -191,12 +191,12 @@ async fn ask(pages: &Pages, member: Member) -> Answer {
 async fn measure_read(pages: &Pages) -> Option<f64> {
     let started = Instant::now();
     let limit = READ_TIMEOUT.max(2 * pages.policy.metrics.election_timeout);
-    let read = timeout(limit, pages.handle.barrier()).await;
+    let read = timeout(limit, pages.service.barrier()).await;
     matches!(read, Ok(Ok(()))).then(|| milliseconds(started.elapsed()))
 }
 
 fn own(pages: &Pages) -> MemberStatus {
-    let view = pages.handle.applied();
+    let view = pages.service.applied();
     let status = view.raft_status;
     let leader = status.leader.and_then(|id| member_by_id(&view, id));
     let uptime = Timestamp::now().duration_since(pages.member.started);

@@ -22,7 +22,7 @@ pub(crate) async fn cluster_version(pages: &Pages, method: &Method) -> Reply {
         return reply::refused_change(&refusal, "", pages.index());
     }
     let (version, supported) = (
-        pages.handle.applied().store.version(),
+        pages.service.applied().store.version(),
         ClusterVersion::LATEST,
     );
     reply::json(format!(
@@ -33,7 +33,7 @@ pub(crate) async fn cluster_version(pages: &Pages, method: &Method) -> Reply {
 /// The leader's peer URL.
 pub(crate) fn leader(pages: &Pages) -> Reply {
     let (leader, index) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         (
             view.raft_status
                 .leader
@@ -50,7 +50,7 @@ pub(crate) fn leader(pages: &Pages) -> Reply {
 /// The client URLs of all members, on one line, the leader's first.
 pub(crate) fn machines(pages: &Pages) -> Reply {
     let (mut members, leader) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         (
             view.store.members().cloned().collect::<Vec<Member>>(),
             view.raft_status.leader,

@@ -9,7 +9,7 @@ use crate::cluster::MemberId;
 use crate::consensus::{AppliedState, DiskStatus};
 use crate::http::Pages;
 use crate::http::reply::{self, Reply};
-use crate::store::{Alarm, AlarmChange, Command};
+use crate::store::Alarm;
 
 #[derive(Serialize)]
 struct List {
@@ -29,7 +29,7 @@ struct Active {
 /// The active alarms. With DELETE they are ended first; a member whose alarm still has its cause raises it again.
 pub(crate) async fn answer(pages: &Pages, method: &Method) -> Reply {
     let (alarms, list) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         let alarms: Vec<_> = view.store.alarms().collect();
         let active = alarms.iter().map(|&(id, alarm)| Active {
             member_id: id.to_string(),
@@ -42,17 +42,10 @@ pub(crate) async fn answer(pages: &Pages, method: &Method) -> Reply {
         };
         (alarms, list)
     };
-    if *method == Method::DELETE {
-        for (member, alarm) in alarms {
-            let end = Command::SetAlarm(AlarmChange {
-                member,
-                alarm,
-                is_active: false,
-            });
-            if let Err(refused) = pages.handle.write(end).await {
-                return reply::refused(refused, pages.index());
-            }
-        }
+    if *method == Method::DELETE
+        && let Err(refused) = pages.service.disarm(&alarms).await
+    {
+        return reply::refused(refused, pages.index());
     }
     let mut json = json::encode(&list);
     json.extend_from_slice(b"\n");

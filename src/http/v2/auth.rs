@@ -8,11 +8,9 @@ use serde::Serialize;
 use super::auth_requests::{PermissionsJson, UserRequest, role_change};
 use super::json;
 use crate::access::{Change, Permissions, ROOT, Refusal, Rules};
-use crate::consensus::Written;
 use crate::http::Pages;
 use crate::http::passwords::Busy;
 use crate::http::reply::{self, Reply};
-use crate::store::Command;
 
 /// A page below `/v2/auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +98,7 @@ pub(crate) async fn answer(
     let answered = match *method {
         Method::PUT => put(pages, page, body).await,
         Method::DELETE => delete(pages, page).await,
-        _ => read(&pages.rules(), page).map_err(Failure::Refused),
+        _ => read(&pages.service.rules(), page).map_err(Failure::Refused),
     };
     answered.unwrap_or_else(|failure| match failure {
         Failure::Answered(reply) => *reply,
@@ -160,7 +158,7 @@ async fn put(pages: &Pages, page: AuthPage<'_>, body: &[u8]) -> Result<Reply, Fa
         AuthPage::User(name) => {
             let (change, created) = user_change(pages, name, body).await?;
             commit(pages, change).await?;
-            let rules = pages.rules();
+            let rules = pages.service.rules();
             let user = rules.users.get(name);
             let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
             let roles = &user.roles;
@@ -174,7 +172,7 @@ async fn put(pages: &Pages, page: AuthPage<'_>, body: &[u8]) -> Result<Reply, Fa
         }
         AuthPage::Role(name) => {
             let created = commit(pages, role_change(name, body)?).await?;
-            let answer = read(&pages.rules(), page)?;
+            let answer = read(&pages.service.rules(), page)?;
             Ok(if created {
                 reply::created(answer)
             } else {
@@ -202,7 +200,7 @@ async fn delete(pages: &Pages, page: AuthPage<'_>) -> Result<Reply, Failure> {
 /// if the user has roles from the start.
 async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, bool), Failure> {
     let mut request = UserRequest::decode(name, json)?;
-    let exists = pages.rules().users.contains_key(name);
+    let exists = pages.service.rules().users.contains_key(name);
     // Nothing is hashed for a change that is refused anyway.
     request.is_update(exists)?;
     let password = match request.take_password() {
@@ -216,14 +214,6 @@ async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, 
 
 /// Commit a change. Returns whether it created something.
 async fn commit(pages: &Pages, change: Change) -> Result<bool, Failure> {
-    // The reason of a refusal is found here; the log only says that there was one.
-    let version = pages.handle.applied().store.version();
-    let created = Rules::clone(&pages.rules()).apply_at(version, &change)?;
-    match pages.handle.write(Command::ChangeAccess(change)).await {
-        Ok(Written { result: Ok(_), .. }) => Ok(created),
-        Ok(Written {
-            result: Err(error), ..
-        }) => Err(Failure::from(reply::error(&error))),
-        Err(refused) => Err(Failure::from(reply::refused(refused, pages.index()))),
-    }
+    let changed = pages.service.change_access(change).await;
+    changed.map_err(|error| reply::service_error(&error, pages.index()).into())
 }

@@ -22,7 +22,7 @@ pub(crate) fn is_local(query: Option<&str>) -> bool {
 
 /// A snapshot file of the store at one index.
 pub(crate) fn answer(pages: &Pages) -> Reply {
-    let backup = pages.handle.backup();
+    let backup = pages.service.backup();
     let position = backup.position();
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let encoding = thread::Builder::new()

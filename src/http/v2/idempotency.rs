@@ -5,7 +5,6 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 
 use super::params::Rejection;
-use crate::store::Command;
 
 const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -32,17 +31,6 @@ pub(crate) fn read_key(headers: &HeaderMap) -> Result<Option<Bytes>, Rejection> 
         return Err(Rejection::Flag(NAME));
     }
     Ok(Some(Bytes::copy_from_slice(key.as_bytes())))
-}
-
-/// The command of a request with this key.
-pub(crate) fn once(key: Option<Bytes>, command: Command) -> Command {
-    match key {
-        None => command,
-        Some(key) => Command::Once {
-            key,
-            command: Box::new(command),
-        },
-    }
 }
 
 #[cfg(test)]

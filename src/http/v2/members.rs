@@ -11,7 +11,7 @@ use crate::http::reply::{self, Reply};
 
 /// All members.
 pub(crate) fn list(pages: &Pages) -> Reply {
-    let members: Vec<_> = pages.handle.applied().store.members().cloned().collect();
+    let members: Vec<_> = pages.service.applied().store.members().cloned().collect();
     let mut out = BytesMut::from("{\"members\":[");
     for (position, member) in members.iter().enumerate() {
         if position > 0 {
@@ -26,7 +26,7 @@ pub(crate) fn list(pages: &Pages) -> Reply {
 /// The leader.
 pub(crate) fn leader(pages: &Pages) -> Reply {
     let leader = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         view.raft_status
             .leader
             .and_then(|id| member_by_id(&view, id))

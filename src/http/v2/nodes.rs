@@ -7,8 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use jiff::Timestamp;
 
 use super::json;
-use crate::consensus::AppliedState;
 use crate::http::http1::body::Body;
+use crate::service::Clock;
 use crate::store::{
     Action, ClusterTime, Event, FoundNode, NodeView, Place, Step, TransactionResult, Value, Walk,
     WallTime,
@@ -22,13 +22,6 @@ const VALUE_BYTES_MAX: usize = PIECE_BYTES / 2;
 
 /// A listing that skips more often is made on the thread for long ones: the others wait for this one.
 const SKIPS_MAX: usize = 4;
-
-/// The time of a response, and what converts deadlines for clients.
-#[derive(Clone, Copy)]
-pub(crate) struct Clock {
-    now: ClusterTime,
-    zero: WallTime,
-}
 
 /// A JSON document.
 #[derive(Clone)]
@@ -53,14 +46,6 @@ struct Listing {
 }
 
 impl Clock {
-    /// The clock of a response that is made now.
-    pub(crate) fn new(view: &AppliedState) -> Self {
-        Self {
-            now: view.now(),
-            zero: view.store.wall_clock_zero(),
-        }
-    }
-
     /// The wall-clock time of a deadline.
     fn wall(&self, deadline: ClusterTime) -> Timestamp {
         let nanos = i128::from(self.zero.as_nanos()) + i128::from(deadline.as_nanos());

@@ -1,7 +1,6 @@
 //! `/v2/stats`: statistics of this member, of its store, and of its followers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hyper::Request;
@@ -100,7 +99,7 @@ struct FollowerCounts {
 /// The statistics of this member.
 pub(crate) fn own(pages: &Pages) -> Reply {
     let (status, led_for, leader) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         let led_for = view
             .origin
             .elapsed()
@@ -136,7 +135,7 @@ pub(crate) fn own(pages: &Pages) -> Reply {
 
 /// The statistics of this member's store.
 pub(crate) fn store(pages: &Pages) -> Reply {
-    let counts = pages.handle.applied().store.counters();
+    let counts = pages.service.applied().store.counters();
     reply::json(json::encode(&StoreStats {
         gets_success: counts.gets_success,
         gets_fail: counts.gets_fail,
@@ -153,14 +152,14 @@ pub(crate) fn store(pages: &Pages) -> Reply {
         compare_and_delete_success: counts.compare_and_delete_success,
         compare_and_delete_fail: counts.compare_and_delete_fail,
         expire_count: counts.expire_count,
-        watchers: pages.watchers.load(Ordering::Relaxed),
+        watchers: pages.service.open_watches(),
     }))
 }
 
 /// The statistics of the followers; a member that is not the leader redirects to it.
 pub(crate) fn leader<B>(pages: &Pages, request: &Request<B>) -> Reply {
     let (leads, leader, members, index) = {
-        let view = pages.handle.applied();
+        let view = pages.service.applied();
         let leader = view
             .raft_status
             .leader

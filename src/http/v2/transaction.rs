@@ -16,9 +16,10 @@ use super::idempotency;
 use super::keys;
 use super::params::{Rejection, TTL_MAX};
 use crate::access::Caller;
+use crate::http::Pages;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
-use crate::http::{Pages, rights};
+use crate::service::Scope;
 use crate::store::{Command, Path, transaction};
 use crate::store::{Content, Transaction};
 
@@ -104,13 +105,8 @@ pub(crate) async fn answer(
         Ok(read) => read,
         Err(rejection) => return reply::rejected(rejection, pages.index()),
     };
-    let command = idempotency::once(key, Command::Transaction(transaction.clone()));
-    let permit = || {
-        let check = rights::may_transact(pages, &caller, &transaction)?;
-        let conceal = |result| rights::conceal_unreadable(pages, &caller, result);
-        Some((check, conceal))
-    };
-    keys::write(pages, &command, permit).await
+    let command = Command::Transaction(transaction);
+    keys::write(pages, &caller, &command, Scope::Key, key.as_deref()).await
 }
 
 async fn read(

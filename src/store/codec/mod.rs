@@ -60,6 +60,13 @@ pub fn encode_command(command: &Command) -> Bytes {
     Bytes::from(out)
 }
 
+/// Encodes `command` as if wrapped in [`Command::Checked`] and, with a key, in [`Command::Once`].
+pub(crate) fn encode_checked(check: Check, key: Option<&[u8]>, command: &Command) -> Bytes {
+    let mut out = Vec::with_capacity(USUAL_BYTES);
+    put_checked(&mut out, check, key, command);
+    Bytes::from(out)
+}
+
 /// Encode an entry: a stamp, an id and the body of a command.
 pub fn entry(stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + command.len());
@@ -217,7 +224,7 @@ fn put_command(out: &mut Vec<u8>, command: &Command) {
         }
         Command::Transaction(all) => put_transaction(begin(out, kind::TRANSACTION), all),
         Command::Once { key, command } => put_once(out, key, command),
-        Command::Checked { check, command } => put_checked(out, *check, command),
+        Command::Checked { check, command } => put_checked(out, *check, None, command),
         Command::Expire => out.push(kind::EXPIRE),
         Command::Tick => out.push(kind::TICK),
         Command::SetWallClock { zero } => put_wall_clock(out, *zero),
@@ -242,14 +249,17 @@ fn put_wall_clock(out: &mut Vec<u8>, zero: WallTime) {
     put_number(begin(out, kind::SET_WALL_CLOCK), zero.as_nanos());
 }
 
-fn put_checked(out: &mut Vec<u8>, check: Check, command: &Command) {
+fn put_checked(out: &mut Vec<u8>, check: Check, key: Option<&[u8]>, command: &Command) {
     begin(out, kind::CHECKED).extend_from_slice(&check.rules.to_le_bytes());
     out.push(match check.absent {
         Absent::Nothing => 0,
         Absent::Directory => 1,
         Absent::Value => 2,
     });
-    put_command(out, command);
+    match key {
+        Some(key) => put_once(out, key, command),
+        None => put_command(out, command),
+    }
 }
 
 /// Append the kind of a command. Its fields follow.

@@ -1,0 +1,78 @@
+//! Authorized reads, writes and transactions.
+
+use super::rights::{self, Scope};
+use super::{Clock, Position, Service, ServiceError};
+use crate::access::Caller;
+use crate::consensus::Written;
+use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec};
+
+/// Maximum number of proposals of one write while the access rules keep changing.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// The result of an operation, with the indices and the time that belong to it.
+pub(crate) struct Response<T> {
+    pub(crate) value: T,
+    pub(crate) position: Position,
+    pub(crate) clock: Clock,
+}
+
+impl Service {
+    /// Reads a node from this member's applied state. Its listing omits the keys that the caller may not read.
+    #[inline]
+    pub(crate) fn read(
+        &self,
+        caller: &Caller,
+        path: &Path,
+        scope: Scope,
+    ) -> Result<Response<FoundNode>, ServiceError> {
+        let applied = self.applied();
+        let store = &applied.store;
+        if !rights::may_read(store, caller, path, scope) {
+            return Err(ServiceError::Denied);
+        }
+        Ok(Response {
+            value: store.get(path)?.readable_by(caller, store.access()),
+            position: applied.position(),
+            clock: Clock::read(&applied),
+        })
+    }
+
+    /// Commits a write or a transaction, and redacts the result for the caller.
+    ///
+    /// The command carries the rules that authorized it. If they are outdated when it is applied, it has no effect, and is
+    /// authorized and proposed again.
+    pub(crate) async fn write(
+        &self,
+        caller: &Caller,
+        command: &Command,
+        scope: Scope,
+        idempotency_key: Option<&[u8]>,
+    ) -> Result<Response<Outcome>, ServiceError> {
+        let mut attempt = 1;
+        let mut outdated: Option<(u64, Error)> = None;
+        loop {
+            let permit = rights::authorize_write(&self.applied().store, caller, command, scope);
+            let Some((check, redaction)) = permit else {
+                let rules = self.applied().store.access_hash();
+                // Under the earlier rules the credentials may not have been read: the client has to send them again.
+                let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
+                return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
+            };
+            let encoded = codec::encode_checked(check, idempotency_key, command);
+            let Written { result, position } = self.handle.write_encoded(encoded).await?;
+            match redaction.redact(result, caller, || self.rules()) {
+                Ok(value) => {
+                    return Ok(Response {
+                        value,
+                        position,
+                        clock: self.clock(),
+                    });
+                }
+                Err(error) if error.code == Code::RulesChanged && attempt < ATTEMPTS_MAX => {
+                    (attempt, outdated) = (attempt + 1, Some((check.rules, error)));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Client operations, independent of the protocol. A handler identifies the caller and translates; the rules are here.
+//!
+//! - `kv`: authorized reads, writes and transactions.
+//! - `watch`: authorized, resumable watches.
+//! - `admin`: users, roles, alarms and backups.
+//! - `rights`: the permissions that an operation needs, and the redaction of its result.
+
+mod admin;
+mod kv;
+mod rights;
+mod watch;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLockReadGuard};
+
+pub(crate) use rights::Scope;
+pub(crate) use watch::{Watch, WatchRequest, WatchStart};
+
+use crate::access::{self, Rules};
+use crate::consensus::Handle;
+use crate::consensus::input::DriverHealth;
+pub(crate) use crate::consensus::{AppliedState, Position, Refused};
+use crate::store::{self, ClusterTime, WallTime};
+
+/// The client operations of one member.
+pub(crate) struct Service {
+    handle: Handle,
+    watches: AtomicU64,
+}
+
+/// The failure of a client operation.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServiceError {
+    /// The caller lacks a permission.
+    #[error("permission denied")]
+    Denied,
+    /// The store refused the operation.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    /// A change of users or roles is not possible.
+    #[error("{0}")]
+    Access(access::Refusal),
+    /// The cluster did not confirm the operation.
+    #[error("cluster unavailable: {0:?}")]
+    Unavailable(Refused),
+}
+
+impl From<Refused> for ServiceError {
+    fn from(refused: Refused) -> Self {
+        Self::Unavailable(refused)
+    }
+}
+
+/// A reading of the cluster's clock, for converting deadlines to TTLs and dates.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    /// The current cluster time.
+    pub(crate) now: ClusterTime,
+    /// The wall-clock time at cluster time zero.
+    pub(crate) zero: WallTime,
+}
+
+impl Clock {
+    fn read(applied: &AppliedState) -> Self {
+        Self {
+            now: applied.now(),
+            zero: applied.store.wall_clock_zero(),
+        }
+    }
+}
+
+impl Service {
+    /// Creates the service of the member behind `handle`.
+    pub(crate) fn new(handle: Handle) -> Arc<Self> {
+        Arc::new(Self {
+            handle,
+            watches: AtomicU64::new(0),
+        })
+    }
+
+    /// Waits until everything committed so far is applied here, which makes the next read or watch linearizable.
+    pub(crate) fn barrier(&self) -> impl Future<Output = Result<(), Refused>> {
+        self.handle.barrier()
+    }
+
+    /// Returns whether access control is enabled.
+    pub(crate) fn has_access_control(&self) -> bool {
+        self.applied().store.access().enabled
+    }
+
+    /// Returns the current users and roles.
+    pub(crate) fn rules(&self) -> Arc<Rules> {
+        self.applied().store.access().clone()
+    }
+
+    /// Reads the cluster's clock.
+    pub(crate) fn clock(&self) -> Clock {
+        Clock::read(&self.applied())
+    }
+
+    /// Locks the applied state for reading, for status and metrics. It checks no permission: never serve keys from it.
+    pub(crate) fn applied(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.handle.applied()
+    }
+
+    /// Waits for the driver's response to a health check.
+    pub(crate) async fn driver_health(&self) -> Result<DriverHealth, Refused> {
+        self.handle.driver_health().await
+    }
+
+    /// Returns the number of writes in progress.
+    pub(crate) fn pending_writes(&self) -> usize {
+        self.handle.pending_writes()
+    }
+
+    /// Returns the number of open watches.
+    pub(crate) fn open_watches(&self) -> u64 {
+        self.watches.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,215 @@
+//! The permissions that operations on keys need, and the redaction of their results.
+
+use std::sync::Arc;
+
+use crate::access::{Caller, Need, Rules};
+use crate::store::transaction::Operation as Step;
+use crate::store::{
+    Absent, Check, Code, Command, Content, Error, Event, Outcome, Path, Store, Transaction,
+    TransactionResult,
+};
+
+/// The way in which a request names its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The key itself.
+    Key,
+    /// A directory, for which the permissions for the keys below it are enough: `/web/*` for `/web/`, as in etcd 2.
+    Directory,
+}
+
+/// The part of a write's result that is withheld from the caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Redaction {
+    None,
+    /// The previous node.
+    Previous,
+    /// The previous node and the value, which the command keeps.
+    Value,
+    /// In a transaction, the previous nodes that the caller may not read.
+    Unreadable,
+}
+
+/// Authorizes a read or a watch of `path`. The keys of a listing and the events are filtered separately.
+pub(super) fn may_read(store: &Store, caller: &Caller, path: &Path, scope: Scope) -> bool {
+    store.access().may(caller, Need::Read, path.text())
+        || scope == Scope::Directory && may_use_directory(store, caller, Need::Read, path)
+}
+
+/// Authorizes a write. Returns the check to repeat at apply time and the redaction of the result; `None` if denied.
+pub(super) fn authorize_write(
+    store: &Store,
+    caller: &Caller,
+    command: &Command,
+    scope: Scope,
+) -> Option<(Check, Redaction)> {
+    let rules = store.access();
+    let check = |absent| Check {
+        rules: store.access_hash(),
+        absent,
+    };
+    if !rules.enabled {
+        return Some((check(Absent::Nothing), Redaction::None));
+    }
+    if let Command::Transaction(transaction) = command {
+        return may_transact(rules, caller, transaction)
+            .then(|| (check(Absent::Nothing), Redaction::Unreadable));
+    }
+    let path = command.path()?;
+    let (need, absent) = needed(command, store.is_directory(path))?;
+    let is_for_directory = matches!(command, Command::CreateInOrder { .. })
+        || matches!(command, Command::Delete { directory, recursive, .. } if *directory || *recursive);
+    let absent = if rules.may(caller, need, path.text()) {
+        absent
+    } else if scope == Scope::Directory
+        && is_for_directory
+        && may_use_directory(store, caller, need, path)
+    {
+        Absent::Value
+    } else {
+        return None;
+    };
+    // Only the permission for the key itself counts: it may hold a value by the time the command is applied.
+    let redaction = if rules.may(caller, Need::Read, path.text()) {
+        Redaction::None
+    } else if matches!(command, Command::Refresh { .. }) {
+        Redaction::Value
+    } else {
+        Redaction::Previous
+    };
+    Some((check(absent), redaction))
+}
+
+fn may_use_directory(store: &Store, caller: &Caller, need: Need, path: &Path) -> bool {
+    let has_value = store.get(path).is_ok_and(|found| !found.is_directory());
+    !has_value && store.access().may_below(caller, need, path.text())
+}
+
+/// Authorizes all comparisons and both branches.
+fn may_transact(rules: &Rules, caller: &Caller, transaction: &Transaction) -> bool {
+    let may = |need, path: &Path| rules.may(caller, need, path.text());
+    let need = |step: &Step| match step {
+        Step::Get(_) => Need::Read,
+        Step::Delete {
+            recursive: true, ..
+        }
+        | Step::Set {
+            content: Content::Directory,
+            ttl: Some(_),
+            ..
+        }
+        | Step::Create {
+            content: Content::Directory,
+            ttl: Some(_),
+            ..
+        } => Need::WriteBelow,
+        Step::Set { .. } | Step::Create { .. } | Step::Delete { .. } => Need::Write,
+    };
+    let mut compared = transaction.compare.iter();
+    let mut steps = transaction.operations();
+    compared.all(|comparison| may(Need::Read, &comparison.path))
+        && steps.all(|step| may(need(step), step.path()))
+}
+
+/// Returns the permission that a command on one key needs, and the kind of node whose absence that relies on.
+fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
+    Some(match command {
+        // When a directory expires, everything below it does.
+        Command::Update { ttl: Some(_), .. } | Command::Refresh { ttl: Some(_), .. } => {
+            if is_directory {
+                (Need::WriteBelow, Absent::Nothing)
+            } else {
+                (Need::Write, Absent::Directory)
+            }
+        }
+        Command::Set {
+            content: Content::Directory,
+            ttl: Some(_),
+            ..
+        }
+        | Command::Create {
+            content: Content::Directory,
+            ttl: Some(_),
+            ..
+        }
+        | Command::CreateInOrder {
+            content: Content::Directory,
+            ttl: Some(_),
+            ..
+        }
+        | Command::Delete {
+            recursive: true, ..
+        } => (Need::WriteBelow, Absent::Nothing),
+        Command::Set { .. }
+        | Command::Create { .. }
+        | Command::CreateInOrder { .. }
+        | Command::Update { .. }
+        | Command::Refresh { .. }
+        | Command::CompareAndSwap { .. }
+        | Command::Delete { .. }
+        | Command::CompareAndDelete { .. } => (Need::Write, Absent::Nothing),
+        Command::Transaction(_)
+        | Command::Once { .. }
+        | Command::Checked { .. }
+        | Command::Expire
+        | Command::Tick
+        | Command::SetWallClock { .. }
+        | Command::PutMember(_)
+        | Command::RemoveMember { .. }
+        | Command::ReplaceMember { .. }
+        | Command::PutSettings(_)
+        | Command::ChangeAccess(_)
+        | Command::SetAlarm(_) => return None,
+    })
+}
+
+impl Redaction {
+    /// Removes from a result what the caller may not see.
+    pub(super) fn redact(
+        self,
+        result: Result<Outcome, Error>,
+        caller: &Caller,
+        rules: impl FnOnce() -> Arc<Rules>,
+    ) -> Result<Outcome, Error> {
+        match result {
+            _ if self == Self::None => result,
+            Ok(Outcome::Event(event)) => Ok(Outcome::Event(self.redact_event(&event))),
+            Ok(Outcome::Transaction(transaction)) => {
+                let rules = rules();
+                let results = transaction.results.iter().map(|event| {
+                    if rules.may(caller, Need::Read, event.node.path.text()) {
+                        event.clone()
+                    } else {
+                        self.redact_event(event)
+                    }
+                });
+                Ok(Outcome::Transaction(Arc::new(TransactionResult {
+                    results: results.collect(),
+                    ..*transaction
+                })))
+            }
+            // The cause of a failed comparison shows the value.
+            Err(error) if error.code == Code::TestFailed => Err(Error {
+                cause: String::new(),
+                ..error
+            }),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn redact_event(self, event: &Event) -> Arc<Event> {
+        let mut event = event.clone();
+        event.prev_node = None;
+        if self == Self::Value {
+            event.node.value = None;
+        }
+        Arc::new(event)
+    }
+}
+
+/// Returns whether `caller` has the same identity and read permissions under both rules.
+pub(super) fn reads_the_same(caller: &Caller, before: &Rules, after: &Rules) -> bool {
+    before.enabled == after.enabled
+        && !after.has_expired(caller)
+        && before.permissions_of(caller).read == after.permissions_of(caller).read
+}

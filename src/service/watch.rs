@@ -1,0 +1,165 @@
+//! Authorized watches, which read the history and then follow live events without a gap.
+//!
+//! A watch ends when its queue overflows, the store is replaced by a snapshot, or the caller's rights change. The client
+//! then resumes at the next index, and is authorized again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::rights::{self, Scope};
+use super::{Position, Service, ServiceError};
+use crate::access::{Caller, Rules};
+use crate::consensus::WatchRest;
+use crate::consensus::input::WatchNotice;
+use crate::store::{Event, Interest};
+
+/// The parameters of a watch.
+pub(crate) struct WatchRequest {
+    pub(crate) interest: Interest,
+    pub(crate) scope: Scope,
+    /// Whether the watch continues after its first event.
+    pub(crate) stream: bool,
+    /// The first index; `None` for the next event.
+    pub(crate) since: Option<u64>,
+}
+
+/// The state in which a watch starts.
+pub(crate) enum WatchStart {
+    /// A watch for one event found it in the history.
+    Found(Arc<Event>),
+    /// The watch is open. If it is for one event, there is none up to the starting position.
+    Open(Watch),
+    /// The caller's rights changed meanwhile.
+    Ended,
+}
+
+/// An open watch. Dropping it ends it.
+pub(crate) struct Watch {
+    service: Arc<Service>,
+    caller: Caller,
+    /// The rules that authorize it.
+    rules: Arc<Rules>,
+    interest: Interest,
+    stream: bool,
+    past: VecDeque<Arc<Event>>,
+    rest: WatchRest,
+}
+
+impl Service {
+    /// Starts a watch, and returns the indices at that moment.
+    pub(crate) async fn watch(
+        self: &Arc<Self>,
+        caller: Caller,
+        request: WatchRequest,
+    ) -> Result<(Position, WatchStart), ServiceError> {
+        let WatchRequest {
+            interest,
+            scope,
+            stream,
+            since,
+        } = request;
+        let rules = {
+            let store = &self.applied().store;
+            rights::may_read(store, &caller, &interest.path, scope).then(|| store.access().clone())
+        };
+        let rules = rules.ok_or(ServiceError::Denied)?;
+        self.watches.fetch_add(1, Ordering::Relaxed);
+        let mut watch = Watch {
+            service: self.clone(),
+            caller,
+            rules,
+            interest,
+            stream,
+            past: VecDeque::new(),
+            rest: WatchRest::Done,
+        };
+        let mut position = watch.subscribe(since).await?;
+        while !stream
+            && watch.past.is_empty()
+            && let WatchRest::MoreHistory(next) = watch.rest
+        {
+            position = watch.subscribe(Some(next)).await?;
+        }
+        let start = if !watch.confirm_rights() {
+            WatchStart::Ended
+        } else if !stream && let Some(event) = watch.past.pop_front() {
+            WatchStart::Found(event)
+        } else {
+            WatchStart::Open(watch)
+        };
+        Ok((position, start))
+    }
+}
+
+impl Watch {
+    /// Returns whether the watch continues after its first event.
+    pub(crate) fn is_stream(&self) -> bool {
+        self.stream
+    }
+
+    /// Waits for the next event that the caller may read. Returns `None` when the watch has ended.
+    pub(crate) async fn next(&mut self) -> Option<Arc<Event>> {
+        while self.confirm_rights() {
+            if let Some(event) = self.past.pop_front() {
+                return Some(event);
+            }
+            let since = match &mut self.rest {
+                WatchRest::Done => break,
+                WatchRest::MoreHistory(since) => *since,
+                WatchRest::Live(live) => match live.next_notice().await {
+                    Some(WatchNotice::Event(event))
+                        if self
+                            .interest
+                            .is_readable_by(&self.caller, &self.rules, &event) =>
+                    {
+                        return self.confirm_rights().then_some(event);
+                    }
+                    Some(_) => continue,
+                    None if self.stream => break,
+                    // Nothing was sent yet, so the watch can start again.
+                    None => live.resume_at(),
+                },
+            };
+            // Boxed: otherwise every idle watch would reserve memory for it.
+            Box::pin(self.subscribe(Some(since))).await.ok()?;
+        }
+        None
+    }
+
+    /// Fetches the readable events of the history from `since` on, and the source of later ones.
+    async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
+        // If events may be filtered, a watch for one event needs more than the first match.
+        let every = self.stream || self.caller != Caller::Root && self.rules.enabled;
+        let started = self
+            .service
+            .handle
+            .watch(self.interest.clone(), every, since)
+            .await?;
+        (self.past, self.rest) = (started.past?.into(), started.rest);
+        self.past.retain(|event| {
+            self.interest
+                .is_readable_by(&self.caller, &self.rules, event)
+        });
+        Ok(started.position)
+    }
+
+    /// Returns whether the caller's rights are still those with which the watch began.
+    fn confirm_rights(&mut self) -> bool {
+        if Arc::ptr_eq(self.service.applied().store.access(), &self.rules) {
+            return true;
+        }
+        let rules = self.service.rules();
+        let is_same = rights::reads_the_same(&self.caller, &self.rules, &rules);
+        if is_same {
+            self.rules = rules;
+        }
+        is_same
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.service.watches.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -160,3 +160,38 @@ fn changes_of_other_rights_leave_a_watch_open() {
         assert!(watch.line().contains("/orders/2"));
     }
 }
+
+#[test]
+fn a_member_that_is_behind_does_not_list_as_guest_for_a_user() {
+    let cluster = secured(3, &[]);
+    let leader = cluster.wait_for_leader(0);
+    let behind = &cluster.members[(leader + 1) % 3];
+    let leader = &cluster.members[leader];
+    as_root(leader, "PUT", "keys/orders/1", "value=1");
+    as_root(
+        leader,
+        "PUT",
+        "auth/roles/guest",
+        r#"{"role":"guest","grant":{"kv":{"read":["/orders"]}},"revoke":{"kv":{"read":["/*"]}}}"#,
+    );
+    as_root(behind, "DELETE", "auth/enable", "");
+    let mut connection = TcpStream::connect(behind.client).expect("connected");
+    behind.signal("-STOP");
+    // The request is parsed long before this backlog is applied.
+    as_root(
+        leader,
+        "PUT",
+        "keys/backlog",
+        &format!("value={}", "x".repeat(1 << 20)),
+    );
+    as_root(leader, "PUT", "auth/enable", "");
+    write!(
+        connection,
+        "GET /v2/keys/orders?quorum=true HTTP/1.0\r\n{}\r\n",
+        basic("alice:a")
+    )
+    .expect("sent");
+    behind.signal("-CONT");
+    let response = std::io::read_to_string(connection).expect("a response");
+    assert!(response.contains("/orders/1"), "{response}");
+}

@@ -43,6 +43,13 @@ pub(crate) async fn answer(
         if let Err(refused) = pages.service.barrier().await {
             return reply::refused(refused, pages.index());
         }
+        // A member that was behind may only now know that access control is on.
+        if !is_identified && pages.service.has_access_control() {
+            caller = match Box::pin(pages.identify(port, source, Page::Keys(key), request)).await {
+                Ok(caller) => caller,
+                Err(reply) => return reply,
+            };
+        }
     }
     let scope = if key.ends_with('/') {
         Scope::Directory

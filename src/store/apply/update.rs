@@ -22,10 +22,10 @@ impl Store {
             // etcd 0.4 does not count these.
             return Err(self.error(Code::RootReadOnly, path));
         }
-        let stored = value.map(|value| Value::from(&value[..]));
+        let stored = || value.map(|value| Value::from(&value[..]));
         let updated = self
             .updatable(path, value, directory)
-            .map(|node| self.change(Action::Update, path, node, stored, ttl));
+            .map(|node| self.change(Action::Update, path, node, stored(), ttl));
         self.counters
             .count_result(&updated, Counter::UpdateSuccess, Counter::UpdateFail);
         updated

@@ -1,11 +1,10 @@
 //! The errors of commands and reads, with the codes of the v2 API.
 
-use std::fmt;
-
 use super::Path;
 
 /// An error of the v2 API. `http` maps it to a status.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} ({cause}) [{}, index {index}]", .code.message(), .code.number())]
 pub struct Error {
     /// The code.
     pub code: Code,
@@ -25,20 +24,6 @@ impl Error {
         }
     }
 }
-
-/// The message of the error, its cause and its number.
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (message, number) = (self.code.message(), self.code.number());
-        write!(
-            f,
-            "{message} ({}) [{number}, index {}]",
-            self.cause, self.index
-        )
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// The codes of the v2 API; the number is the `errorCode` of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

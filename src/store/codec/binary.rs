@@ -1,24 +1,15 @@
 //! The primitives of both binary formats: numbers with seven bits per byte, lowest bits first, with the top bit
 //! set in all bytes but the last; bytes and strings with their length in front.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use crate::cluster::MemberId;
 use crate::store::Path;
 
 /// Why bytes cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Malformed(pub(crate) &'static str);
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// The bytes end too early.
 pub(crate) const SHORT: Malformed = Malformed("truncated");

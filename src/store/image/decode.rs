@@ -1,6 +1,5 @@
 //! Decodes a store.
 
-use std::fmt;
 use std::sync::Arc;
 
 use super::super::codec::{alarm, member};
@@ -24,31 +23,18 @@ const RECORD_BYTES_MAX: usize = 1 << 30;
 const INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Why an image cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// It does not start with the magic.
+    #[error("not an image of a store")]
     Foreign,
     /// It has this other version.
+    #[error("the image of the store has format {0}; this version reads up to format {latest}", latest = ClusterVersion::LATEST)]
     Version(u32),
     /// It is damaged.
+    #[error("the image of the store is damaged: {0}")]
     Malformed(Malformed),
 }
-
-impl fmt::Display for ImageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Foreign => f.write_str("not an image of a store"),
-            Self::Version(version) => write!(
-                f,
-                "the image of the store has format {version}; this version reads up to format {}",
-                ClusterVersion::LATEST
-            ),
-            Self::Malformed(what) => write!(f, "the image of the store is damaged: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for ImageError {}
 
 impl From<Malformed> for ImageError {
     fn from(what: Malformed) -> Self {

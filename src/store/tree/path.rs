@@ -21,15 +21,19 @@ pub struct Path {
 }
 
 /// Why a text is not a valid key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// Longer than [`PATH_BYTES_MAX`].
+    #[error("the key is longer than {PATH_BYTES_MAX} bytes")]
     TooLong,
     /// Deeper than [`PATH_LEVELS_MAX`].
+    #[error("the key has more than {PATH_LEVELS_MAX} levels")]
     TooDeep,
     /// It contains a NUL, which no tool can show or type.
+    #[error("the key contains a NUL")]
     Nul,
     /// It is not a single name: it is empty, `.` or `..`, or contains a slash.
+    #[error("the name is empty, \".\" or \"..\", or contains a slash")]
     NotAName,
 }
 
@@ -214,21 +218,6 @@ impl fmt::Display for Path {
         f.write_str(&self.text)
     }
 }
-
-impl fmt::Display for PathError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong => write!(f, "the key is longer than {PATH_BYTES_MAX} bytes"),
-            Self::TooDeep => write!(f, "the key has more than {PATH_LEVELS_MAX} levels"),
-            Self::Nul => f.write_str("the key contains a NUL"),
-            Self::NotAName => {
-                f.write_str("the name is empty, \".\" or \"..\", or contains a slash")
-            }
-        }
-    }
-}
-
-impl std::error::Error for PathError {}
 
 /// The number of levels of a normalized text; none if it is not normalized.
 fn count_levels(text: &str) -> Option<usize> {

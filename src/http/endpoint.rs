@@ -1,4 +1,4 @@
-//! What a port serves: it changes when a member becomes a standby, or a standby a member.
+//! The handler of a port: it changes when a member becomes a standby, or a standby a member.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::conn::policy::ConnectionPolicy;
 use super::http1::body::Body;
 use super::port::Port;
 use super::reply::{self, Reply};
-use super::{Pages, Source, StandbyPages};
+use super::{ApiState, Source, StandbyPages};
 use crate::cluster::ClusterId;
 
 /// Answers all requests to a service that is not a member.
@@ -21,19 +21,19 @@ pub type ServicePages =
 /// A response that is being made.
 type Answer<'a> = Pin<Box<dyn Future<Output = Response<Body>> + Send + 'a>>;
 
-/// What a port serves at present.
+/// The current handler of a port.
 #[derive(Clone)]
 pub enum Endpoint {
-    /// A member's pages.
-    Member(Port, Arc<Pages>),
-    /// A standby's pages.
+    /// A member's endpoints.
+    Member(Port, Arc<ApiState>),
+    /// A standby's endpoints.
     Standby(Port, Arc<StandbyPages>),
-    /// The pages of another service.
+    /// The endpoints of another service.
     Service(Arc<ConnectionPolicy>, ServicePages),
 }
 
 impl Endpoint {
-    /// What a peer port serves while its host asks to join a cluster: no pages yet.
+    /// The handler of a peer port while its host asks to join a cluster: no endpoints yet.
     pub fn joining(policy: ConnectionPolicy) -> Self {
         Self::Service(
             Arc::new(policy),
@@ -94,10 +94,10 @@ impl Endpoint {
         }
     }
 
-    /// Answer one request from `source`, which no web page sent; not OPTIONS, which needs no page.
+    /// Handles one request from `source`, which no web page sent; not OPTIONS, which needs no page.
     pub async fn answer(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {
         match self {
-            Self::Member(port, pages) => pages.answer(port, source, request).await,
+            Self::Member(port, pages) => pages.handle(port, source, request).await,
             Self::Standby(port, pages) => Box::pin(pages.answer(port, request)).await,
             Self::Service(_, pages) => pages(source, request).await,
         }

@@ -1,10 +1,8 @@
-//! The client API, and the pages of the peer port.
+//! The client API, and the endpoints of the peer port.
 //!
-//! The way of a request: [`serve`] (connections and their limits), `protocols` (pages or links), `route` (page and
-//! methods), `body` and [`params`] (a typed, validated request), then one file for each kind of page: `keys`,
-//! `watching`, `stats`, `about`, `monitoring` (with `health` and `metrics`), `status`, `alarms`, `members`, `admin`,
-//! `backup`, `console`; a standby has the pages in `standby` instead. `reply` makes the response, and is the only file
-//! that names status numbers. hyper sends it, and `events` what follows the head of a watch.
+//! A request passes `conn` (connections and workers), `http1` (framing), `route` and `auth` (the caller), and reaches its
+//! handler in `v2`, `admin` or `ops`; a standby has `standby` instead. Handlers of client operations only translate for
+//! `service`. `reply` makes the response, and is the only file that names status numbers.
 
 mod admin;
 mod auth;
@@ -63,7 +61,7 @@ use auth::caller::Unidentified;
 use auth::denied::Denied;
 use passwords::Passwords;
 use reply::Reply;
-use route::Page;
+use route::Route;
 
 /// Timeouts and limits for one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +76,7 @@ pub struct Limits {
     pub value_bytes: usize,
 }
 
-/// What the pages show about this member beyond its store.
+/// The properties of this member that are not in its store.
 #[derive(Clone)]
 pub struct MemberDescription {
     /// Its id.
@@ -99,8 +97,8 @@ pub struct MemberDescription {
     pub console_edits: bool,
 }
 
-/// The pages of a member, for both ports.
-pub struct Pages {
+/// The state that a member's handlers share, on all ports.
+pub struct ApiState {
     service: Arc<Service>,
     member: MemberDescription,
     administration: Administration,
@@ -109,6 +107,9 @@ pub struct Pages {
     last_event: v2::nodes::LastEvent,
     survey: ops::status::Survey,
 }
+
+/// The former name of [`ApiState`].
+pub type Pages = ApiState;
 
 impl Default for Limits {
     /// Five minutes as in 0.4.6, values of 10 MiB.
@@ -121,8 +122,8 @@ impl Default for Limits {
     }
 }
 
-impl Pages {
-    /// The pages of the member behind `handle`. Watches end with the stop signal of `policy`.
+impl ApiState {
+    /// Creates the state of the member behind `handle`. Watches end with the stop signal of `policy`.
     pub fn new(
         handle: Handle,
         member: MemberDescription,
@@ -140,8 +141,8 @@ impl Pages {
         })
     }
 
-    /// Answer one request from `source`.
-    async fn answer(
+    /// Handles one request from `source`.
+    async fn handle(
         self: &Arc<Self>,
         port: &Port,
         source: &Source,
@@ -151,128 +152,133 @@ impl Pages {
             Ok(path) => path.into_owned(),
             Err(rejection) => return reply::rejected(rejection, self.index()),
         };
-        let page = match port {
-            // There is no peer port at the socket: it has the pages for administration too.
+        let route = match port {
+            // There is no peer port at the socket: it has the endpoints for administration too.
             Port::Client if matches!(source, Source::Unix { .. }) => {
                 route::client(&path).or_else(|| route::peer(&path))
             }
             Port::Client => route::client(&path),
             Port::Peer(_) => route::peer(&path).or_else(|| {
-                ops::relay::parse_at_peer_port(self, source, &path).map(Page::Monitoring)
+                ops::relay::parse_at_peer_port(self, source, &path).map(Route::Monitoring)
             }),
             Port::Monitoring => route::monitoring(&path),
         };
-        let Some(page) = page else {
+        let Some(route) = route else {
             return reply::not_found();
         };
-        if let Some(allow) = page.refuses(request.method()) {
+        if let Some(allow) = route.refuses(request.method()) {
             return reply::not_allowed(allow);
         }
-        if let Page::Keys(key) = page {
-            return v2::keys::answer(self, port, source, key, request).await;
+        if let Route::Keys(key) = route {
+            return v2::keys::handle(self, port, source, key, request).await;
         }
         // Large futures are boxed: that of each request would have room for them, and is moved several times.
-        Box::pin(self.answer_admitted(port, source, page, request)).await
+        Box::pin(self.handle_admitted(port, source, route, request)).await
     }
 
-    /// Answer a request if its caller may use the page.
-    async fn answer_admitted(
+    /// Handles a request if its caller may use the endpoint.
+    async fn handle_admitted(
         self: &Arc<Self>,
         port: &Port,
         source: &Source,
-        page: Page<'_>,
+        route: Route<'_>,
         request: &mut Request<Incoming>,
     ) -> Reply {
-        let (caller, body) = match self.admit(port, source, page, request).await {
+        let (caller, body) = match self.admit(port, source, route, request).await {
             Ok(admitted) => admitted,
             Err(reply) => return reply,
         };
-        match page {
-            Page::Keys(key) => v2::keys::answer(self, port, source, key, request).await,
-            Page::Transaction => Box::pin(v2::transaction::answer(self, caller, request)).await,
-            Page::Auth(page) => {
-                Box::pin(v2::auth::answer(self, page, request.method(), &body)).await
+        match route {
+            Route::Keys(key) => v2::keys::handle(self, port, source, key, request).await,
+            Route::Transaction => Box::pin(v2::transaction::handle(self, caller, request)).await,
+            Route::Auth(route) => {
+                Box::pin(v2::auth::handle(self, route, request.method(), &body)).await
             }
-            Page::Version => v2::about::version(),
-            Page::Monitoring(page) => ops::monitoring::member(self, page, request).await,
-            Page::Relay(id, page) => Box::pin(ops::relay::respond(self, id, page, request)).await,
-            Page::Backup => v2::backup::answer(self),
-            Page::Alarms => v2::alarms::answer(self, request.method()).await,
-            Page::ClusterVersion => {
+            Route::Version => v2::about::version(),
+            Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
+            Route::Relay(id, route) => {
+                Box::pin(ops::relay::respond(self, id, route, request)).await
+            }
+            Route::Backup => v2::backup::handle(self),
+            Route::Alarms => v2::alarms::handle(self, request.method()).await,
+            Route::ClusterVersion => {
                 Box::pin(v2::about::cluster_version(self, request.method())).await
             }
-            Page::Leader => v2::about::leader(self),
-            Page::Machines => v2::about::machines(self),
-            Page::SelfStats => v2::stats::own(self),
-            Page::StoreStats => v2::stats::store(self),
-            Page::LeaderStats => v2::stats::leader(self, request),
-            Page::MemberList if request.method() == Method::POST => v2::members::refuse_addition(),
-            Page::MemberList => v2::members::list(self),
-            Page::MemberLeader => v2::members::leader(self),
-            Page::Member(id) => v2::members::change(self, request.method(), id).await,
-            Page::Root => ops::console::root(request.headers()),
-            Page::Console(file) => ops::console::answer(file, request.headers()),
-            Page::ConsoleStatus => {
+            Route::Leader => v2::about::leader(self),
+            Route::Machines => v2::about::machines(self),
+            Route::SelfStats => v2::stats::own(self),
+            Route::StoreStats => v2::stats::store(self),
+            Route::LeaderStats => v2::stats::leader(self, request),
+            Route::MemberList if request.method() == Method::POST => v2::members::refuse_addition(),
+            Route::MemberList => v2::members::list(self),
+            Route::MemberLeader => v2::members::leader(self),
+            Route::Member(id) => v2::members::change(self, request.method(), id).await,
+            Route::Root => ops::console::root(request.headers()),
+            Route::Console(file) => ops::console::handle(file, request.headers()),
+            Route::ConsoleStatus => {
                 Box::pin(ops::status::console(self, &caller, request.headers())).await
             }
-            Page::Peer(page) => {
-                Box::pin(admin::answer(self, port, page, request.method(), body)).await
+            Route::Peer(route) => {
+                Box::pin(admin::handle(self, port, route, request.method(), body)).await
             }
         }
     }
 
-    /// The caller of a request, who may do what the page needs, and the body if few callers may change the page.
+    /// Authorizes a request, and reads the body of an administrative `PUT`.
     async fn admit(
         &self,
         port: &Port,
         source: &Source,
-        page: Page<'_>,
+        route: Route<'_>,
         request: &mut Request<Incoming>,
     ) -> Result<(Caller, Bytes), Reply> {
-        self.apply_latest_rules(page, request).await?;
-        let caller = self.identify(port, source, page, request).await?;
-        if !matches!(page, Page::Auth(_) | Page::Peer(_)) || *request.method() != Method::PUT {
+        self.apply_latest_rules(route, request).await?;
+        let caller = self.identify(port, source, route, request).await?;
+        if !matches!(route, Route::Auth(_) | Route::Peer(_)) || *request.method() != Method::PUT {
             return Ok((caller, Bytes::new()));
         }
         let body = Box::pin(http1::body::whole(request, &self.policy.limits)).await;
         let body = body.map_err(|rejection| reply::rejected(rejection, self.index()))?;
         // A client can take minutes to send the body, and lose its rights meanwhile.
-        self.apply_latest_rules(page, request).await?;
-        let caller = self.identify(port, source, page, request).await?;
+        self.apply_latest_rules(route, request).await?;
+        let caller = self.identify(port, source, route, request).await?;
         Ok((caller, body))
     }
 
-    /// Where the latest rules decide, also at a member that is behind, wait until they are applied here.
+    /// Waits for the latest access rules if the route needs them, since this member may be behind.
     async fn apply_latest_rules(
         &self,
-        page: Page<'_>,
+        route: Route<'_>,
         request: &Request<Incoming>,
     ) -> Result<(), Reply> {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-        let changes_cluster = page.need(request.method()) == Some(Need::ChangeCluster) && !reads;
-        let needs_latest = matches!(page, Page::Auth(_))
-            || matches!(page, Page::Backup) && !v2::backup::is_local(request.uri().query())
+        let changes_cluster = route.need(request.method()) == Some(Need::ChangeCluster) && !reads;
+        let needs_latest = matches!(route, Route::Auth(_))
+            || matches!(route, Route::Backup) && !v2::backup::is_local(request.uri().query())
             || changes_cluster;
         if !needs_latest {
             return Ok(());
         }
         let waited = Box::pin(self.service.barrier()).await;
-        let has_message = matches!(page, Page::Auth(_) | Page::Member(_));
-        waited.map_err(|refused| match has_message {
-            true => reply::refused_message(refused),
-            false => reply::refused(refused, self.index()),
+        let has_message = matches!(route, Route::Auth(_) | Route::Member(_));
+        waited.map_err(|refused| {
+            if has_message {
+                reply::refused_message(refused)
+            } else {
+                reply::refused(refused, self.index())
+            }
         })
     }
 
-    /// The caller of a request, who may do what the page needs.
+    /// Identifies the caller, and checks the permission that the route needs.
     async fn identify(
         &self,
         port: &Port,
         source: &Source,
-        page: Page<'_>,
+        route: Route<'_>,
         request: &Request<Incoming>,
     ) -> Result<Caller, Reply> {
-        let need = page.need(request.method());
+        let need = route.need(request.method());
         let rules = self.service.rules();
         // Without access control, keys are open to everyone.
         if need.map_or(!rules.enabled, |need| need == Need::Nothing) {
@@ -282,7 +288,7 @@ impl Pages {
         let headers = request.headers();
         let identify = auth::caller::identify(listener, source, headers, &rules, &self.passwords);
         let caller = Box::pin(identify).await;
-        let has_message = matches!(page, Page::Member(_) | Page::Auth(_));
+        let has_message = matches!(route, Route::Member(_) | Route::Auth(_));
         let denied = match caller {
             Ok(caller) if need.is_none_or(|need| rules.may(&caller, need, "")) => {
                 return Ok(caller);
@@ -294,9 +300,10 @@ impl Pages {
             Err(Unidentified::Busy) => return Err(reply::busy_passwords(self.index())),
         };
         denied.log(source, request);
-        Err(match has_message {
-            true => reply::denied_message(&denied),
-            false => reply::denied(&denied, self.index()),
+        Err(if has_message {
+            reply::denied_message(&denied)
+        } else {
+            reply::denied(&denied, self.index())
         })
     }
 

@@ -2,12 +2,12 @@
 
 use super::admin::peer::PeerPages;
 
-/// Which port a listener serves.
+/// The port that a listener serves.
 #[derive(Clone)]
 pub enum Port {
     /// The client API.
     Client,
-    /// Administration, and the pages for members.
+    /// Administration, and the endpoints for members.
     Peer(PeerPages),
     /// Metrics and health checks only.
     Monitoring,

@@ -168,7 +168,7 @@ pub(super) fn refused(refused: Refused, index: u64) -> Reply {
     })
 }
 
-/// The same on the pages whose errors have the form of 2.x.
+/// The same on the endpoints whose errors have the form of 2.x.
 pub(super) fn refused_message(refused: Refused) -> Reply {
     message(StatusCode::SERVICE_UNAVAILABLE, explain(refused))
 }
@@ -188,7 +188,7 @@ fn explain(refused: Refused) -> &'static str {
     }
 }
 
-/// The response of pages about the leader when there is none.
+/// The response of endpoints about the leader when there is none.
 pub(super) fn leaderless(index: u64) -> Reply {
     unavailable(&store::Error {
         code: Code::LeaderElection,
@@ -197,7 +197,7 @@ pub(super) fn leaderless(index: u64) -> Reply {
     })
 }
 
-/// The response when this member cannot make the page.
+/// The response when this member cannot make the endpoint.
 pub(super) fn unmade(index: u64) -> Reply {
     let cause = "internal error of this member; retry the request".to_owned();
     unavailable(&store::Error {
@@ -207,7 +207,7 @@ pub(super) fn unmade(index: u64) -> Reply {
     })
 }
 
-/// The refusal of a change to the cluster, on an administration page about what is at `key`.
+/// The refusal of a change to the cluster, on an administration endpoint about what is at `key`.
 pub(super) fn refused_change(refusal: &Refusal, key: &str, index: u64) -> Reply {
     let (code, cause) = match refusal.kind() {
         RefusalKind::UnknownMember => (Code::KeyNotFound, key.to_owned()),
@@ -225,7 +225,7 @@ pub(super) fn refused_change(refusal: &Refusal, key: &str, index: u64) -> Reply 
     reply
 }
 
-/// The same on 2.x's pages of members, whose errors have another form.
+/// The same on 2.x's endpoints of members, whose errors have another form.
 pub(super) fn refused_member(refusal: &Refusal, id: &str) -> Reply {
     let message = match refusal.kind() {
         RefusalKind::UnknownMember => format!("No such member: {id}"),
@@ -292,7 +292,7 @@ pub(super) fn denied(denied: &Denied, index: u64) -> Reply {
     failed(status, &store::Error { code, cause, index })
 }
 
-/// The same on 2.x's pages.
+/// The same on 2.x's endpoints.
 pub(super) fn denied_message(denied: &Denied) -> Reply {
     message(denied_status(denied).0, denied)
 }
@@ -341,12 +341,12 @@ pub(super) fn busy_passwords(index: u64) -> Reply {
     })
 }
 
-/// The same on 2.x's pages.
+/// The same on 2.x's endpoints.
 pub(super) fn busy_passwords_message() -> Reply {
     message(StatusCode::SERVICE_UNAVAILABLE, BUSY_PASSWORDS)
 }
 
-/// An error in the form of 2.x's pages.
+/// An error in the form of 2.x's endpoints.
 fn message(status: StatusCode, text: impl ToString) -> Reply {
     let mut out = BytesMut::from("{\"message\":");
     json::string(&mut out, text.to_string().as_bytes());
@@ -427,17 +427,17 @@ pub(super) fn malformed(
     Some(out.freeze())
 }
 
-/// A page of plain text.
+/// A response of plain text.
 pub(super) fn text(text: impl Into<Bytes>) -> Reply {
     plain(StatusCode::OK, text)
 }
 
-/// A page of JSON.
+/// A response of JSON.
 pub(super) fn json(text: impl Into<Bytes>) -> Reply {
     page(StatusCode::OK, JSON, text)
 }
 
-/// The health page.
+/// The health endpoint.
 pub(super) fn health(healthy: bool, text: impl Into<Bytes>) -> Reply {
     let status = if healthy {
         StatusCode::OK
@@ -457,7 +457,7 @@ pub(super) fn checked(passed: bool, text: String) -> Reply {
     plain(status, text)
 }
 
-/// The page of metrics.
+/// The endpoint of metrics.
 pub(super) fn metrics(text: String, content_type: &'static str) -> Reply {
     page(StatusCode::OK, HeaderValue::from_static(content_type), text)
 }
@@ -486,12 +486,12 @@ pub(super) fn empty() -> Reply {
     Response::new(Body::whole(Bytes::new()))
 }
 
-/// There is no such page.
+/// There is no such endpoint.
 pub(super) fn not_found() -> Reply {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-/// The page does not support this method; `allow` are those it supports.
+/// The endpoint does not support this method; `allow` are those it supports.
 pub(super) fn not_allowed(allow: &'static str) -> Reply {
     let mut reply = plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed\n");
     reply

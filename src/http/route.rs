@@ -1,4 +1,4 @@
-//! Which page a path names, and which methods that allows. The paths of the peer port are in `membership::api`.
+//! Routing by path and method. The paths of the peer port are in `membership::api`.
 
 use std::borrow::Cow;
 
@@ -6,23 +6,23 @@ use hyper::Method;
 
 use super::ops::monitoring::MonitoringPage;
 use super::ops::relay;
-use super::v2::auth::AuthPage;
+use super::v2::auth::AuthRoute;
 use super::v2::params::{Rejection, percent_decode};
 use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::membership::api::PeerPage;
 use crate::store::count_names;
 
-/// A page, on either port.
+/// A route, on either port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Page<'a> {
+pub(super) enum Route<'a> {
     /// A key: what follows `/v2/keys`.
     Keys(&'a str),
     /// Transactions.
     Transaction,
     /// The version of the API.
     Version,
-    /// A page for monitoring.
+    /// An endpoint for monitoring.
     Monitoring(MonitoringPage),
     /// Metrics or health of the member with this id.
     Relay(MemberId, MonitoringPage),
@@ -49,14 +49,14 @@ pub(super) enum Page<'a> {
     /// The member with this id, in the form of 2.x.
     Member(&'a str),
     /// Users, roles and access control.
-    Auth(AuthPage<'a>),
+    Auth(AuthRoute<'a>),
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
     Console(&'a str),
     /// The status of the cluster, and the rights of the caller, for the console.
     ConsoleStatus,
-    /// A page of the peer port.
+    /// An endpoint of the peer port.
     Peer(PeerPage<'a>),
 }
 
@@ -99,65 +99,65 @@ pub fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
     Ok(Cow::Owned(format!("/{}{slash}", parts.join("/"))))
 }
 
-/// The page of the client port at a clean path.
-pub(super) fn client(path: &str) -> Option<Page<'_>> {
+/// The endpoint of the client port at a clean path.
+pub(super) fn client(path: &str) -> Option<Route<'_>> {
     if let Some(key) = path.strip_prefix("/v2/keys") {
-        return (key.is_empty() || key.starts_with('/')).then_some(Page::Keys(key));
+        return (key.is_empty() || key.starts_with('/')).then_some(Route::Keys(key));
     }
     if path == "/mod/dashboard/status" {
-        return Some(Page::ConsoleStatus);
+        return Some(Route::ConsoleStatus);
     }
     if let Some(file) = path.strip_prefix("/mod/dashboard") {
-        return (file.is_empty() || file.starts_with('/')).then_some(Page::Console(file));
+        return (file.is_empty() || file.starts_with('/')).then_some(Route::Console(file));
     }
     match path {
-        "/" => Some(Page::Root),
-        "/version" => Some(Page::Version),
-        "/v2/txn" => Some(Page::Transaction),
-        "/v2/snapshot" => Some(Page::Backup),
-        "/v2/alarms" => Some(Page::Alarms),
-        "/v2/cluster-version" => Some(Page::ClusterVersion),
-        "/v2/leader" | "/v1/leader" => Some(Page::Leader),
-        "/v2/machines" | "/v2/peers" | "/v1/machines" | "/v1/peers" => Some(Page::Machines),
-        "/v2/stats/self" | "/v1/stats/self" => Some(Page::SelfStats),
-        "/v2/stats/store" | "/v1/stats/store" => Some(Page::StoreStats),
-        "/v2/stats/leader" | "/v1/stats/leader" => Some(Page::LeaderStats),
-        "/v2/members" | "/v2/members/" => Some(Page::MemberList),
-        "/v2/members/leader" => Some(Page::MemberLeader),
-        "/v2/cluster/config" => Some(Page::Peer(PeerPage::Settings)),
+        "/" => Some(Route::Root),
+        "/version" => Some(Route::Version),
+        "/v2/txn" => Some(Route::Transaction),
+        "/v2/snapshot" => Some(Route::Backup),
+        "/v2/alarms" => Some(Route::Alarms),
+        "/v2/cluster-version" => Some(Route::ClusterVersion),
+        "/v2/leader" | "/v1/leader" => Some(Route::Leader),
+        "/v2/machines" | "/v2/peers" | "/v1/machines" | "/v1/peers" => Some(Route::Machines),
+        "/v2/stats/self" | "/v1/stats/self" => Some(Route::SelfStats),
+        "/v2/stats/store" | "/v1/stats/store" => Some(Route::StoreStats),
+        "/v2/stats/leader" | "/v1/stats/leader" => Some(Route::LeaderStats),
+        "/v2/members" | "/v2/members/" => Some(Route::MemberList),
+        "/v2/members/leader" => Some(Route::MemberLeader),
+        "/v2/cluster/config" => Some(Route::Peer(PeerPage::Settings)),
         _ => monitoring(path)
-            .or_else(|| relay::parse(path).map(|(id, page)| Page::Relay(id, page)))
+            .or_else(|| relay::parse(path).map(|(id, route)| Route::Relay(id, route)))
             .or_else(|| {
                 part(path, "/v2/cluster/machines/", "")
                     .map(PeerPage::Member)
-                    .map(Page::Peer)
+                    .map(Route::Peer)
             })
-            .or_else(|| auth(path).map(Page::Auth))
-            .or_else(|| part(path, "/v2/members/", "").map(Page::Member)),
+            .or_else(|| auth(path).map(Route::Auth))
+            .or_else(|| part(path, "/v2/members/", "").map(Route::Member)),
     }
 }
 
-/// The page below `/v2/auth` at a clean path.
-fn auth(path: &str) -> Option<AuthPage<'_>> {
+/// The endpoint below `/v2/auth` at a clean path.
+fn auth(path: &str) -> Option<AuthRoute<'_>> {
     let path = path.strip_prefix("/v2/auth/")?;
     match path.strip_suffix('/').unwrap_or(path) {
-        "enable" => Some(AuthPage::Enable),
-        "users" => Some(AuthPage::Users),
-        "roles" => Some(AuthPage::Roles),
+        "enable" => Some(AuthRoute::Enable),
+        "users" => Some(AuthRoute::Users),
+        "roles" => Some(AuthRoute::Roles),
         _ => part(path, "users/", "")
-            .map(AuthPage::User)
-            .or_else(|| part(path, "roles/", "").map(AuthPage::Role)),
+            .map(AuthRoute::User)
+            .or_else(|| part(path, "roles/", "").map(AuthRoute::Role)),
     }
 }
 
-/// The page for monitoring at a clean path; other ports have them too.
-pub(super) fn monitoring(path: &str) -> Option<Page<'_>> {
-    MonitoringPage::parse(path).map(Page::Monitoring)
+/// The endpoint for monitoring at a clean path; other ports have them too.
+pub(super) fn monitoring(path: &str) -> Option<Route<'_>> {
+    MonitoringPage::parse(path).map(Route::Monitoring)
 }
 
-/// The page of the peer port at a clean path.
-pub(super) fn peer(path: &str) -> Option<Page<'_>> {
-    PeerPage::parse(path).map(Page::Peer)
+/// The endpoint of the peer port at a clean path.
+pub(super) fn peer(path: &str) -> Option<Route<'_>> {
+    PeerPage::parse(path).map(Route::Peer)
 }
 
 /// The one part of the path between `before` and `after`.
@@ -166,8 +166,8 @@ fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
     (!part.is_empty() && !part.contains('/')).then_some(part)
 }
 
-impl Page<'_> {
-    /// What the caller of a request with this method needs; none where the page checks it, or shows it.
+impl Route<'_> {
+    /// Returns the permission that this method needs; `None` if it depends on the keys.
     pub(super) fn need(self, method: &Method) -> Option<Need> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
@@ -184,7 +184,7 @@ impl Page<'_> {
             | Self::MemberLeader
             | Self::Root
             | Self::Console(_) => Need::Nothing,
-            Self::Auth(AuthPage::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
+            Self::Auth(AuthRoute::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
                 Need::Nothing
             }
             // A backup has the hashes of passwords.
@@ -193,7 +193,7 @@ impl Page<'_> {
             | Self::Backup
             | Self::Alarms
             | Self::ClusterVersion => Need::ChangeCluster,
-            Self::Peer(page) => match page {
+            Self::Peer(route) => match route {
                 PeerPage::Settings | PeerPage::Members | PeerPage::Member(_) if reads => {
                     Need::Nothing
                 }
@@ -213,7 +213,7 @@ impl Page<'_> {
         })
     }
 
-    /// The methods to allow instead, if this page does not serve `method`. OPTIONS is answered before the page is known.
+    /// The methods to allow instead, if this endpoint does not serve `method`. OPTIONS is answered before the endpoint is known.
     pub(super) fn refuses(self, method: &Method) -> Option<&'static str> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         let (serves, allow) = match self {
@@ -232,7 +232,7 @@ impl Page<'_> {
             | Self::StoreStats
             | Self::LeaderStats
             | Self::MemberLeader
-            | Self::Auth(AuthPage::Users | AuthPage::Roles)
+            | Self::Auth(AuthRoute::Users | AuthRoute::Roles)
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus
@@ -246,7 +246,7 @@ impl Page<'_> {
                 reads || *method == Method::DELETE,
                 "GET, HEAD, DELETE, OPTIONS",
             ),
-            Self::Auth(AuthPage::Enable | AuthPage::User(_) | AuthPage::Role(_)) => (
+            Self::Auth(AuthRoute::Enable | AuthRoute::User(_) | AuthRoute::Role(_)) => (
                 reads || matches!(*method, Method::PUT | Method::DELETE),
                 "GET, HEAD, PUT, DELETE, OPTIONS",
             ),
@@ -257,7 +257,7 @@ impl Page<'_> {
                 "PUT, DELETE, OPTIONS",
             ),
             Self::Peer(PeerPage::Remove(_)) => (*method == Method::DELETE, "DELETE, OPTIONS"),
-            // In 0.4 these pages allow any method.
+            // In 0.4 these endpoints allow any method.
             Self::Peer(
                 PeerPage::Name
                 | PeerPage::Version
@@ -311,13 +311,13 @@ mod tests {
 
     #[test]
     fn pages_are_spelled_one_way() {
-        assert_eq!(client("/v2/keys"), Some(Page::Keys("")));
-        assert_eq!(client("/v2/keys/"), Some(Page::Keys("/")));
-        assert_eq!(client("/v2/keys/a/b"), Some(Page::Keys("/a/b")));
-        assert_eq!(client("/v1/stats/leader"), Some(Page::LeaderStats));
-        assert_eq!(client("/"), Some(Page::Root));
-        assert_eq!(client("/mod/dashboard"), Some(Page::Console("")));
-        assert_eq!(client("/mod/dashboard/x"), Some(Page::Console("/x")));
+        assert_eq!(client("/v2/keys"), Some(Route::Keys("")));
+        assert_eq!(client("/v2/keys/"), Some(Route::Keys("/")));
+        assert_eq!(client("/v2/keys/a/b"), Some(Route::Keys("/a/b")));
+        assert_eq!(client("/v1/stats/leader"), Some(Route::LeaderStats));
+        assert_eq!(client("/"), Some(Route::Root));
+        assert_eq!(client("/mod/dashboard"), Some(Route::Console("")));
+        assert_eq!(client("/mod/dashboard/x"), Some(Route::Console("/x")));
         for path in [
             "/mod/dashboards",
             "/v2",
@@ -331,15 +331,15 @@ mod tests {
         ] {
             assert_eq!(client(path), None, "{path}");
         }
-        assert_eq!(client("/v2/members/"), Some(Page::MemberList));
-        assert_eq!(client("/v2/members/1f"), Some(Page::Member("1f")));
-        for (path, page) in [
-            ("/v2/auth/enable", AuthPage::Enable),
-            ("/v2/auth/users/", AuthPage::Users),
-            ("/v2/auth/users/users", AuthPage::User("users")),
-            ("/v2/auth/roles/r", AuthPage::Role("r")),
+        assert_eq!(client("/v2/members/"), Some(Route::MemberList));
+        assert_eq!(client("/v2/members/1f"), Some(Route::Member("1f")));
+        for (path, route) in [
+            ("/v2/auth/enable", AuthRoute::Enable),
+            ("/v2/auth/users/", AuthRoute::Users),
+            ("/v2/auth/users/users", AuthRoute::User("users")),
+            ("/v2/auth/roles/r", AuthRoute::Role("r")),
         ] {
-            assert_eq!(client(path), Some(Page::Auth(page)), "{path}");
+            assert_eq!(client(path), Some(Route::Auth(route)), "{path}");
         }
         assert_eq!(client("/v2/auth/users/a/b"), None);
     }
@@ -347,15 +347,15 @@ mod tests {
     #[test]
     fn methods_are_known() {
         assert_eq!(
-            Page::Keys("/a").refuses(&Method::PATCH),
+            Route::Keys("/a").refuses(&Method::PATCH),
             Some("GET, HEAD, PUT, POST, DELETE, OPTIONS")
         );
         assert_eq!(
-            Page::Leader.refuses(&Method::PUT),
+            Route::Leader.refuses(&Method::PUT),
             Some("GET, HEAD, OPTIONS")
         );
-        assert_eq!(Page::Leader.refuses(&Method::HEAD), None);
-        assert_eq!(Page::Peer(PeerPage::Name).refuses(&Method::POST), None);
+        assert_eq!(Route::Leader.refuses(&Method::HEAD), None);
+        assert_eq!(Route::Peer(PeerPage::Name).refuses(&Method::POST), None);
     }
 
     proptest! {

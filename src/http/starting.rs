@@ -1,4 +1,4 @@
-//! What a port for monitoring serves before there is a member or a standby.
+//! The handler of the monitoring port before there is a member or a standby.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::ops::monitoring::{self, MonitoringPage};
 use super::reply::{self, Reply};
 use super::{ConnectionPolicy, Endpoint, route};
 
-/// What a port for monitoring serves until there is a member or a standby.
+/// The handler of the monitoring port until there is a member or a standby.
 pub fn starting(policy: ConnectionPolicy) -> Endpoint {
     let pages = policy.clone();
     Endpoint::Service(

@@ -107,7 +107,7 @@ pub enum Command {
     /// Apply a command on keys, unless what a member allowed it by has changed since: a member that is behind would let
     /// anyone write by old rules.
     Checked {
-        /// What the member allowed it by.
+        /// The authorization to recheck at apply time.
         check: Check,
         /// The command.
         command: Box<Command>,
@@ -146,16 +146,16 @@ pub enum Command {
     SetAlarm(AlarmChange),
 }
 
-/// What a member allowed a write by.
+/// The state on which the authorization of a write relies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
     /// [`Store::access_hash`](super::Store::access_hash) at that time.
     pub rules: u64,
-    /// What was not at its key then, if the rights would not be enough for that.
+    /// The kind of node that must still be absent, because the caller may not change it.
     pub absent: Absent,
 }
 
-/// What a check relies on not being at the key.
+/// The kind of node whose absence a check relies on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// Anything may be there.

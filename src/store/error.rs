@@ -25,7 +25,7 @@ impl Error {
     }
 }
 
-/// The codes of the v2 API; the number is the `errorCode` of an answer.
+/// The codes of the v2 API; the number is the `errorCode` of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Code {
@@ -110,12 +110,12 @@ impl Code {
         all.find(|code| u64::from(code.number()) == number)
     }
 
-    /// The number in answers.
+    /// The number in responses.
     pub fn number(self) -> u16 {
         self as u16
     }
 
-    /// The message in answers.
+    /// The message in responses.
     pub fn message(self) -> &'static str {
         match self {
             Self::KeyNotFound => "Key not found",

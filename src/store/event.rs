@@ -1,4 +1,4 @@
-//! Events: the answers to commands, and what watchers receive.
+//! Events: the responses to commands, and what watchers receive.
 
 use super::{ClusterTime, Path, Value};
 

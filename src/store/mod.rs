@@ -3,14 +3,11 @@
 //! A [`Stamped`] command goes into [`Store::apply`], an [`Event`] or an [`Error`] comes out. In reading
 //! order:
 //!
-//! - `path`, `content`, `command`, `transaction`, `event`, `error`, `time`: inputs and outputs.
-//! - `node`, `tree`: the keys. `members`: the members. `applied`: the ids of applied commands. `remembered`: answers to
-//!   requests that may be repeated. `alarms`: what stops writes.
-//! - `apply`: a file for each verb. `reserved`: the keys that clients cannot write.
-//! - `listing`, `walk`: the result of a read, as a whole or node by node. `history`, `interest`, `watcher_index`: past
-//!   events, and the watchers of an event.
-//! - `image`: the encoding of the whole store. `hash`: its hash. `codec`: the encoding of a command, with `access_codec`,
-//!   `transaction_codec` and `field_codec`.
+//! - `command`, `transaction`, `event`, `error`, `time`: inputs and outputs.
+//! - `tree`: the keys and their listings. `state`: members, applied command ids, idempotency keys, alarms, counters.
+//! - `apply`: a file for each verb. A changed rule needs a new cluster version.
+//! - `watch`: the event history, and the watchers of an event.
+//! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store.
 
 mod apply;
 pub mod codec;
@@ -62,7 +59,7 @@ use state::members::Members;
 use tree::Tree;
 use watch::history::History;
 
-/// How many indices are skipped when an older state is continued: a month of 400 writes a second.
+/// Number of indices skipped when an older state is continued: a month of 400 writes a second.
 const INDICES_SKIPPED: u64 = 1_000_000_000;
 
 /// The earliest plausible wall clock, in microseconds: September 2001.
@@ -89,7 +86,7 @@ pub struct Store {
     counters: Counters,
 }
 
-/// How much a store holds.
+/// The size of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     /// The number of keys and directories.
@@ -160,7 +157,7 @@ impl Store {
         self.clock
     }
 
-    /// What wall clocks showed when the cluster's clock read zero, as far as the leader knew. It converts deadlines for
+    /// Returns the wall-clock time when the cluster's clock read zero, as far as the leader knew. It converts deadlines for
     /// clients, the same way on every member.
     pub fn wall_clock_zero(&self) -> WallTime {
         self.wall_clock_zero
@@ -234,7 +231,7 @@ impl Store {
         keys.filter(|path| !reserved::is_internal(path)).count()
     }
 
-    /// How much it holds.
+    /// Returns its size.
     pub fn size(&self) -> Size {
         Size {
             keys: self.tree.nodes().len(),
@@ -265,7 +262,7 @@ impl Store {
     }
 
     /// The past events that match `interest`, from index `since`. If there are more than `limit`, or more than
-    /// [`history::SCAN_MAX`] events would have to be examined, the answer contains the index to continue from.
+    /// [`history::SCAN_MAX`] events would have to be examined, the response contains the index to continue from.
     /// It is empty for an index in the future.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ pub const OPERATIONS_MAX: usize = 128;
 /// Operations that are all applied in one step, or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
-    /// What must hold for `then`.
+    /// The conditions for `then`.
     pub compare: Vec<Comparison>,
     /// The operations if all comparisons hold.
     pub then: Vec<Operation>,
@@ -21,16 +21,16 @@ pub struct Transaction {
     pub otherwise: Vec<Operation>,
 }
 
-/// What must hold for a key.
+/// A condition on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The key.
     pub path: Path,
-    /// What must hold for it.
+    /// The condition.
     pub test: Test,
 }
 
-/// What a comparison tests.
+/// The predicate of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
     /// The key is a file with this value.
@@ -86,7 +86,7 @@ pub struct TransactionResult {
     pub index: u64,
 }
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The event of a single change.

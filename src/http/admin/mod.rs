@@ -1,4 +1,4 @@
-//! The peer port's pages for operators: this member's name and addresses, and the administration of members and
+//! The peer port's endpoints for operators: this member's name and addresses, and the administration of members and
 //! settings.
 
 pub mod peer;
@@ -9,29 +9,29 @@ use hyper::Method;
 use super::ops::status;
 use super::reply::{self, Reply};
 use super::v2::json;
-use super::{Pages, Port};
+use super::{ApiState, Port};
 use crate::cluster::{Member, MemberId, Refusal};
 use crate::membership::api::PeerPage;
 
-/// Answer a request for a page of the peer port, with the body of a `PUT`.
-pub(super) async fn answer(
-    pages: &Pages,
+/// Handles a request for an endpoint of the peer port, with the body of a `PUT`.
+pub(super) async fn handle(
+    api: &ApiState,
     port: &Port,
-    page: PeerPage<'_>,
+    route: PeerPage<'_>,
     method: &Method,
     body: Bytes,
 ) -> Reply {
-    match page {
-        PeerPage::Name => name(pages),
+    match route {
+        PeerPage::Name => name(api),
         PeerPage::Version => version(),
         PeerPage::VersionCheck(version) => version_check(version),
-        PeerPage::ClientUrl => client_url(pages),
-        PeerPage::Settings => settings(pages, method, body).await,
-        PeerPage::Members => members(pages),
-        PeerPage::Member(name) => member(pages, name, method).await,
-        PeerPage::Remove(name) => remove(pages, name).await,
-        PeerPage::Hash => hash(pages),
-        PeerPage::Status => status::member(pages),
+        PeerPage::ClientUrl => client_url(api),
+        PeerPage::Settings => settings(api, method, body).await,
+        PeerPage::Members => members(api),
+        PeerPage::Member(name) => member(api, name, method).await,
+        PeerPage::Remove(name) => remove(api, name).await,
+        PeerPage::Hash => hash(api),
+        PeerPage::Status => status::member(api),
         PeerPage::MemberList => match port {
             Port::Client | Port::Monitoring => reply::not_found(),
             Port::Peer(peer) => peer.member_list(),
@@ -40,8 +40,8 @@ pub(super) async fn answer(
 }
 
 /// This member's name.
-fn name(pages: &Pages) -> Reply {
-    reply::text(pages.member.name.clone())
+fn name(api: &ApiState) -> Reply {
+    reply::text(api.member.name.clone())
 }
 
 /// The version of 0.4's peer protocol, which tools ask for.
@@ -59,28 +59,28 @@ fn version_check(version: &str) -> Reply {
 }
 
 /// The URL of this member's client port.
-fn client_url(pages: &Pages) -> Reply {
-    reply::text(pages.member.client_url.clone())
+fn client_url(api: &ApiState) -> Reply {
+    reply::text(api.member.client_url.clone())
 }
 
 /// The cluster's settings, after a change if the request asks for one.
-async fn settings(pages: &Pages, method: &Method, json: Bytes) -> Reply {
+async fn settings(api: &ApiState, method: &Method, json: Bytes) -> Reply {
     let settings = if *method == Method::PUT {
-        match pages.administration.configure(json, false).await {
+        match api.administration.configure(json, false).await {
             Ok(settings) => settings,
             Err(refusal) => {
-                return reply::refused_change(&refusal, "/_etcd/config", pages.index());
+                return reply::refused_change(&refusal, "/_etcd/config", api.index());
             }
         }
     } else {
-        pages.service.applied().settings()
+        api.service.applied().settings()
     };
     reply::json(format!("{settings}\n"))
 }
 
 /// All members.
-fn members(pages: &Pages) -> Reply {
-    let (mut members, leader) = members_and_leader(pages);
+fn members(api: &ApiState) -> Reply {
+    let (mut members, leader) = members_and_leader(api);
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let mut out = BytesMut::with_capacity(256);
     out.put_u8(b'[');
@@ -95,11 +95,11 @@ fn members(pages: &Pages) -> Reply {
 }
 
 /// One member, or its removal.
-async fn member(pages: &Pages, name: &str, method: &Method) -> Reply {
+async fn member(api: &ApiState, name: &str, method: &Method) -> Reply {
     if *method == Method::DELETE {
-        return remove(pages, name).await;
+        return remove(api, name).await;
     }
-    let (members, leader) = members_and_leader(pages);
+    let (members, leader) = members_and_leader(api);
     match members.iter().find(|member| member.name == name) {
         Some(member) => {
             let mut out = BytesMut::with_capacity(256);
@@ -107,22 +107,22 @@ async fn member(pages: &Pages, name: &str, method: &Method) -> Reply {
             out.put_u8(b'\n');
             reply::json(out.freeze())
         }
-        None => reply::refused_change(&Refusal::UnknownMember, &key(name), pages.index()),
+        None => reply::refused_change(&Refusal::UnknownMember, &key(name), api.index()),
     }
 }
 
 /// Remove a member.
-async fn remove(pages: &Pages, name: &str) -> Reply {
-    match pages.administration.remove(name, false).await {
+async fn remove(api: &ApiState, name: &str) -> Reply {
+    match api.administration.remove(name, false).await {
         Ok(()) => reply::empty(),
-        Err(refusal) => reply::refused_change(&refusal, &key(name), pages.index()),
+        Err(refusal) => reply::refused_change(&refusal, &key(name), api.index()),
     }
 }
 
 /// The store's hash, and the index of the last applied entry: members at the same index have the same hash.
-fn hash(pages: &Pages) -> Reply {
+fn hash(api: &ApiState) -> Reply {
     let (store, position) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         (view.store.clone(), view.position())
     };
     let hash = store.hash();
@@ -137,8 +137,8 @@ fn hash(pages: &Pages) -> Reply {
     reply::json(out.freeze())
 }
 
-fn members_and_leader(pages: &Pages) -> (Vec<Member>, Option<MemberId>) {
-    let view = pages.service.applied();
+fn members_and_leader(api: &ApiState) -> (Vec<Member>, Option<MemberId>) {
+    let view = api.service.applied();
     (
         view.store.members().cloned().collect(),
         view.raft_status.leader,
@@ -146,9 +146,10 @@ fn members_and_leader(pages: &Pages) -> (Vec<Member>, Option<MemberId>) {
 }
 
 fn write_member(out: &mut BytesMut, member: &Member, leader: Option<MemberId>) {
-    let state = match leader == Some(member.id) {
-        true => "leader",
-        false => "follower",
+    let state = if leader == Some(member.id) {
+        "leader"
+    } else {
+        "follower"
     };
     for (before, text) in [
         ("{\"name\":", member.name.as_str()),

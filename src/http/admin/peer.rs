@@ -1,4 +1,4 @@
-//! The page of the peer port that standbys ask for.
+//! The endpoint of the peer port that standbys ask for.
 
 use hyper::Response;
 
@@ -7,7 +7,7 @@ use crate::http::http1::body::Body;
 use crate::http::reply::{self, Reply};
 use crate::membership::{Membership, api};
 
-/// What a peer port serves besides the pages for operators.
+/// The endpoints of a peer port besides those for operators.
 #[derive(Clone)]
 pub enum PeerPages {
     /// A member's.
@@ -17,7 +17,7 @@ pub enum PeerPages {
 }
 
 impl PeerPages {
-    /// The page with the member list.
+    /// The endpoint with the member list.
     pub(crate) fn member_list(&self) -> Reply {
         match self {
             Self::Member(membership) => member_list_page(&membership.member_list()),
@@ -26,7 +26,7 @@ impl PeerPages {
     }
 }
 
-/// The page with the member list.
+/// The endpoint with the member list.
 pub fn member_list_page(list: &MemberList) -> Response<Body> {
     reply::json(api::encode_member_list(list))
 }

@@ -15,14 +15,15 @@ const PAGE: &str = "/mod/dashboard/";
 /// The root: a browser is redirected to the console, and other clients have no page here.
 pub(crate) fn root(request: &HeaderMap) -> Reply {
     let accept = request.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    match accept.is_some_and(console::prefers_html) {
-        true => reply::redirect(PAGE).unwrap_or_else(reply::not_found),
-        false => reply::not_found(),
+    if accept.is_some_and(console::prefers_html) {
+        reply::redirect(PAGE).unwrap_or_else(reply::not_found)
+    } else {
+        reply::not_found()
     }
 }
 
 /// A page below `/mod/dashboard`.
-pub(crate) fn answer(name: &str, request: &HeaderMap) -> Reply {
+pub(crate) fn handle(name: &str, request: &HeaderMap) -> Reply {
     match name.strip_prefix('/') {
         None => reply::redirect(PAGE).unwrap_or_else(reply::not_found),
         Some(name) => File::find(name).map_or_else(reply::not_found, |file| send(file, request)),
@@ -36,9 +37,10 @@ fn send(file: &File, request: &HeaderMap) -> Reply {
     let known = request
         .get(IF_NONE_MATCH)
         .and_then(|tags| tags.to_str().ok());
-    let mut reply = match known.is_some_and(|tags| tags.contains(&tag)) {
-        true => reply::not_modified(),
-        false => reply::text(file.text),
+    let mut reply = if known.is_some_and(|tags| tags.contains(&tag)) {
+        reply::not_modified()
+    } else {
+        reply::text(file.text)
     };
     let headers = reply.headers_mut();
     if let Ok(tag) = HeaderValue::try_from(tag) {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::consensus::Refused;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::http::v2::json;
 
@@ -24,9 +24,9 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Check {
-    /// What was checked.
+    /// The name of the check.
     pub(crate) name: &'static str,
-    /// Why it failed; none if it passed.
+    /// The reason for its failure; none if it passed.
     pub(crate) failure: Option<String>,
 }
 
@@ -41,8 +41,8 @@ impl Check {
 }
 
 /// Whether the process lives: a restart may help if it does not.
-pub(crate) async fn live(pages: &Pages) -> Vec<Check> {
-    let failure = match timeout(DRIVER_TIMEOUT, pages.service.driver_health()).await {
+pub(crate) async fn live(api: &ApiState) -> Vec<Check> {
+    let failure = match timeout(DRIVER_TIMEOUT, api.service.driver_health()).await {
         Ok(Ok(_)) => None,
         Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
         Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
@@ -64,8 +64,8 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
 }
 
 /// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
-pub(crate) fn ready(pages: &Pages, query: Option<&str>) -> Vec<Check> {
-    let view = pages.service.applied();
+pub(crate) fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+    let view = api.service.applied();
     let status = view.raft_status;
     let unsynced = view.metrics.unsynced(view.origin.elapsed());
     let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
@@ -99,7 +99,7 @@ pub(crate) fn ready(pages: &Pages, query: Option<&str>) -> Vec<Check> {
     ]
 }
 
-/// The page of `checks`: with the query `verbose` all of them, otherwise those that failed.
+/// The endpoint of `checks`: with the query `verbose` all of them, otherwise those that failed.
 pub(crate) fn page(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
     let mut queries = query.unwrap_or_default().split('&');
     let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
@@ -117,9 +117,10 @@ pub(crate) fn page(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
             _ => text.push_str(&format!("[+]{name} ok\n")),
         }
     }
-    text.push_str(&match passed {
-        true => "ok\n".to_owned(),
-        false => format!("{name} check failed\n"),
+    text.push_str(&if passed {
+        "ok\n".to_owned()
+    } else {
+        format!("{name} check failed\n")
     });
     reply::checked(passed, text)
 }
@@ -141,22 +142,22 @@ struct Health<'a> {
 }
 
 /// The checks of `/readyz` as JSON, with the first reason.
-pub(crate) fn health(pages: &Pages, query: Option<&str>) -> Reply {
-    let reason = ready(pages, query)
+pub(crate) fn health(api: &ApiState, query: Option<&str>) -> Reply {
+    let reason = ready(api, query)
         .into_iter()
         .filter(|check| !is_excluded(query, check.name))
         .find_map(|check| check.failure);
     let (etcd_index, votes) = {
-        let view = pages.service.applied();
-        (view.store.index(), view.is_voter(pages.member.id))
+        let view = api.service.applied();
+        (view.store.index(), view.is_voter(api.member.id))
     };
     let is_healthy = reason.is_none();
     let health = Health {
         health: if is_healthy { "true" } else { "false" },
         reason,
-        name: &pages.member.name,
+        name: &api.member.name,
         version: VERSION,
-        cluster_id: pages.member.cluster.to_short(),
+        cluster_id: api.member.cluster.to_short(),
         etcd_index,
         votes,
     };

@@ -9,27 +9,27 @@ use crate::cluster::ClusterVersion;
 use crate::consensus::{AppliedState, Metrics, Role};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
-use crate::http::{Pages, ServerMetrics};
+use crate::http::{ApiState, ServerMetrics};
 use crate::metrics::{Format, Sample};
 use crate::transport::stats::Reading;
 
 /// The metrics of a member.
-pub(crate) async fn member(pages: &Pages, request: &HeaderMap) -> Reply {
+pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     let mut sample = Sample::default();
     {
-        let view = pages.service.applied();
-        sample_raft(&mut sample, pages, &view);
+        let view = api.service.applied();
+        sample_raft(&mut sample, api, &view);
         sample_store(&mut sample, &view);
         sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
     }
-    let pending = pages.service.pending_writes();
+    let pending = api.service.pending_writes();
     sample.set("etcd_server_proposals_pending", pending as u64);
     sample_peers(
         &mut sample,
-        pages,
-        &pages.member.traffic.read(std::time::Instant::now()),
+        api,
+        &api.member.traffic.read(std::time::Instant::now()),
     );
-    pages.policy.metrics.sample(&mut sample).await;
+    api.policy.metrics.sample(&mut sample).await;
     encode(sample, request)
 }
 
@@ -46,8 +46,8 @@ fn encode(sample: Sample, request: &HeaderMap) -> Reply {
     reply::metrics(sample.encode(format), format.content_type())
 }
 
-fn sample_raft(sample: &mut Sample, pages: &Pages, view: &AppliedState) {
-    let (member, status) = (&pages.member, &view.raft_status);
+fn sample_raft(sample: &mut Sample, api: &ApiState, view: &AppliedState) {
+    let (member, status) = (&api.member, &view.raft_status);
     let id = member.id.to_string();
     sample.set_for("oxetcd_member_info", [&member.name, &id], 1);
     let mut members = view.store.members();
@@ -74,9 +74,9 @@ fn sample_raft(sample: &mut Sample, pages: &Pages, view: &AppliedState) {
     ] {
         sample.set_for("oxetcd_members", [role], ids.len() as u64);
     }
-    let timeout = pages.policy.metrics.election_timeout.as_secs_f64();
+    let timeout = api.policy.metrics.election_timeout.as_secs_f64();
     sample.set_fraction("oxetcd_election_timeout_seconds", timeout);
-    let quota = pages.policy.metrics.quota_bytes;
+    let quota = api.policy.metrics.quota_bytes;
     sample.set("etcd_server_quota_backend_bytes", quota.unwrap_or(0));
 }
 
@@ -131,9 +131,9 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
     sample.set_fraction("oxetcd_wal_unsynced_seconds", unsynced.as_secs_f64());
 }
 
-fn sample_peers(sample: &mut Sample, pages: &Pages, reading: &Reading) {
+fn sample_peers(sample: &mut Sample, api: &ApiState, reading: &Reading) {
     let members: Vec<_> = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         let members = view.store.members();
         members
             .map(|member| (member.id, member.name.clone()))

@@ -1,4 +1,4 @@
-//! The pages for monitoring: `/metrics`, `/livez`, `/readyz` and `/health`. Members, standbys and servers that are
+//! The endpoints for monitoring: `/metrics`, `/livez`, `/readyz` and `/health`. Members, standbys and servers that are
 //! starting have them, on the client port and on that of `-metrics-addr`.
 
 use hyper::Request;
@@ -6,9 +6,9 @@ use hyper::Request;
 use super::health::{self, Check};
 use super::metrics;
 use crate::http::reply::Reply;
-use crate::http::{ConnectionPolicy, Pages};
+use crate::http::{ApiState, ConnectionPolicy};
 
-/// A page for monitoring.
+/// An endpoint for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MonitoringPage {
     /// The metrics.
@@ -22,7 +22,7 @@ pub(crate) enum MonitoringPage {
 }
 
 impl MonitoringPage {
-    /// The page at a clean path.
+    /// The endpoint at a clean path.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         match path {
             "/metrics" => Some(Self::Metrics),
@@ -34,18 +34,18 @@ impl MonitoringPage {
     }
 }
 
-/// Answer a request to a member.
-pub(crate) async fn member<B>(pages: &Pages, page: MonitoringPage, request: &Request<B>) -> Reply {
+/// Handles a request to a member.
+pub(crate) async fn member<B>(api: &ApiState, page: MonitoringPage, request: &Request<B>) -> Reply {
     let query = request.uri().query();
     match page {
-        MonitoringPage::Metrics => metrics::member(pages, request.headers()).await,
-        MonitoringPage::Live => health::page("livez", &health::live(pages).await, query),
-        MonitoringPage::Ready => health::page("readyz", &health::ready(pages, query), query),
-        MonitoringPage::Health => health::health(pages, query),
+        MonitoringPage::Metrics => metrics::member(api, request.headers()).await,
+        MonitoringPage::Live => health::page("livez", &health::live(api).await, query),
+        MonitoringPage::Ready => health::page("readyz", &health::ready(api, query), query),
+        MonitoringPage::Health => health::health(api, query),
     }
 }
 
-/// Answer a request to a server that is not a member, and whose readiness is this check.
+/// Handles a request to a server that is not a member, and whose readiness is this check.
 pub(crate) async fn server<B>(
     policy: &ConnectionPolicy,
     page: MonitoringPage,

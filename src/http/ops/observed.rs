@@ -26,7 +26,7 @@ pub(crate) struct Observed {
     id: Option<HeaderValue>,
 }
 
-/// How long a request waited for the cluster; in the extensions of the response to a slow one.
+/// The time that a request waited for the cluster; in the extensions of the response to a slow one.
 #[derive(Clone, Copy)]
 struct ClusterWait(Duration);
 

@@ -12,7 +12,7 @@ use super::monitoring::{self, MonitoringPage};
 use crate::cluster::{Member, MemberId, peer_address};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::about::member_by_id;
-use crate::http::{Pages, Source};
+use crate::http::{ApiState, Source};
 use crate::transport::http::{self, Answer};
 
 /// The time for a relayed request, in addition to one election timeout.
@@ -35,12 +35,12 @@ pub(crate) fn parse(path: &str) -> Option<(MemberId, MonitoringPage)> {
 /// Returns the endpoint that another member requests at the peer port. What TLS protects at the client port needs a
 /// peer certificate here.
 pub(crate) fn parse_at_peer_port(
-    pages: &Pages,
+    api: &ApiState,
     source: &Source,
     path: &str,
 ) -> Option<MonitoringPage> {
     let (id, endpoint) = parse(path)?;
-    let mut ports = pages.policy.metrics.certificates.iter();
+    let mut ports = api.policy.metrics.certificates.iter();
     let is_open = !ports.any(|(port, _)| *port == "client");
     let has_certificate = matches!(
         source,
@@ -49,28 +49,28 @@ pub(crate) fn parse_at_peer_port(
             ..
         }
     );
-    (id == pages.member.id && (is_open || has_certificate)).then_some(endpoint)
+    (id == api.member.id && (is_open || has_certificate)).then_some(endpoint)
 }
 
 /// Responds with an endpoint of the member `id`.
 pub(crate) async fn respond<B>(
-    pages: &Pages,
+    api: &ApiState,
     id: MemberId,
     endpoint: MonitoringPage,
     request: &Request<B>,
 ) -> Reply {
-    if id == pages.member.id {
-        return monitoring::member(pages, endpoint, request).await;
+    if id == api.member.id {
+        return monitoring::member(api, endpoint, request).await;
     }
-    let member = member_by_id(&pages.service.applied(), id);
+    let member = member_by_id(&api.service.applied(), id);
     let Some(member) = member else {
         return reply::not_found();
     };
-    let response = match fetch(pages, &member, endpoint).await {
+    let response = match fetch(api, &member, endpoint).await {
         Ok(response) => response,
         Err(error) => return reply::bad_gateway(format!("{}: {error}", member.peer_url)),
     };
-    let own = pages.member.cluster.to_short();
+    let own = api.member.cluster.to_short();
     let cluster = response.headers.get("x-etcd-cluster-id");
     match cluster.and_then(|id| id.to_str().ok()) {
         Some(other) if other != own => {
@@ -82,7 +82,11 @@ pub(crate) async fn respond<B>(
     }
 }
 
-async fn fetch(pages: &Pages, member: &Member, endpoint: MonitoringPage) -> Result<Answer, String> {
+async fn fetch(
+    api: &ApiState,
+    member: &Member,
+    endpoint: MonitoringPage,
+) -> Result<Answer, String> {
     let address = peer_address(&member.peer_url).map_err(|error| error.to_string())?;
     let name = if endpoint == MonitoringPage::Metrics {
         "metrics"
@@ -92,9 +96,9 @@ async fn fetch(pages: &Pages, member: &Member, endpoint: MonitoringPage) -> Resu
     let path = format!("/v2/members/{}/{name}", member.id);
     let mut request = Request::new(Full::default());
     *request.uri_mut() = Uri::try_from(path).map_err(|error| error.to_string())?;
-    let limit = TIMEOUT + pages.policy.metrics.election_timeout;
+    let limit = TIMEOUT + api.policy.metrics.election_timeout;
     let permit = timeout(limit, IN_PROGRESS.acquire()).await;
     let _permit = permit.map_err(|_| "too many requests for other members are in progress")?;
-    let response = http::request(&pages.member.tls, &address, request, limit).await;
+    let response = http::request(&api.member.tls, &address, request, limit).await;
     response.map_err(|error| error.to_string())
 }

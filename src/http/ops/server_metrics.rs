@@ -1,4 +1,4 @@
-//! What a server measures as a member, as a standby, and while it starts.
+//! Metrics of a server as a member, as a standby, and while it starts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ const RESOURCES: [(&str, Resource); 5] = [
     ("unproved_connections", Resource::UnprovedConnections),
 ];
 
-/// What a server measures besides its member.
+/// The metrics of a server that do not belong to its member.
 #[derive(Default)]
 pub struct ServerMetrics {
     /// The requests to its client port.
     pub requests: Requests,
-    /// What clients use, by port.
+    /// Resource usage of clients, by port.
     pub budgets: Vec<(&'static str, Arc<Budget>)>,
     /// The TLS of its ports.
     pub certificates: Vec<(&'static str, Acceptor)>,

@@ -14,22 +14,22 @@ use tokio::time::timeout;
 
 use crate::access::Caller;
 use crate::cluster::Member;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::http::v2::about::member_by_id;
 use crate::http::v2::{json, stats};
 use crate::membership::status::{MemberStatus, request_status};
 
-/// How long the answers of the other members are kept: however many browsers show them, the members are asked at
+/// Cache lifetime of the other members' responses: however many browsers show them, the members are asked at
 /// most once in this time.
 const KEPT: Duration = Duration::from_secs(1);
 
 /// Minimum timeout for the linearizable read that is measured; slow links get two election timeouts.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The last answers of all members.
+/// The last responses of all members.
 pub(crate) struct Survey {
-    /// One round of requests at a time; others wait for its answers.
+    /// One round of requests at a time; others wait for its responses.
     rounds: Semaphore,
     answers: watch::Sender<Option<(Instant, Arc<ClusterStatus>)>>,
 }
@@ -61,13 +61,13 @@ struct ClusterStatus {
     reads: u64,
     /// Changes of the tree since this member started.
     writes: u64,
-    /// How long a linearizable read takes at this member, in milliseconds; absent after a timeout.
+    /// Latency of a linearizable read at this member, in milliseconds; absent after a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     read_latency: Option<f64>,
     members: Vec<Answer>,
 }
 
-/// What a member answered.
+/// A member's response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
@@ -79,7 +79,7 @@ struct Answer {
     round_trip: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<MemberStatus>,
-    /// Why there is no status.
+    /// The reason for a missing status.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
@@ -94,8 +94,8 @@ impl Default for Survey {
 }
 
 /// The status of this member.
-pub(crate) fn member(pages: &Pages) -> Reply {
-    let mut json = json::encode(&own(pages));
+pub(crate) fn member(api: &ApiState) -> Reply {
+    let mut json = json::encode(&own(api));
     json.extend_from_slice(b"\n");
     reply::json(json)
 }
@@ -104,11 +104,11 @@ pub(crate) fn member(pages: &Pages) -> Reply {
 /// the reason.
 ///
 /// Keys can be changed in the console if the member is started so, or by a user who has logged in there.
-pub(crate) async fn console(pages: &Pages, caller: &Caller, request: &HeaderMap) -> Reply {
-    let Some(cluster) = cluster(pages).await else {
-        return reply::unmade(pages.index());
+pub(crate) async fn console(api: &ApiState, caller: &Caller, request: &HeaderMap) -> Reply {
+    let Some(cluster) = cluster(api).await else {
+        return reply::unmade(api.index());
     };
-    let rules = pages.service.rules();
+    let rules = api.service.rules();
     let permissions = rules.permissions_of(caller);
     let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
     let user = match caller {
@@ -116,7 +116,7 @@ pub(crate) async fn console(pages: &Pages, caller: &Caller, request: &HeaderMap)
         Caller::Anonymous | Caller::Root => None,
     };
     let mut json = json::encode(&ConsoleStatus {
-        edit: !permissions.write.is_empty() && (pages.member.console_edits || has_logged_in),
+        edit: !permissions.write.is_empty() && (api.member.console_edits || has_logged_in),
         access_control: rules.enabled,
         user,
         may_read: permissions.read,
@@ -126,33 +126,33 @@ pub(crate) async fn console(pages: &Pages, caller: &Caller, request: &HeaderMap)
     reply::json(json)
 }
 
-/// The last answers of all members, or new ones; none if the member is stopping.
-async fn cluster(pages: &Pages) -> Option<Arc<ClusterStatus>> {
-    let _round = pages.survey.rounds.acquire().await.ok()?;
-    let kept = pages.survey.answers.borrow().clone();
+/// The last responses of all members, or new ones; none if the member is stopping.
+async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
+    let _round = api.survey.rounds.acquire().await.ok()?;
+    let kept = api.survey.answers.borrow().clone();
     if let Some((at, status)) = kept
         && at.elapsed() < KEPT
     {
         return Some(status);
     }
-    let status = Arc::new(survey(pages).await);
+    let status = Arc::new(survey(api).await);
     let kept = Some((Instant::now(), status.clone()));
-    pages.survey.answers.send_replace(kept);
+    api.survey.answers.send_replace(kept);
     Some(status)
 }
 
 /// Ask all members.
-async fn survey(pages: &Pages) -> ClusterStatus {
+async fn survey(api: &ApiState) -> ClusterStatus {
     let (members, counters, elapsed) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         let members: Vec<Member> = view.store.members().cloned().collect();
         (members, view.store.counters(), view.origin.elapsed())
     };
-    let answers = join_all(members.into_iter().map(|member| ask(pages, member)));
-    let (read_latency, mut members) = tokio::join!(measure_read(pages), answers);
+    let answers = join_all(members.into_iter().map(|member| ask(api, member)));
+    let (read_latency, mut members) = tokio::join!(measure_read(api), answers);
     members.sort_by(|one, other| one.name.cmp(&other.name));
     ClusterStatus {
-        member: pages.member.name.clone(),
+        member: api.member.name.clone(),
         elapsed: milliseconds(elapsed),
         reads: counters.gets_success + counters.gets_fail,
         writes: stats::changes(&counters),
@@ -162,12 +162,12 @@ async fn survey(pages: &Pages) -> ClusterStatus {
 }
 
 /// Ask one member; this one answers at once.
-async fn ask(pages: &Pages, member: Member) -> Answer {
+async fn ask(api: &ApiState, member: Member) -> Answer {
     let started = Instant::now();
-    let (status, round_trip) = if member.id == pages.member.id {
-        (Ok(own(pages)), None)
+    let (status, round_trip) = if member.id == api.member.id {
+        (Ok(own(api)), None)
     } else {
-        let status = request_status(&pages.member.tls, &member.peer_url).await;
+        let status = request_status(&api.member.tls, &member.peer_url).await;
         (status, Some(milliseconds(started.elapsed())))
     };
     let (status, error) = match status {
@@ -187,25 +187,25 @@ async fn ask(pages: &Pages, member: Member) -> Answer {
     }
 }
 
-/// The time of a linearizable read, which waits for an answer of a quorum.
-async fn measure_read(pages: &Pages) -> Option<f64> {
+/// The time of a linearizable read, which waits for a response of a quorum.
+async fn measure_read(api: &ApiState) -> Option<f64> {
     let started = Instant::now();
-    let limit = READ_TIMEOUT.max(2 * pages.policy.metrics.election_timeout);
-    let read = timeout(limit, pages.service.barrier()).await;
+    let limit = READ_TIMEOUT.max(2 * api.policy.metrics.election_timeout);
+    let read = timeout(limit, api.service.barrier()).await;
     matches!(read, Ok(Ok(()))).then(|| milliseconds(started.elapsed()))
 }
 
-fn own(pages: &Pages) -> MemberStatus {
-    let view = pages.service.applied();
+fn own(api: &ApiState) -> MemberStatus {
+    let view = api.service.applied();
     let status = view.raft_status;
     let leader = status.leader.and_then(|id| member_by_id(&view, id));
-    let uptime = Timestamp::now().duration_since(pages.member.started);
+    let uptime = Timestamp::now().duration_since(api.member.started);
     MemberStatus {
-        name: pages.member.name.clone(),
-        id: pages.member.id.to_string(),
+        name: api.member.name.clone(),
+        id: api.member.id.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         state: stats::state(status.role).to_owned(),
-        votes: view.is_voter(pages.member.id),
+        votes: view.is_voter(api.member.id),
         leader: leader.map(|leader| leader.name).unwrap_or_default(),
         term: status.term,
         raft_index: view.raft_index,

@@ -1,11 +1,11 @@
-//! Pages about the member and its cluster: version, leader, and client URLs.
+//! Endpoints about the member and its cluster: version, leader, and client URLs.
 
 use bytes::{BufMut, BytesMut};
 use hyper::{Method, Request};
 
 use crate::cluster::{ClusterVersion, Member, MemberId};
 use crate::consensus::AppliedState;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::http1::{body, head};
 use crate::http::reply::{self, Reply};
 
@@ -15,14 +15,14 @@ pub(crate) fn version() -> Reply {
 }
 
 /// Returns the cluster version and the highest one that this member supports. `PUT` raises it first.
-pub(crate) async fn cluster_version(pages: &Pages, method: &Method) -> Reply {
+pub(crate) async fn cluster_version(api: &ApiState, method: &Method) -> Reply {
     if *method == Method::PUT
-        && let Err(refusal) = pages.administration.raise_version().await
+        && let Err(refusal) = api.administration.raise_version().await
     {
-        return reply::refused_change(&refusal, "", pages.index());
+        return reply::refused_change(&refusal, "", api.index());
     }
     let (version, supported) = (
-        pages.service.applied().store.version(),
+        api.service.applied().store.version(),
         ClusterVersion::LATEST,
     );
     reply::json(format!(
@@ -31,9 +31,9 @@ pub(crate) async fn cluster_version(pages: &Pages, method: &Method) -> Reply {
 }
 
 /// The leader's peer URL.
-pub(crate) fn leader(pages: &Pages) -> Reply {
+pub(crate) fn leader(api: &ApiState) -> Reply {
     let (leader, index) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         (
             view.raft_status
                 .leader
@@ -48,9 +48,9 @@ pub(crate) fn leader(pages: &Pages) -> Reply {
 }
 
 /// The client URLs of all members, on one line, the leader's first.
-pub(crate) fn machines(pages: &Pages) -> Reply {
+pub(crate) fn machines(api: &ApiState) -> Reply {
     let (mut members, leader) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         (
             view.store.members().cloned().collect::<Vec<Member>>(),
             view.raft_status.leader,

@@ -7,7 +7,7 @@ use super::about::member_by_id;
 use super::json;
 use crate::cluster::MemberId;
 use crate::consensus::{AppliedState, DiskStatus};
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::store::Alarm;
 
@@ -27,9 +27,9 @@ struct Active {
 }
 
 /// The active alarms. With DELETE they are ended first; a member whose alarm still has its cause raises it again.
-pub(crate) async fn answer(pages: &Pages, method: &Method) -> Reply {
+pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
     let (alarms, list) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         let alarms: Vec<_> = view.store.alarms().collect();
         let active = alarms.iter().map(|&(id, alarm)| Active {
             member_id: id.to_string(),
@@ -43,9 +43,9 @@ pub(crate) async fn answer(pages: &Pages, method: &Method) -> Reply {
         (alarms, list)
     };
     if *method == Method::DELETE
-        && let Err(refused) = pages.service.disarm(&alarms).await
+        && let Err(refused) = api.service.disarm(&alarms).await
     {
-        return reply::refused(refused, pages.index());
+        return reply::refused(refused, api.index());
     }
     let mut json = json::encode(&list);
     json.extend_from_slice(b"\n");

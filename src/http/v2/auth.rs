@@ -8,13 +8,13 @@ use serde::Serialize;
 use super::auth_requests::{PermissionsJson, UserRequest, role_change};
 use super::json;
 use crate::access::{Change, Permissions, ROOT, Refusal, Rules};
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::passwords::Busy;
 use crate::http::reply::{self, Reply};
 
-/// A page below `/v2/auth`.
+/// An endpoint below `/v2/auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AuthPage<'a> {
+pub(crate) enum AuthRoute<'a> {
     /// Whether access control is enabled.
     Enable,
     /// All users.
@@ -32,14 +32,14 @@ struct EnabledJson {
     enabled: bool,
 }
 
-/// A user with the names of the roles: the answer to a change.
+/// A user with the names of the roles: the response to a change.
 #[derive(Serialize)]
 struct UserJson<'a> {
     user: &'a str,
     roles: &'a BTreeSet<String>,
 }
 
-/// A user with the roles: the answer to a read.
+/// A user with the roles: the response to a read.
 #[derive(Serialize)]
 struct UserDetailsJson<'a> {
     user: &'a str,
@@ -62,9 +62,9 @@ struct RolesJson<'a> {
     roles: Vec<RoleJson<'a>>,
 }
 
-/// Why a change was not made.
+/// The failure of a change.
 enum Failure {
-    /// The answer that says so.
+    /// The response that says so.
     Answered(Box<Reply>),
     /// It is not possible.
     Refused(Refusal),
@@ -88,17 +88,17 @@ impl From<Busy> for Failure {
     }
 }
 
-/// Answer a request for a page, with the body of a `PUT`. The caller may do this.
-pub(crate) async fn answer(
-    pages: &Pages,
-    page: AuthPage<'_>,
+/// Handles a request for an endpoint, with the body of a `PUT`. The caller may do this.
+pub(crate) async fn handle(
+    api: &ApiState,
+    route: AuthRoute<'_>,
     method: &Method,
     body: &[u8],
 ) -> Reply {
     let answered = match *method {
-        Method::PUT => put(pages, page, body).await,
-        Method::DELETE => delete(pages, page).await,
-        _ => read(&pages.service.rules(), page).map_err(Failure::Refused),
+        Method::PUT => put(api, route, body).await,
+        Method::DELETE => delete(api, route).await,
+        _ => read(&api.service.rules(), route).map_err(Failure::Refused),
     };
     answered.unwrap_or_else(|failure| match failure {
         Failure::Answered(reply) => *reply,
@@ -106,7 +106,7 @@ pub(crate) async fn answer(
     })
 }
 
-fn read(rules: &Rules, page: AuthPage<'_>) -> Result<Reply, Refusal> {
+fn read(rules: &Rules, route: AuthRoute<'_>) -> Result<Reply, Refusal> {
     let role = |name| {
         let permissions = rules.role(name)?.into();
         Some(RoleJson {
@@ -126,26 +126,26 @@ fn read(rules: &Rules, page: AuthPage<'_>) -> Result<Reply, Refusal> {
         let roles = user.roles.iter().map(|name| role(name)).collect();
         Some(UserDetailsJson { user: name, roles })
     };
-    let json = match page {
-        AuthPage::Enable => {
+    let json = match route {
+        AuthRoute::Enable => {
             let enabled = rules.enabled;
             json::encode(&EnabledJson { enabled })
         }
-        AuthPage::Users => {
+        AuthRoute::Users => {
             let users = rules.users.keys().filter_map(|name| user(name)).collect();
             json::encode(&UsersJson { users })
         }
-        AuthPage::User(name) => {
+        AuthRoute::User(name) => {
             let user = user(name);
             json::encode(&user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?)
         }
-        AuthPage::Roles => {
+        AuthRoute::Roles => {
             let mut names: BTreeSet<&str> = rules.roles.keys().map(String::as_str).collect();
             names.insert(ROOT);
             let roles = names.into_iter().filter_map(role).collect();
             json::encode(&RolesJson { roles })
         }
-        AuthPage::Role(name) => {
+        AuthRoute::Role(name) => {
             let role = role(name);
             json::encode(&role.ok_or_else(|| Refusal::UnknownRole(name.to_owned()))?)
         }
@@ -153,12 +153,12 @@ fn read(rules: &Rules, page: AuthPage<'_>) -> Result<Reply, Refusal> {
     Ok(reply::json(json.freeze()))
 }
 
-async fn put(pages: &Pages, page: AuthPage<'_>, body: &[u8]) -> Result<Reply, Failure> {
-    match page {
-        AuthPage::User(name) => {
-            let (change, created) = user_change(pages, name, body).await?;
-            commit(pages, change).await?;
-            let rules = pages.service.rules();
+async fn put(api: &ApiState, route: AuthRoute<'_>, body: &[u8]) -> Result<Reply, Failure> {
+    match route {
+        AuthRoute::User(name) => {
+            let (change, created) = user_change(api, name, body).await?;
+            commit(api, change).await?;
+            let rules = api.service.rules();
             let user = rules.users.get(name);
             let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
             let roles = &user.roles;
@@ -170,41 +170,41 @@ async fn put(pages: &Pages, page: AuthPage<'_>, body: &[u8]) -> Result<Reply, Fa
                 answer
             })
         }
-        AuthPage::Role(name) => {
-            let created = commit(pages, role_change(name, body)?).await?;
-            let answer = read(&pages.service.rules(), page)?;
+        AuthRoute::Role(name) => {
+            let created = commit(api, role_change(name, body)?).await?;
+            let answer = read(&api.service.rules(), route)?;
             Ok(if created {
                 reply::created(answer)
             } else {
                 answer
             })
         }
-        AuthPage::Enable | AuthPage::Users | AuthPage::Roles => {
-            commit(pages, Change::Enable).await?;
+        AuthRoute::Enable | AuthRoute::Users | AuthRoute::Roles => {
+            commit(api, Change::Enable).await?;
             Ok(reply::empty())
         }
     }
 }
 
-async fn delete(pages: &Pages, page: AuthPage<'_>) -> Result<Reply, Failure> {
-    let change = match page {
-        AuthPage::User(name) => Change::RemoveUser(name.to_owned()),
-        AuthPage::Role(name) => Change::RemoveRole(name.to_owned()),
-        AuthPage::Enable | AuthPage::Users | AuthPage::Roles => Change::Disable,
+async fn delete(api: &ApiState, route: AuthRoute<'_>) -> Result<Reply, Failure> {
+    let change = match route {
+        AuthRoute::User(name) => Change::RemoveUser(name.to_owned()),
+        AuthRoute::Role(name) => Change::RemoveRole(name.to_owned()),
+        AuthRoute::Enable | AuthRoute::Users | AuthRoute::Roles => Change::Disable,
     };
-    commit(pages, change).await?;
+    commit(api, change).await?;
     Ok(reply::empty())
 }
 
-/// The change that a request for a user asks for, and whether the answer is that it was created: 2.3 does not say so
+/// The change that a request for a user asks for, and whether the response is that it was created: 2.3 does not say so
 /// if the user has roles from the start.
-async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, bool), Failure> {
+async fn user_change(api: &ApiState, name: &str, json: &[u8]) -> Result<(Change, bool), Failure> {
     let mut request = UserRequest::decode(name, json)?;
-    let exists = pages.service.rules().users.contains_key(name);
+    let exists = api.service.rules().users.contains_key(name);
     // Nothing is hashed for a change that is refused anyway.
     request.is_update(exists)?;
     let password = match request.take_password() {
-        Some(password) => Some(pages.passwords.hash(password).await?),
+        Some(password) => Some(api.passwords.hash(password).await?),
         None => None,
     };
     let change = request.into_change(exists, password)?;
@@ -213,7 +213,7 @@ async fn user_change(pages: &Pages, name: &str, json: &[u8]) -> Result<(Change, 
 }
 
 /// Commit a change. Returns whether it created something.
-async fn commit(pages: &Pages, change: Change) -> Result<bool, Failure> {
-    let changed = pages.service.change_access(change).await;
-    changed.map_err(|error| reply::service_error(&error, pages.index()).into())
+async fn commit(api: &ApiState, change: Change) -> Result<bool, Failure> {
+    let changed = api.service.change_access(change).await;
+    changed.map_err(|error| reply::service_error(&error, api.index()).into())
 }

@@ -1,4 +1,4 @@
-//! What a client sends to `/v2/auth` to change a user or a role, in the form of etcd 2.3.
+//! Requests to `/v2/auth` that change a user or a role, in the form of etcd 2.3.
 
 use std::collections::BTreeSet;
 
@@ -67,11 +67,12 @@ impl UserRequest {
     /// [`Refusal::Invalid`]: it is not one, or it is for another user.
     pub fn decode(name: &str, json: &[u8]) -> Result<Self, Refusal> {
         let request: Self = serde_json::from_slice(json).map_err(|_| NOT_JSON)?;
-        match request.user == name {
-            true => Ok(request),
-            false => Err(Refusal::Invalid(
+        if request.user == name {
+            Ok(request)
+        } else {
+            Err(Refusal::Invalid(
                 "the user in the JSON is not that of the path",
-            )),
+            ))
         }
     }
 
@@ -98,9 +99,10 @@ impl UserRequest {
         if changes_roles || exists && !has_roles {
             return Ok(true);
         }
-        match exists {
-            true => Err(Refusal::UserExists(self.user.clone())),
-            false => Ok(false),
+        if exists {
+            Err(Refusal::UserExists(self.user.clone()))
+        } else {
+            Ok(false)
         }
     }
 

@@ -6,11 +6,11 @@ use futures_util::stream;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::http1::body::Body;
 use crate::http::reply::{self, Reply};
 
-/// How many pieces are encoded before the client has taken them.
+/// Number of pieces that are encoded ahead of the client.
 const PIECES_MAX: usize = 4;
 
 /// Whether a request wants what this member has applied. Otherwise the file has everything that was acknowledged before the
@@ -21,8 +21,8 @@ pub(crate) fn is_local(query: Option<&str>) -> bool {
 }
 
 /// A snapshot file of the store at one index.
-pub(crate) fn answer(pages: &Pages) -> Reply {
-    let backup = pages.service.backup();
+pub(crate) fn handle(api: &ApiState) -> Reply {
+    let backup = api.service.backup();
     let position = backup.position();
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let encoding = thread::Builder::new()
@@ -36,7 +36,7 @@ pub(crate) fn answer(pages: &Pages) -> Reply {
         });
     if let Err(error) = encoding {
         warn!(%error, "backup not started: no thread");
-        return reply::unmade(pages.index());
+        return reply::unmade(api.index());
     }
     info!(index = position.index, "backup requested");
     let pieces = stream::unfold(receiver, |mut receiver| async move {

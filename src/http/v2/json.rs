@@ -77,9 +77,10 @@ fn is_plain(text: &[u8]) -> bool {
 pub fn string(out: &mut BytesMut, text: &[u8]) {
     out.reserve(text.len() + 2);
     out.put_u8(b'"');
-    match is_plain(text) {
-        true => out.extend_from_slice(text),
-        false => escape(out, &lossy(text)),
+    if is_plain(text) {
+        out.extend_from_slice(text)
+    } else {
+        escape(out, &lossy(text))
     }
     out.put_u8(b'"');
 }

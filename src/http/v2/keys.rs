@@ -12,40 +12,40 @@ use crate::access::Caller;
 use crate::http::http1::body;
 use crate::http::ops::observed;
 use crate::http::reply::{self, Reply};
-use crate::http::route::Page;
-use crate::http::{Pages, Port, Source};
+use crate::http::route::Route;
+use crate::http::{ApiState, Port, Source};
 use crate::service::{Scope, WatchRequest};
 use crate::store::{Command, Path};
 
 /// Handles a request for `key`. Large futures are boxed, because this one is moved several times for each request.
-pub(crate) async fn answer(
-    pages: &Arc<Pages>,
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
     port: &Port,
     source: &Source,
     key: &str,
     request: &mut Request<Incoming>,
 ) -> Reply {
     let mut caller = Caller::Anonymous;
-    let is_identified = pages.service.has_access_control();
+    let is_identified = api.service.has_access_control();
     if is_identified {
-        caller = match Box::pin(pages.identify(port, source, Page::Keys(key), request)).await {
+        caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
             Ok(caller) => caller,
             Err(reply) => return reply,
         };
     }
-    let operation = match parse(pages, key, request).await {
+    let operation = match parse(api, key, request).await {
         Ok(operation) => operation,
-        Err(rejection) => return reply::rejected(rejection, pages.index()),
+        Err(rejection) => return reply::rejected(rejection, api.index()),
     };
     if let Operation::Read { linearizable, .. } | Operation::Watch { linearizable, .. } = operation
         && linearizable
     {
-        if let Err(refused) = pages.service.barrier().await {
-            return reply::refused(refused, pages.index());
+        if let Err(refused) = api.service.barrier().await {
+            return reply::refused(refused, api.index());
         }
         // A member that was behind may only now know that access control is on.
-        if !is_identified && pages.service.has_access_control() {
-            caller = match Box::pin(pages.identify(port, source, Page::Keys(key), request)).await {
+        if !is_identified && api.service.has_access_control() {
+            caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
                 Ok(caller) => caller,
                 Err(reply) => return reply,
             };
@@ -58,22 +58,22 @@ pub(crate) async fn answer(
     };
     match operation {
         Operation::Write(ref command) => match idempotency::read_key(request.headers()) {
-            Ok(key) => Box::pin(write(pages, &caller, command, scope, key.as_deref())).await,
-            Err(rejection) => reply::rejected(rejection, pages.index()),
+            Ok(key) => Box::pin(write(api, &caller, command, scope, key.as_deref())).await,
+            Err(rejection) => reply::rejected(rejection, api.index()),
         },
         Operation::Read {
             path,
             recursive,
             hidden,
             ..
-        } => match pages.service.read(&caller, &path, scope) {
+        } => match api.service.read(&caller, &path, scope) {
             Ok(read) => reply::listing(
                 read.value.with_hidden(hidden),
                 recursive,
                 read.position,
                 read.clock,
             ),
-            Err(error) => reply::service_error(&error, pages.index()),
+            Err(error) => reply::service_error(&error, api.index()),
         },
         Operation::Watch {
             interest,
@@ -88,37 +88,37 @@ pub(crate) async fn answer(
                 stream,
                 since,
             };
-            Box::pin(watching::answer(pages, caller, watch, head_only)).await
+            Box::pin(watching::handle(api, caller, watch, head_only)).await
         }
     }
 }
 
 async fn parse(
-    pages: &Pages,
+    api: &ApiState,
     key: &str,
     request: &mut Request<Incoming>,
 ) -> Result<Operation, Rejection> {
     let path = Path::parse(key).map_err(|error| Rejection::Form(error.to_string()))?;
-    let params = body::params(request, &pages.policy.limits).await?;
+    let params = body::params(request, &api.policy.limits).await?;
     params.into_operation(request.method(), path)
 }
 
 /// Commits a write or a transaction, and returns the response.
 pub(super) async fn write(
-    pages: &Pages,
+    api: &ApiState,
     caller: &Caller,
     command: &Command,
     scope: Scope,
     idempotency_key: Option<&[u8]>,
 ) -> Reply {
     let started = Instant::now();
-    let mut reply = match pages
+    let mut reply = match api
         .service
         .write(caller, command, scope, idempotency_key)
         .await
     {
         Ok(written) => reply::written(&written.value, written.position, &written.clock),
-        Err(error) => reply::service_error(&error, pages.index()),
+        Err(error) => reply::service_error(&error, api.index()),
     };
     observed::note_cluster_wait(&mut reply, started);
     reply

@@ -13,7 +13,7 @@ use rustix::process::nice;
 use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
-/// How much nicer the thread is: it gets about a tenth of the time of one that serves, if there is not enough for both.
+/// Nice increment of the thread: it gets about a tenth of the time of one that serves, if there is not enough for both.
 const NICER: i32 = 10;
 
 /// Makes one piece of a response.

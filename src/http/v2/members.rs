@@ -1,4 +1,4 @@
-//! The `/v2/members` pages of 2.x, which later clients use.
+//! The `/v2/members` endpoints of 2.x, which later clients use.
 
 use bytes::{BufMut, BytesMut};
 use hyper::Method;
@@ -6,12 +6,12 @@ use hyper::Method;
 use super::about::member_by_id;
 use super::json;
 use crate::cluster::{Member, MemberId, Refusal};
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 
 /// All members.
-pub(crate) fn list(pages: &Pages) -> Reply {
-    let members: Vec<_> = pages.service.applied().store.members().cloned().collect();
+pub(crate) fn list(api: &ApiState) -> Reply {
+    let members: Vec<_> = api.service.applied().store.members().cloned().collect();
     let mut out = BytesMut::from("{\"members\":[");
     for (position, member) in members.iter().enumerate() {
         if position > 0 {
@@ -24,9 +24,9 @@ pub(crate) fn list(pages: &Pages) -> Reply {
 }
 
 /// The leader.
-pub(crate) fn leader(pages: &Pages) -> Reply {
+pub(crate) fn leader(api: &ApiState) -> Reply {
     let leader = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         view.raft_status
             .leader
             .and_then(|id| member_by_id(&view, id))
@@ -53,20 +53,20 @@ pub(crate) fn refuse_addition() -> Reply {
 }
 
 /// Change or remove a member by its id.
-pub(crate) async fn change(pages: &Pages, method: &Method, id: &str) -> Reply {
+pub(crate) async fn change(api: &ApiState, method: &Method, id: &str) -> Reply {
     match *method {
         Method::PUT => reply::refused_member_change(
             "a member announces its own addresses: restart it with another -peer-addr, and the others follow",
         ),
-        _ => remove(pages, id).await,
+        _ => remove(api, id).await,
     }
 }
 
 /// Remove a member by its id.
-async fn remove(pages: &Pages, id: &str) -> Reply {
+async fn remove(api: &ApiState, id: &str) -> Reply {
     let number = u64::from_str_radix(id, 16).ok();
     let removed = match number.and_then(MemberId::new) {
-        Some(id) => pages.administration.remove_id(id).await,
+        Some(id) => api.administration.remove_id(id).await,
         None => Err(Refusal::UnknownMember),
     };
     match removed {

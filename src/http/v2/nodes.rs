@@ -26,7 +26,7 @@ const SKIPS_MAX: usize = 4;
 /// A JSON document.
 #[derive(Clone)]
 pub(crate) struct Document {
-    /// What is before `text`.
+    /// The parts before `text`.
     parts: VecDeque<Part>,
     text: BytesMut,
 }
@@ -109,9 +109,10 @@ impl LastEvent {
 
 /// The results of a transaction.
 pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document {
-    let start: &[u8] = match result.succeeded {
-        true => b"{\"succeeded\":true,\"results\":[",
-        false => b"{\"succeeded\":false,\"results\":[",
+    let start: &[u8] = if result.succeeded {
+        b"{\"succeeded\":true,\"results\":["
+    } else {
+        b"{\"succeeded\":false,\"results\":["
     };
     let mut out = Document::new(start, 0);
     for (number, event) in result.results.iter().enumerate() {
@@ -291,7 +292,7 @@ fn length(node: &NodeView) -> usize {
     if length > VALUE_BYTES_MAX { 0 } else { length }
 }
 
-/// Where to cut `value` for a piece of about `length` bytes, so that no character is cut.
+/// Returns the offset at which to cut `value` for a piece of about `length` bytes, so that no character is cut.
 fn find_cut(value: &[u8], length: usize) -> usize {
     // A character has up to four bytes, of which all but the first are of this form.
     let continues = |at: &usize| value.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);

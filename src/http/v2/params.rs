@@ -15,7 +15,7 @@ pub const TTL_MAX: u64 = 9_223_372_036;
 /// Maximum number of fields of a form, and of parameters of a query string; more are rejected.
 pub const FIELDS_MAX: usize = 64;
 
-/// Why a request is not valid. `reply` has the response to each.
+/// The reason that a request is invalid. `reply` has the response to each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The query string, the form or the key cannot be parsed; the text is the reason.

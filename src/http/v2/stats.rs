@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::about::{member_by_id, with_target};
 use super::json;
 use crate::consensus::Role;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::store::Counts;
 use crate::transport::stats::Follower;
@@ -97,9 +97,9 @@ struct FollowerCounts {
 }
 
 /// The statistics of this member.
-pub(crate) fn own(pages: &Pages) -> Reply {
+pub(crate) fn own(api: &ApiState) -> Reply {
     let (status, led_for, leader) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         let led_for = view
             .origin
             .elapsed()
@@ -112,13 +112,13 @@ pub(crate) fn own(pages: &Pages) -> Reply {
     };
     let led_since = Timestamp::now()
         .checked_sub(led_for)
-        .unwrap_or(pages.member.started);
-    let reading = pages.member.traffic.read(Instant::now());
+        .unwrap_or(api.member.started);
+    let reading = api.member.traffic.read(Instant::now());
     let (received, sent) = (reading.received, reading.sent);
     reply::json(json::encode(&SelfStats {
-        name: &pages.member.name,
+        name: &api.member.name,
         state: state(status.role),
-        start_time: pages.member.started,
+        start_time: api.member.started,
         leader_info: LeaderStatus {
             leader: leader.map(|member| member.name).unwrap_or_default(),
             uptime: format_duration(led_for),
@@ -134,8 +134,8 @@ pub(crate) fn own(pages: &Pages) -> Reply {
 }
 
 /// The statistics of this member's store.
-pub(crate) fn store(pages: &Pages) -> Reply {
-    let counts = pages.service.applied().store.counters();
+pub(crate) fn store(api: &ApiState) -> Reply {
+    let counts = api.service.applied().store.counters();
     reply::json(json::encode(&StoreStats {
         gets_success: counts.gets_success,
         gets_fail: counts.gets_fail,
@@ -152,14 +152,14 @@ pub(crate) fn store(pages: &Pages) -> Reply {
         compare_and_delete_success: counts.compare_and_delete_success,
         compare_and_delete_fail: counts.compare_and_delete_fail,
         expire_count: counts.expire_count,
-        watchers: pages.service.open_watches(),
+        watchers: api.service.open_watches(),
     }))
 }
 
 /// The statistics of the followers; a member that is not the leader redirects to it.
-pub(crate) fn leader<B>(pages: &Pages, request: &Request<B>) -> Reply {
+pub(crate) fn leader<B>(api: &ApiState, request: &Request<B>) -> Reply {
     let (leads, leader, members, index) = {
-        let view = pages.service.applied();
+        let view = api.service.applied();
         let leader = view
             .raft_status
             .leader
@@ -177,13 +177,13 @@ pub(crate) fn leader<B>(pages: &Pages, request: &Request<B>) -> Reply {
             leader.and_then(|leader| reply::redirect(&with_target(&leader.client_url, request)));
         return redirect.unwrap_or_else(|| reply::leaderless(index));
     }
-    let reading = pages.member.traffic.read(Instant::now());
+    let reading = api.member.traffic.read(Instant::now());
     let followers = members.iter().filter_map(|member| {
         let follower = reading.followers.get(&member.id)?;
         Some((member.name.as_str(), follower_stats(follower)))
     });
     reply::json(json::encode(&LeaderStats {
-        leader: &pages.member.name,
+        leader: &api.member.name,
         followers: followers.collect(),
     }))
 }

@@ -16,7 +16,7 @@ use super::idempotency;
 use super::keys;
 use super::params::{Rejection, TTL_MAX};
 use crate::access::Caller;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::service::Scope;
@@ -63,7 +63,7 @@ fn short_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(list: D) -> Result
     list.deserialize_seq(ShortList(PhantomData))
 }
 
-/// What must hold for a key: one of `value`, `index` and `exists`.
+/// A condition on a key: one of `value`, `index` and `exists`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ComparisonJson {
@@ -95,25 +95,25 @@ enum ActionJson {
     Delete,
 }
 
-/// Answer a request for a transaction.
-pub(crate) async fn answer(
-    pages: &Arc<Pages>,
+/// Handles a request for a transaction.
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
     caller: Caller,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let (key, transaction) = match read(pages, request).await {
+    let (key, transaction) = match read(api, request).await {
         Ok(read) => read,
-        Err(rejection) => return reply::rejected(rejection, pages.index()),
+        Err(rejection) => return reply::rejected(rejection, api.index()),
     };
     let command = Command::Transaction(transaction);
-    keys::write(pages, &caller, &command, Scope::Key, key.as_deref()).await
+    keys::write(api, &caller, &command, Scope::Key, key.as_deref()).await
 }
 
 async fn read(
-    pages: &Pages,
+    api: &ApiState,
     request: &mut Request<Incoming>,
 ) -> Result<(Option<Bytes>, Transaction), Rejection> {
-    let limits = &pages.policy.limits;
+    let limits = &api.policy.limits;
     let key = idempotency::read_key(request.headers())?;
     // A browser sends a form to any host without asking, but not JSON.
     let content_type = request.headers().get(CONTENT_TYPE);
@@ -126,9 +126,10 @@ async fn read(
     }
     let text = body::whole(request, limits).await?;
     let value_bytes = limits.value_bytes;
-    let transaction = match text.len() > body::PARSED_HERE_MAX {
-        true => body::parse_elsewhere(move || parse(&text, value_bytes)).await?,
-        false => parse(&text, value_bytes)?,
+    let transaction = if text.len() > body::PARSED_HERE_MAX {
+        body::parse_elsewhere(move || parse(&text, value_bytes)).await?
+    } else {
+        parse(&text, value_bytes)?
     };
     Ok((key, transaction))
 }

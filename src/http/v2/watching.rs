@@ -10,38 +10,38 @@ use futures_util::stream;
 
 use super::nodes::{self, Document};
 use crate::access::Caller;
-use crate::http::Pages;
+use crate::http::ApiState;
 use crate::http::http1::body::{Body, Chunks};
 use crate::http::reply::{self, Reply};
 use crate::service::{Watch, WatchRequest, WatchStart};
 
 /// The body of the response to a watch.
 struct EventBody {
-    pages: Arc<Pages>,
+    api: Arc<ApiState>,
     watch: Watch,
     /// The event that is being sent.
     sending: Option<Document>,
 }
 
 /// Starts a watch. The head of the response is sent at once, its body with the first event.
-pub(crate) async fn answer(
-    pages: &Arc<Pages>,
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
     caller: Caller,
     mut request: WatchRequest,
     head_only: bool,
 ) -> Reply {
     // HEAD only shows whether the watch can start, and a stream starts without searching the whole history.
     request.stream |= head_only;
-    let (position, start) = match pages.service.watch(caller, request).await {
+    let (position, start) = match api.service.watch(caller, request).await {
         Ok(started) => started,
-        Err(error) => return reply::service_error(&error, pages.index()),
+        Err(error) => return reply::service_error(&error, api.index()),
     };
     // Our client takes a response without a length to mean that nothing changed up to the index in its head.
     let body = match start {
-        WatchStart::Found(event) => nodes::event(&event, &pages.service.clock()).into_body(true),
+        WatchStart::Found(event) => nodes::event(&event, &api.service.clock()).into_body(true),
         WatchStart::Open(watch) if !head_only => {
             let body = EventBody {
-                pages: pages.clone(),
+                api: api.clone(),
                 watch,
                 sending: None,
             };
@@ -77,14 +77,14 @@ impl EventBody {
 
     /// The JSON of the next event; none when the watch ends.
     async fn next_document(&mut self) -> Option<Document> {
-        let mut stop = self.pages.policy.stop.clone();
+        let mut stop = self.api.policy.stop.clone();
         let event = tokio::select! {
             biased;
             event = self.watch.next() => event?,
             // A regular end of the body: the client resumes at another member.
             _ = stop.wait_for(|&stop| stop) => return None,
         };
-        let clock = self.pages.service.clock();
-        Some(self.pages.last_event.document(&event, &clock))
+        let clock = self.api.service.clock();
+        Some(self.api.last_event.document(&event, &clock))
     }
 }

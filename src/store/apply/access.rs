@@ -7,7 +7,7 @@ use crate::access::Change;
 use crate::store::codec::access_codec::hash_rules;
 
 impl Store {
-    /// Change users and roles. The event is only the answer: watchers and history do not show it, and the index stays.
+    /// Change users and roles. The event is only the response: watchers and history do not show it, and the index stays.
     pub(super) fn change_access(&mut self, change: &Change) -> Result<Event, Error> {
         let changed = Arc::make_mut(&mut self.access).apply_at(self.version, change);
         // The member that received the request has checked it; it is refused here if another change came first.

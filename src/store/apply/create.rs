@@ -7,10 +7,10 @@ use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
-/// How many names of a queue are tried one by one, so that nobody can make a creation slow.
+/// Number of a queue's names that are tried one by one, so that nobody can make a creation slow.
 const NAMES_TRIED: usize = 100;
 
-/// What happens to an existing file at the key of a new node.
+/// The treatment of an existing file at the key of a new node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
     /// The new node replaces it.

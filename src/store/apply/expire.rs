@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::{Action, Event, Store};
 use crate::store::state::counters::Counter;
 
-/// How many nodes one entry removes at most; the leader proposes another entry while more are due.
+/// Maximum number of nodes that one entry removes; the leader proposes another entry while more are due.
 pub const EXPIRE_MAX: usize = 1000;
 
 impl Store {

@@ -93,7 +93,7 @@ impl Store {
         id.is_none_or(|id| self.applied.insert(id))
     }
 
-    /// Whether what a member allowed a command by is still true.
+    /// Rechecks the authorization of a command.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

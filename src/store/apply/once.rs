@@ -19,7 +19,7 @@ impl Error {
 }
 
 impl Store {
-    /// Apply a command, unless a request with this key was answered before: then the answer is the same, and nothing is
+    /// Apply a command, unless a request with this key was answered before: then the response is the same, and nothing is
     /// changed.
     pub(super) fn apply_once(
         &mut self,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::cluster::MemberId;
 use crate::store::Path;
 
-/// Why bytes cannot be decoded.
+/// A decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub(crate) &'static str);

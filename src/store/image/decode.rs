@@ -22,7 +22,7 @@ const RECORD_BYTES_MAX: usize = 1 << 30;
 /// The highest valid index: far from an overflow, and not reachable in practice.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
-/// Why an image cannot be decoded.
+/// An error in decoding an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// It does not start with the magic.

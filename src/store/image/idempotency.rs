@@ -9,12 +9,12 @@ use crate::store::codec::binary::{Malformed, Reader, put_bytes, put_length, put_
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::Receipt;
 
-/// The first byte of an answer.
+/// The first byte of a response.
 const ERROR: u8 = 0;
 const EVENT: u8 = 1;
 const TRANSACTION: u8 = 2;
 
-/// Append a request with its answer.
+/// Append a request with its response.
 pub(super) fn put_request(out: &mut Vec<u8>, request: &AnsweredRequest) {
     put_bytes(out, &request.key);
     put_number(out, request.time.as_nanos());
@@ -41,7 +41,7 @@ pub(super) fn put_request(out: &mut Vec<u8>, request: &AnsweredRequest) {
     }
 }
 
-/// Decode a request with its answer.
+/// Decode a request with its response.
 pub(super) fn request(reader: &mut Reader<'_>) -> Result<AnsweredRequest, Malformed> {
     Ok(AnsweredRequest {
         key: reader.value()?,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::MemberId;
 
-/// What is wrong at a member. All members know it, so that they agree whether writes are refused.
+/// A fault of a member. All members know it, so that they agree whether writes are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Alarm {
@@ -28,7 +28,7 @@ impl Alarm {
         }
     }
 
-    /// What is wrong.
+    /// Returns its description.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Quota => "the store has reached its quota (-quota-backend-bytes)",

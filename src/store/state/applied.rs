@@ -5,11 +5,11 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// How many runs of applied numbers are kept per member. If there are more, the gap between the two oldest runs
+/// Maximum runs of applied numbers per member. If there are more, the gap between the two oldest runs
 /// counts as applied: a command that is so old and was never applied is dropped.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
-/// How many members are kept, including removed ones. If there are more, the removed member with the lowest id
+/// Maximum number of members, including removed ones. If there are more, the removed member with the lowest id
 /// is forgotten, or the member with the lowest id if none was removed.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 

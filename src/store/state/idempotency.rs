@@ -20,7 +20,7 @@ const LARGE_BYTES: usize = 4 << 10;
 /// Bounds of the two queues from cluster version 2, in bytes.
 const QUEUE_BYTES_MAX: [usize; 2] = [16 << 20, 48 << 20];
 
-/// The size of an answer besides its events, in bytes.
+/// The size of a response besides its events, in bytes.
 const REQUEST_BYTES: usize = 256;
 
 /// A request that was answered.
@@ -32,7 +32,7 @@ pub(crate) struct AnsweredRequest {
     pub(crate) time: ClusterTime,
     /// A hash of the command, by which another request with the same key is noticed.
     pub(crate) fingerprint: u64,
-    /// The answer.
+    /// The response.
     pub(crate) result: Result<Outcome, Error>,
 }
 

@@ -43,7 +43,7 @@ impl Run {
         self.clock = self.clock.plus(time);
     }
 
-    /// Apply a command; the answer has the event of a single change.
+    /// Apply a command; the response has the event of a single change.
     fn apply(&mut self, command: Command) -> Answer {
         let outcome = self.answer(command)?;
         Ok(outcome.and_then(|outcome| outcome.event().cloned()))

@@ -11,7 +11,7 @@ use super::*;
 /// A node of the model: value (none for a directory), created, modified, deadline.
 type Entry = (Option<String>, u64, u64, Option<u64>);
 
-/// The answer to a command: the key, or the code and the cause.
+/// The response to a command: the key, or the code and the cause.
 type Outcome = Result<String, (Code, String)>;
 
 /// A map from keys to nodes, without the root.
@@ -207,9 +207,10 @@ impl Model {
     fn apply_once(&mut self, key: &Bytes, command: &Command) -> Outcome {
         if let Some((first, outcome)) = self.answered.get(key) {
             let other = "the Idempotency-Key was used for another request";
-            return match first == command {
-                true => outcome.clone(),
-                false => Err((Code::InvalidField, other.to_owned())),
+            return if first == command {
+                outcome.clone()
+            } else {
+                Err((Code::InvalidField, other.to_owned()))
             };
         }
         let outcome = self.apply(command);

@@ -1,4 +1,4 @@
-//! Which events match, live and in the history.
+//! Matching of events, live and in the history.
 
 use proptest::prelude::*;
 

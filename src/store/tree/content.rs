@@ -1,4 +1,4 @@
-//! What a node holds.
+//! The content of a node.
 
 use std::sync::Arc;
 

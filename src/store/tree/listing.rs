@@ -15,7 +15,7 @@ pub struct FoundNode {
     node: Node,
     /// For a directory: the tree at that time.
     tree: Option<OrdMap<Path, Node>>,
-    /// Which keys a listing shows.
+    /// The keys that a listing shows.
     shown: Shown,
 }
 

@@ -111,7 +111,7 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// Those of `change`; the node stays as it is.
+    /// The error of `change`; the node stays as it is.
     pub(super) fn replace<E>(
         &mut self,
         path: &Path,

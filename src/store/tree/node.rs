@@ -52,7 +52,7 @@ impl Node {
         ])
     }
 
-    /// The node as shown in answers and events at the time `now`.
+    /// The node as shown in responses and events at the time `now`.
     pub(crate) fn view(&self, path: &Path, now: ClusterTime) -> NodeView {
         NodeView {
             path: path.clone(),

@@ -20,7 +20,7 @@ pub struct Path {
     text: Arc<str>,
 }
 
-/// Why a text is not a valid key.
+/// The reason that a text is not a valid key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// Longer than [`PATH_BYTES_MAX`].

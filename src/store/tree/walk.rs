@@ -10,10 +10,10 @@ use super::node::Node;
 use crate::access::{Caller, Need, Rules};
 use crate::store::{ClusterTime, NodeView, Path};
 
-/// How many nodes of a directory are looked up at once.
+/// Number of a directory's nodes that are looked up at once.
 const BATCH: usize = 256;
 
-/// Which keys a listing shows. Nothing below others is shown.
+/// The keys that a listing shows. Nothing below others is shown.
 #[derive(Default)]
 pub(crate) struct Shown {
     /// Hidden ones too.
@@ -77,7 +77,7 @@ struct OpenNode {
     has_more: bool,
     /// The last one that was looked up.
     last: Option<Path>,
-    /// Those that were looked up and are not listed yet.
+    /// The nodes that were looked up and are not listed yet.
     next: IntoIter<(Path, Node)>,
     /// Whether one was listed.
     has_nodes: bool,
@@ -138,9 +138,10 @@ impl Iterator for Walk {
             }
         }
         if let Some((path, node)) = open.next.next() {
-            let place = match std::mem::replace(&mut open.has_nodes, true) {
-                false => Place::First,
-                true => Place::Later,
+            let place = if std::mem::replace(&mut open.has_nodes, true) {
+                Place::Later
+            } else {
+                Place::First
             };
             return Some(self.begin(path, node, place));
         }

@@ -7,7 +7,7 @@ use imbl::Vector;
 use super::event_filter::EventFilter;
 use crate::store::{Code, Error, Event, Interest};
 
-/// How many events one call of [`Store::history_since`](crate::store::Store::history_since) examines; after that it
+/// Number of events that one call of [`Store::history_since`](crate::store::Store::history_since) examines; after that it
 /// returns the index to continue from.
 pub const SCAN_MAX: usize = 2_000;
 

@@ -4,7 +4,8 @@ use oxetcd::cluster::MemberSpec;
 use oxetcd::store::{HistoryLimits, Store};
 use oxetcd::wal::SnapshotMeta;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::http::request_with;
 use crate::recovery::run;
 
 fn has_version(member: &Member, version: u32) -> bool {
@@ -76,4 +77,30 @@ fn the_version_is_raised_only_when_every_member_confirms() {
     cluster.members[0].add_argument("-force-new-cluster");
     cluster.members[0].start();
     cluster.wait_for(0, |member| has_version(member, 2));
+}
+
+#[test]
+fn a_stored_backup_of_version_2_opens_with_its_idempotency_keys() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let backup = include_bytes!("../data/cluster-version-2/backup.snap");
+    std::fs::write(cluster.directory().join("backup.snap"), backup).expect("written");
+    run(
+        &cluster,
+        "etcdctl snapshot restore --name=m0 --data-dir=m0.etcd backup.snap",
+    );
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| has_version(member, 2));
+    assert_eq!(run(&cluster, "etcdctl get /large").trim(), "x".repeat(4096));
+    let repeated = request_with(
+        cluster.members[0].client,
+        "POST",
+        "/v2/keys/jobs",
+        "Idempotency-Key: a\r\n",
+        "value=1",
+        TIMEOUT,
+    );
+    assert_eq!(
+        repeated.expect("a response").json()["node"]["createdIndex"],
+        3
+    );
 }

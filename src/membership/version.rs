@@ -56,12 +56,7 @@ pub(super) async fn admit_if_supported(
     member: &Member,
     join: impl Future<Output = Result<(), Refusal>>,
 ) -> Result<(), Refusal> {
-    let supported = probe(local, member)
-        .await
-        .map_err(|reason| Refusal::NotReached {
-            peer_url: member.peer_url.clone(),
-            reason,
-        })?;
+    let supported = probe(local, member).await?;
     let version = || handle.applied().store.version();
     if supported >= version() {
         join.await?;
@@ -81,19 +76,24 @@ pub(super) async fn admit_if_supported(
 async fn find_obstacle(local: &Local, member: &Member, version: ClusterVersion) -> Option<String> {
     match probe(local, member).await {
         Ok(supported) => (supported < version).then(|| too_old(member, supported)),
-        Err(reason) => Some(format!(
+        Err(Refusal::NotReached { reason, .. }) => Some(format!(
             "{} is unreachable ({reason}): start or remove it",
             member.name
         )),
+        Err(refusal) => Some(refusal.to_string()),
     }
 }
 
 /// Asks the host with the member's key for the highest version that it supports.
-async fn probe(local: &Local, member: &Member) -> Result<ClusterVersion, String> {
+async fn probe(local: &Local, member: &Member) -> Result<ClusterVersion, Refusal> {
     if member.id == local.id {
         return Ok(ClusterVersion::LATEST);
     }
-    let address = peer_address(&member.peer_url).map_err(|error| error.to_string())?;
+    let not_reached = |reason| Refusal::NotReached {
+        peer_url: member.peer_url.clone(),
+        reason,
+    };
+    let address = peer_address(&member.peer_url).map_err(|error| not_reached(error.to_string()))?;
     let link = dial(
         local,
         Some((member.id, member.key)),
@@ -101,10 +101,10 @@ async fn probe(local: &Local, member: &Member) -> Result<ClusterVersion, String>
         Purpose::AddressCheck,
     )
     .await;
-    let link = link.map_err(|error| error.to_string())?;
+    let link = link.map_err(|error| not_reached(error.to_string()))?;
     link.supported_version()
         .await
-        .map_err(|error| error.to_string())
+        .map_err(|error| not_reached(error.to_string()))
 }
 
 fn too_old(member: &Member, supported: ClusterVersion) -> String {

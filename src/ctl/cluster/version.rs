@@ -1,7 +1,7 @@
 //! `etcdctl cluster-version`.
 
 use clap::{ArgMatches, Command};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use serde::Deserialize;
 
 use crate::client::Request;
@@ -40,7 +40,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             ..Request::page(ENDPOINT)
         };
         let response = session.client.send(&request).await?;
-        if response.status == StatusCode::NOT_FOUND {
+        if response.status == 404 {
             return Err(Exit::refused(format!(
                 "{} runs a release without cluster versions: upgrade all members first",
                 response.member

@@ -10,7 +10,6 @@ mod conn;
 mod endpoint;
 mod http1;
 mod ops;
-mod passwords;
 pub mod port;
 mod reply;
 mod route;
@@ -59,7 +58,6 @@ use crate::service::Service;
 use crate::transport::Stats;
 use auth::caller::Unidentified;
 use auth::denied::Denied;
-use passwords::Passwords;
 use reply::Reply;
 use route::Route;
 
@@ -103,7 +101,6 @@ pub struct ApiState {
     member: MemberDescription,
     administration: Administration,
     policy: ConnectionPolicy,
-    passwords: Passwords,
     last_event: v2::nodes::LastEvent,
     survey: ops::status::Survey,
 }
@@ -135,7 +132,6 @@ impl ApiState {
             service: Service::new(handle),
             member,
             policy,
-            passwords: Passwords::default(),
             last_event: v2::nodes::LastEvent::default(),
             survey: ops::status::Survey::default(),
         })
@@ -286,7 +282,8 @@ impl ApiState {
         }
         let listener = (port, &self.policy.peer_names);
         let headers = request.headers();
-        let identify = auth::caller::identify(listener, source, headers, &rules, &self.passwords);
+        let identify =
+            auth::caller::identify(listener, source, headers, &rules, &self.service.passwords);
         let caller = Box::pin(identify).await;
         let has_message = matches!(route, Route::Member(_) | Route::Auth(_));
         let denied = match caller {

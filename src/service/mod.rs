@@ -3,10 +3,12 @@
 //! - `kv`: authorized reads, writes and transactions.
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
+//! - `passwords`: hashing, and the cache of verified passwords.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 
 mod admin;
 mod kv;
+pub(crate) mod passwords;
 mod rights;
 mod watch;
 
@@ -26,6 +28,7 @@ use crate::store::{self, ClusterTime, WallTime};
 pub(crate) struct Service {
     handle: Handle,
     watches: AtomicU64,
+    pub(crate) passwords: passwords::Passwords,
 }
 
 /// The failure of a client operation.
@@ -75,6 +78,7 @@ impl Service {
         Arc::new(Self {
             handle,
             watches: AtomicU64::new(0),
+            passwords: passwords::Passwords::default(),
         })
     }
 

@@ -8,9 +8,9 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
 use crate::access::{Caller, Rules};
-use crate::http::passwords::{Busy, Passwords};
 use crate::http::{PeerNames, Port, Source};
 use crate::net;
+use crate::service::passwords::{Busy, Passwords};
 
 /// The starts of header names that proxies add: the request comes from another client than the connection.
 const PROXY_PREFIXES: &[&str] = &[

@@ -9,8 +9,8 @@ use super::auth_requests::{PermissionsJson, UserRequest, role_change};
 use super::json;
 use crate::access::{Change, Permissions, ROOT, Refusal, Rules};
 use crate::http::ApiState;
-use crate::http::passwords::Busy;
 use crate::http::reply::{self, Reply};
+use crate::service::passwords::Busy;
 
 /// An endpoint below `/v2/auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ async fn user_change(api: &ApiState, name: &str, json: &[u8]) -> Result<(Change,
     // Nothing is hashed for a change that is refused anyway.
     request.is_update(exists)?;
     let password = match request.take_password() {
-        Some(password) => Some(api.passwords.hash(password).await?),
+        Some(password) => Some(api.service.passwords.hash(password).await?),
         None => None,
     };
     let change = request.into_change(exists, password)?;

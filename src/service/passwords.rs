@@ -30,10 +30,10 @@ const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz$\
 
 /// Too many passwords are waiting to be hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Busy;
+pub(crate) struct Busy;
 
 /// Hashes and verifies passwords.
-pub(super) struct Passwords {
+pub(crate) struct Passwords {
     turns: Arc<Semaphore>,
     /// One permit per address, so one client cannot starve others.
     turns_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
@@ -78,7 +78,7 @@ impl Passwords {
     /// # Errors
     ///
     /// [`Busy`].
-    pub(super) async fn hash(&self, password: String) -> Result<String, Busy> {
+    pub(crate) async fn hash(&self, password: String) -> Result<String, Busy> {
         let hash = move || {
             let salt = SaltString::generate(&mut OsRng);
             let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
@@ -93,7 +93,7 @@ impl Passwords {
     /// # Errors
     ///
     /// [`Busy`].
-    pub(super) async fn verify(
+    pub(crate) async fn verify(
         &self,
         name: &str,
         user: Option<&User>,

@@ -27,9 +27,9 @@ pub struct Position {
 pub enum Refused {
     /// There was no leader for as long as a request waits. A write was not applied and will not be.
     NoLeader,
-    /// The command was sent to a leader and not applied here in time. A write may still be applied.
+    /// The request was sent to a leader and not applied here in time. A write may still be applied.
     Unanswered,
-    /// The command was sent to a leader, and this member's disk did not respond in time. A write may be applied.
+    /// The request was sent to a leader, and this member's disk did not respond in time. A write may be applied.
     DiskStalled,
     /// The disk of this member is full. The command was not sent to a leader, and will not be applied.
     DiskFull,

@@ -71,7 +71,8 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// - [`Refused::NoLeader`]: no leader confirmed the commit index in time.
+    /// - [`Refused::NoLeader`]: there is no leader.
+    /// - [`Refused::Unanswered`], [`Refused::DiskStalled`]: the commit index was not confirmed and applied here in time.
     /// - [`Refused::Stopping`]: the driver has stopped.
     pub async fn barrier(&self) -> Result<(), Refused> {
         let (answer, answered) = oneshot::channel();

@@ -11,15 +11,23 @@ pub(super) const HEARTBEAT_TICKS: u32 = 50;
 /// How many bytes of entries one message to a peer carries at most, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// How many such messages may be unacknowledged by a peer. While it syncs one, the writes that come meanwhile gather in
-/// the next: with many messages on their way, each write costs its own wake-ups on every member.
-const APPENDS_IN_FLIGHT_MAX: usize = 2;
+/// Number of such messages in flight to a follower that is far behind; `core/pipeline.rs` allows the others more.
+pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// How many bytes may be proposed and uncommitted; beyond that, proposals wait.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// How many bytes of entries are applied while the lock is held once, unless a single entry is larger.
 const APPLY_BYTES_MAX: u64 = 1 << 20;
+
+/// Time after which a pending read or write is refused, before [scaling](scale_timeout).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Adapts a timeout that waits for other members to slow links: each second of `base` lasts one election timeout, if that is
+/// longer.
+pub(crate) fn scale_timeout(base: Duration, election_timeout: Duration) -> Duration {
+    base.max(election_timeout.mul_f64(base.as_secs_f64()))
+}
 
 /// The settings of a member's part in the cluster.
 #[derive(Clone, Debug)]
@@ -105,6 +113,11 @@ impl Settings {
         self.raft_tick().saturating_mul(ticks)
     }
 
+    /// Returns the time after which a pending read or write is refused.
+    pub(super) fn request_timeout(&self) -> Duration {
+        scale_timeout(REQUEST_TIMEOUT, self.election_timeout())
+    }
+
     /// The raft crate's configuration, with the checks and limits that are off by default.
     pub(super) fn to_raft_config(&self, applied: u64) -> raft::Config {
         let (min, max) = self
@@ -118,7 +131,7 @@ impl Settings {
             min_election_tick: min,
             max_election_tick: max,
             max_size_per_msg: APPEND_BYTES_MAX,
-            max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
+            max_inflight_msgs: APPENDS_IN_FLIGHT_MIN,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             check_quorum: true,

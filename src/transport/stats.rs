@@ -4,6 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, RaftKind, RaftMessage};
 use crate::metrics::Distribution;
@@ -92,7 +94,10 @@ impl Stats {
             return;
         };
         if raft.kind == RaftKind::Heartbeat {
-            peer.heartbeat.get_or_insert(now);
+            if peer.heartbeats.len() >= APPENDS_MAX {
+                peer.heartbeats.pop_front();
+            }
+            peer.heartbeats.push_back((raft.context.clone(), now));
             counters.sent.add(bytes, now);
             return;
         }
@@ -110,7 +115,7 @@ impl Stats {
             let mut counters = self.lock();
             let peer = counters.peers.entry(to).or_default();
             peer.follower.fail += lost;
-            peer.heartbeat = None;
+            peer.heartbeats.clear();
             peer.appends.clear();
         }
     }
@@ -216,16 +221,24 @@ impl Recent {
 #[derive(Default)]
 struct Peer {
     follower: Follower,
-    /// When the oldest unanswered heartbeat was sent.
-    heartbeat: Option<Instant>,
+    /// The context of each unanswered heartbeat, and when it was sent.
+    heartbeats: VecDeque<(Bytes, Instant)>,
     /// The last index of each unanswered append, and when it was sent.
     appends: VecDeque<(u64, Instant)>,
 }
 
 impl Peer {
+    /// Returns when the heartbeat that `response` echoes was sent. Earlier ones are lost.
+    fn heartbeat_answered(&mut self, response: &RaftMessage) -> Option<Instant> {
+        let mut contexts = self.heartbeats.iter().map(|(context, _)| context);
+        let position = contexts.position(|context| *context == response.context)?;
+        let (_, sent) = self.heartbeats.drain(..=position).next_back()?;
+        Some(sent)
+    }
+
     fn answered(&mut self, raft: &RaftMessage, now: Instant) {
         let asked = match raft.kind {
-            RaftKind::HeartbeatResponse => self.heartbeat.take(),
+            RaftKind::HeartbeatResponse => self.heartbeat_answered(raft),
             RaftKind::AppendResponse => self.append_answered(raft),
             RaftKind::Append
             | RaftKind::Vote

@@ -46,14 +46,24 @@ fn latency_is_from_an_append_to_the_answer_that_covers_it() {
 #[test]
 fn heartbeats_and_refusals_are_answers_too() {
     let (stats, start) = (Stats::default(), Instant::now());
-    stats.sent(peer(), &heartbeat(1), 100, start);
-    stats.sent(peer(), &heartbeat(1), 100, start + milliseconds(50));
-    let answer = Body::Raft(raft(RaftKind::HeartbeatResponse, 0));
+    let message = |kind, context: u8| {
+        let context = vec![context].into();
+        Body::Raft(RaftMessage {
+            context,
+            ..raft(kind, 0)
+        })
+    };
+    for at in [0, 20, 50] {
+        let heartbeat = message(RaftKind::Heartbeat, at);
+        stats.sent(peer(), &heartbeat, 100, start + milliseconds(at.into()));
+    }
+    // The first one is lost, and the last one is still in flight.
+    let answer = message(RaftKind::HeartbeatResponse, 20);
     stats.received(peer(), &answer, 50, start + milliseconds(60));
     stats.received(peer(), &answer, 50, start + milliseconds(61));
     let follower = stats.read(start).followers[&peer()];
     assert_eq!(follower.success, 1);
-    assert!((follower.latency.current - 60.0).abs() < 1e-9);
+    assert!((follower.latency.current - 40.0).abs() < 1e-9);
 
     stats.sent(peer(), &append(9, 10), 100, start + milliseconds(70));
     let no = append_response(4, true);

@@ -48,6 +48,8 @@ pub struct Host {
     pub disk: SimDisk,
     pub paused: bool,
     pub sync_max: u64,
+    /// Heartbeat interval and election timeout.
+    pub timing: (Duration, Duration),
     /// Incremented at each start and stop: events for an earlier incarnation are dropped.
     pub incarnation: u64,
     pub running: Option<Running>,
@@ -104,6 +106,8 @@ pub struct Running {
     retries_write: bool,
     /// When the core last worked, by its clock.
     last_work: Duration,
+    /// The last deadline of the core for which work was scheduled.
+    timer: Duration,
     /// What the core knows of the space on a full disk.
     log_space: Option<u64>,
     snapshots: Vec<(Duration, SnapshotJob)>,
@@ -168,6 +172,7 @@ impl Host {
             disk: SimDisk::new(random.number()),
             paused: false,
             sync_max: SYNC_MAX,
+            timing: TIMING,
             incarnation: 0,
             running: None,
             down_until: Duration::ZERO,
@@ -204,7 +209,7 @@ impl Host {
     fn settings(&self, random: &mut Random) -> Settings {
         let boot = u32::try_from(self.incarnation).expect("few restarts");
         let mut settings = Settings::new(Self::cluster(), Self::id(self.number), boot)
-            .with_timing(TIMING.0, TIMING.1);
+            .with_timing(self.timing.0, self.timing.1);
         settings.election_ticks_fixed =
             Some(settings.election_ticks + random.index(settings.election_ticks));
         settings.snapshot_every = Some(20);
@@ -215,8 +220,8 @@ impl Host {
     }
 
     /// Interval of ticks.
-    pub fn tick_length() -> Duration {
-        TIMING.0 / 2
+    pub fn tick_length(&self) -> Duration {
+        self.timing.0 / 2
     }
 
     /// The reading of its monotonic clock.
@@ -292,6 +297,7 @@ impl Host {
             writing: None,
             retries_write: false,
             last_work: here,
+            timer: here,
             log_space: None,
             snapshots: Vec::new(),
             permits: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -437,6 +443,15 @@ impl Host {
                 running.snapshots.push((at, job));
                 output.due.push(at);
             }
+        }
+        let due = running.core.due_at().filter(|due| *due > here);
+        if let Some(due) = due.filter(|due| *due < here + TIMING.0)
+            && std::mem::replace(&mut running.timer, due) != due
+        {
+            // A little later, because the clock of the host drifts.
+            output
+                .due
+                .push(now + (due - here) + Duration::from_micros(5));
         }
         if std::mem::take(&mut running.retries_write)
             && let Some((at, ..)) = &running.writing

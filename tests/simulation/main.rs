@@ -124,6 +124,14 @@ fn a_leader_with_a_full_disk_hands_the_lead_over() {
     assert!(!led.is_empty(), "no leader noticed its full disk");
 }
 
+#[test]
+fn requests_make_progress_on_slow_links() {
+    for (seed, millis) in (1..=16).zip([20, 120, 300, 800].into_iter().cycle()) {
+        let result = World::new(seed).run_on_slow_links(Duration::from_millis(millis));
+        assert_eq!(result, Ok(()), "seed {seed}, round trip of {millis} ms");
+    }
+}
+
 /// Run a seed, and some seeds twice.
 fn run(seed: u64) -> Result<Outcome, String> {
     let run = || {

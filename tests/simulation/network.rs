@@ -15,6 +15,8 @@ pub struct Network {
     pub repeat: u64,
     /// Addition to the maximum delay of a message, in microseconds.
     pub delay_more: u64,
+    /// A constant delay instead of the random one, which keeps messages in order.
+    pub latency: Option<Duration>,
 }
 
 /// Default minimum and maximum delay of a message, in microseconds.
@@ -47,6 +49,9 @@ impl Network {
     pub fn deliveries(&self, from: usize, to: usize, random: &mut Random) -> [Option<Duration>; 2] {
         if self.cut.contains(&(from, to)) || random.permille(self.loss) {
             return [None, None];
+        }
+        if self.latency.is_some() {
+            return [self.latency, None];
         }
         let (least, most) = (DELAY.0, DELAY.1 + self.delay_more);
         let again = random

@@ -4,6 +4,7 @@ mod damage;
 mod final_checks;
 mod full_disk;
 mod messages;
+mod slow_links;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -255,7 +256,7 @@ impl World {
             } => {
                 if self.hosts[member].incarnation == incarnation {
                     self.schedule(
-                        Host::tick_length(),
+                        self.hosts[member].tick_length(),
                         SimEvent::Tick {
                             member,
                             incarnation,

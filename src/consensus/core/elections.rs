@@ -97,12 +97,12 @@ impl Core {
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 
-    /// When time must be passed again although no tick is due: this member campaigns unless it hears from a leader, or it leads
-    /// and has to propose entries, or to tell a follower what is committed.
+    /// Returns the next deadline between ticks: for a campaign, a batch of entries, a read-index query or a commit notification.
     pub fn due_at(&self) -> Option<Duration> {
         let due = [
             self.campaigns_at(),
             self.proposals_wait_until(),
+            self.query_due_at(),
             self.told_commits.due(),
         ];
         due.into_iter().flatten().min()

@@ -63,6 +63,12 @@ impl PeerActivity {
         self.last_heard.insert(from, now);
     }
 
+    /// Returns when a member was last heard from, unless that was more than `period` before the last tick.
+    pub(super) fn heard_within(&self, id: MemberId, period: Duration) -> Option<Duration> {
+        let heard = *self.last_heard.get(&id)?;
+        (heard + period >= self.last_tick).then_some(heard)
+    }
+
     /// Record which members are learners at present.
     fn record_learners(&mut self, learners: &[MemberId], now: Duration) {
         self.learners_since.retain(|id, _| learners.contains(id));

@@ -11,6 +11,7 @@ mod elections;
 pub(super) mod hashes;
 mod lost_entries;
 mod members;
+mod pipeline;
 mod propose;
 mod reads;
 mod ready;
@@ -19,6 +20,7 @@ pub mod snapshot_schedule;
 mod tests;
 mod time;
 mod told_commits;
+mod transfer;
 mod work;
 
 use std::cmp::Ordering;
@@ -27,7 +29,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use raft::eraftpb;
-use raft::{Progress, RawNode, SnapshotStatus, StateRole};
+use raft::{RawNode, SnapshotStatus, StateRole};
 use tracing::{debug, error, info, warn};
 
 use super::adapter::convert;
@@ -74,7 +76,7 @@ pub struct Core {
     hard_state: HardState,
     /// Entries to propose together, at the leader.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
-    round: propose::Round,
+    pipeline: pipeline::Pipeline,
     /// What the followers know of the commit index, if this member leads.
     told_commits: told_commits::ToldCommits,
     /// Messages that do not come from the raft crate, for the next work.
@@ -141,8 +143,8 @@ impl Core {
         let mut core = Self {
             ticked_until: now,
             clock,
-            writes: PendingWrites::new(settings.member, settings.first_id()),
-            reads: PendingReads::new(settings.member, settings.first_id()),
+            writes: PendingWrites::new(&settings),
+            reads: PendingReads::new(&settings),
             changes: Changes::new(settings.cluster),
             pending_readies: PendingReadies::default(),
             disk: disk::DiskWatch::new(hard_state.commit),
@@ -152,7 +154,7 @@ impl Core {
             hashes: Hashes::default(),
             hard_state,
             proposals: Vec::new(),
-            round: propose::Round::default(),
+            pipeline: pipeline::Pipeline::default(),
             told_commits: told_commits::ToldCommits::default(),
             outgoing: Vec::new(),
             received: None,
@@ -363,7 +365,7 @@ impl Core {
         self.maintain_alarms(now);
         let expired = self.writes.expire(now, self.raft_status.disk);
         self.metrics.failed_writes.add(expired);
-        self.reads.expire(now);
+        self.tick_reads(now);
         self.forward_retries(now);
         self.maintain_members(now);
         if self.leads() {
@@ -390,6 +392,10 @@ impl Core {
     /// Note that a message to this member could not be delivered.
     pub fn unreachable(&mut self, member: MemberId) {
         self.raft.report_unreachable(member.get());
+        if self.raft.raft.lead_transferee == Some(member.get()) {
+            // Writes are dropped during a transfer, and no other voter can be tried.
+            self.raft.raft.abort_leader_transfer();
+        }
     }
 
     /// Note that the snapshot sent to this member is durable there (`ok`), or that the transfer failed.
@@ -466,39 +472,6 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Transfer leadership to the voter whose log is most complete, if this member leads and another voter
-    /// is active.
-    pub fn transfer_leadership(&mut self) {
-        self.transfer_leadership_beyond(0);
-    }
-
-    /// The same, to a voter that has an entry above `index`, unless that is 0.
-    fn transfer_leadership_beyond(&mut self, index: u64) {
-        self.transfer_leadership_if(|_, progress| index == 0 || progress.matched > index);
-    }
-
-    /// The same, to a voter for which `is_suitable` holds. Returns whether a transfer is in progress.
-    fn transfer_leadership_if(&mut self, is_suitable: impl Fn(u64, &Progress) -> bool) -> bool {
-        if !self.leads() || self.raft.raft.lead_transferee.is_some() {
-            return self.leads();
-        }
-        let me = self.settings.member.get();
-        let voters = &self.applier.configuration().voters;
-        let raft = &self.raft.raft;
-        let able = raft.prs().iter().filter(|(id, progress)| {
-            **id != me
-                && progress.recent_active
-                && voters.contains(id)
-                && is_suitable(**id, progress)
-        });
-        let best = able.max_by_key(|(_, progress)| progress.matched);
-        let best = best.map(|(&id, _)| id);
-        if let Some(best) = best {
-            self.raft.transfer_leader(best);
-        }
-        best.is_some()
-    }
-
     /// Whether this member leads.
     pub fn leads(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
@@ -547,6 +520,8 @@ impl Core {
             let leader = leader.and_then(|id| self.applier.member(id));
             self.changes.refuse_all(leader.as_ref());
             self.proposals.clear();
+            self.pipeline = pipeline::Pipeline::default();
+            self.resize_windows();
         }
         if role == Role::Leader {
             self.clock.lead(term);

@@ -6,51 +6,13 @@ use raft::eraftpb::{self, MessageType};
 use tracing::debug;
 
 use super::Core;
+use super::pipeline::Batch;
 use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::{ClusterTime, Command, WallTime, codec};
 
 /// How far the wall clock of a deadline may be off before the leader corrects it: more than the clocks of hosts
 /// usually differ.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
-
-/// How long entries wait for those before them: longer than a round takes between hosts of one network, and short beside the way
-/// to a distant one.
-const ROUND_MAX: Duration = Duration::from_millis(10);
-
-/// After a round of many entries, the clients that were just answered are about to write again. The next round waits for as many
-/// entries, but no longer than this multiple of the time that the last one took, counted from its start.
-const GATHER_FACTOR: u32 = 3;
-
-/// The lower and upper bounds of that time.
-const GATHER_MIN: Duration = Duration::from_millis(2);
-const GATHER_MAX: Duration = Duration::from_millis(15);
-
-/// How many entries are many.
-const MANY: usize = 8;
-
-/// The entries that were proposed last.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Round {
-    /// The index of the last one.
-    last: u64,
-    /// How many there are.
-    size: usize,
-    /// When they were proposed.
-    at: Duration,
-    /// How long it took to commit them, once they are committed.
-    took: Option<Duration>,
-}
-
-impl Round {
-    /// Until when this number of queued entries wait for the next round; none if they do not.
-    fn delays_until(&self, queued: usize) -> Option<Duration> {
-        let Some(took) = self.took else {
-            return Some(self.at + ROUND_MAX);
-        };
-        let gather = (took * GATHER_FACTOR).clamp(GATHER_MIN, GATHER_MAX);
-        (self.size >= MANY && queued < self.size).then_some(self.at + gather)
-    }
-}
 
 impl Core {
     /// Propose or forward the writes that were never sent, if there is a leader.
@@ -109,24 +71,20 @@ impl Core {
         }
     }
 
-    /// Until when the queued entries wait for those before them; none if they do not.
-    ///
-    /// Under load, what arrives during a round makes the next one: to send entries at once costs each member a message, and
-    /// a write to its disk, for a few of them.
+    /// Returns until when the queued entries wait for more; `None` if they do not.
     pub(super) fn proposals_wait_until(&self) -> Option<Duration> {
         if self.proposals.is_empty() || self.raft.raft.prs().is_singleton() {
             return None;
         }
-        self.round.delays_until(self.proposals.len())
+        let persisted = self.raft.raft.raft_log.persisted;
+        self.pipeline
+            .holds_until(self.proposals.len(), persisted, self.reads.round_trip())
     }
 
     /// Propose the queued entries, unless they wait.
     pub(super) fn propose_due(&mut self, now: Duration) {
-        if self.round.last <= self.raft.raft.raft_log.committed {
-            self.round
-                .took
-                .get_or_insert(now.saturating_sub(self.round.at));
-        }
+        self.pipeline
+            .record_commit(self.raft.raft.raft_log.committed, now);
         if self.proposals_wait_until().is_none_or(|until| now >= until) {
             self.propose(now);
         }
@@ -138,6 +96,7 @@ impl Core {
             return;
         }
         let (ids, entries): (Vec<_>, Vec<_>) = self.proposals.drain(..).unzip();
+        let bytes = entries.iter().map(|entry| entry.data.len()).sum();
         let mut message = eraftpb::Message {
             from: self.settings.member.get(),
             ..Default::default()
@@ -151,16 +110,23 @@ impl Core {
             return;
         }
         let last = self.raft.raft.raft_log.last_index();
-        let (size, at) = (ids.len(), now);
-        self.round = Round {
-            last,
-            size,
-            at,
-            took: None,
-        };
+        self.pipeline.push(Batch {
+            last_index: last,
+            entries: ids.len(),
+            bytes,
+            proposed_at: now,
+        });
+        self.resize_windows();
         let me = self.settings.member;
         for id in ids.into_iter().flatten().filter(|id| id.member != me) {
             self.told_commits.awaits(id.member.get(), last);
+        }
+    }
+
+    /// Sets the number of appends that may be in flight to each follower.
+    pub(super) fn resize_windows(&mut self) {
+        for (_, progress) in self.raft.raft.mut_prs().iter_mut() {
+            progress.ins.set_cap(self.pipeline.window(progress.matched));
         }
     }
 
@@ -221,37 +187,5 @@ impl Core {
     /// The clock's reading for an entry; never below that of an applied entry.
     pub(super) fn stamp(&self, now: Duration) -> ClusterTime {
         self.clock.read(now)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The delay, in milliseconds from its start, after a round of `size` entries.
-    fn delay(size: usize, took: Option<u64>, queued: usize) -> Option<u128> {
-        let (at, took) = (Duration::from_secs(1), took.map(Duration::from_millis));
-        let round = Round {
-            last: 100,
-            size,
-            at,
-            took,
-        };
-        round
-            .delays_until(queued)
-            .map(|until| (until - at).as_millis())
-    }
-
-    #[test]
-    fn a_few_writers_wait_only_for_a_round_in_progress() {
-        assert_eq!(delay(MANY - 1, None, 1), Some(10));
-        assert_eq!(delay(MANY - 1, Some(4), 1), None);
-    }
-
-    #[test]
-    fn many_writers_are_awaited_in_proportion_to_the_last_round() {
-        let delays = [0, 3, 500].map(|took| delay(30, Some(took), 29));
-        assert_eq!(delays, [2, 9, 15].map(Some));
-        assert_eq!(delay(30, Some(3), 30), None, "all have arrived");
     }
 }

@@ -7,27 +7,50 @@ use raft::ReadState;
 
 use super::Core;
 use crate::cluster::MemberId;
+use crate::consensus::answer::Refused;
+use crate::consensus::applied_state::DiskStatus;
 use crate::consensus::message::{Body, Message, RaftMessage};
 
 impl Core {
-    /// Start a query if reads wait for one, and it can be answered as far as this member knows.
+    /// Starts a query if one is due.
     pub(super) fn query_commit(&mut self, now: Duration) {
-        let (leads, term) = (self.leads(), self.term());
-        let Some(leader) = self.leader() else {
-            return;
-        };
-        let can_query = match leads {
-            true => self.knows_commit(),
-            false => self.is_term_on_disk(),
-        };
-        if !can_query {
-            return;
-        }
-        if let Some(context) = self.reads.start_query(term, now) {
-            match leads {
-                true => self.raft.read_index(context.to_vec()),
-                false => self.send_raft(leader, RaftMessage::read_index(term, context)),
+        let term = self.term();
+        if self.query_due_at().is_some()
+            && let Some(leader) = self.leader()
+            && let Some(context) = self.reads.start_query(term, now)
+        {
+            if self.leads() {
+                self.raft.read_index(context.to_vec());
+            } else {
+                self.send_raft(leader, RaftMessage::read_index(term, context));
             }
+        }
+    }
+
+    /// Returns when the next query is due; `None` if none is needed, or it could not be answered.
+    pub(super) fn query_due_at(&self) -> Option<Duration> {
+        let due = self.reads.query_due_at(self.term())?;
+        let can_query = if self.leads() {
+            self.knows_commit()
+        } else {
+            self.leader().is_some() && self.is_term_on_disk()
+        };
+        can_query.then_some(due)
+    }
+
+    /// Refuses reads that timed out, and measures the round trip while entries are replicated.
+    pub(super) fn tick_reads(&mut self, now: Duration) {
+        let reason = match (self.leader(), self.raft_status.disk) {
+            (None, _) => Refused::NoLeader,
+            (Some(_), DiskStatus::Stalled) => Refused::DiskStalled,
+            (Some(_), DiskStatus::Working | DiskStatus::Full) => Refused::Unanswered,
+        };
+        self.reads.expire(now, reason);
+        if self
+            .pipeline
+            .is_active_since(now.saturating_sub(self.settings.heartbeat))
+        {
+            self.reads.probe();
         }
     }
 
@@ -49,10 +72,10 @@ impl Core {
     }
 
     /// Release the reads that waited for this answer, and pass it on to the followers whose queries shared it.
-    pub(super) fn confirm_query(&mut self, state: &ReadState) {
+    pub(super) fn confirm_query(&mut self, state: &ReadState, now: Duration) {
         let answered = self
             .reads
-            .confirm(&state.request_ctx, state.index, self.term());
+            .confirm(&state.request_ctx, state.index, self.term(), now);
         for (to, context) in answered {
             self.answer_query(to, state.index, context);
         }

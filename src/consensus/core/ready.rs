@@ -108,7 +108,7 @@ impl Core {
         }
         self.apply(committed, work, now);
         for state in reads {
-            self.confirm_query(&state);
+            self.confirm_query(&state, now);
         }
         if self.raft.store().take_newer_wanted() {
             self.snapshots.request();
@@ -231,6 +231,10 @@ impl Core {
                 && raft.kind == RaftKind::Heartbeat
             {
                 raft.clock = Some(reading);
+                if raft.context.is_empty() {
+                    // Followers echo it, so that the statistics can match responses while several heartbeats are in flight.
+                    raft.context = reading.as_nanos().to_be_bytes().to_vec().into();
+                }
             }
         }
     }

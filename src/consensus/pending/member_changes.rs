@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::{ClusterId, Liveness, Member, MemberId, QuorumLoss, Refusal};
 use crate::consensus::change::{Change, Plan, Step, plan};
+use crate::consensus::settings::scale_timeout;
 use crate::store::{Command, CommandId, Store};
 use crate::wal::Configuration;
 
@@ -113,7 +114,7 @@ impl Changes {
                 return Next::Wait;
             };
             if let Change::MayStop(id) = waiting.change
-                && self.is_other_stopping(id, configuration, now)
+                && self.is_other_stopping(id, configuration, liveness, now)
             {
                 let reason = "another member is being replaced".to_owned();
                 respond(waiting.answer, Err(Refusal::Unavailable(reason)));
@@ -166,12 +167,14 @@ impl Changes {
         &self,
         id: MemberId,
         configuration: &Configuration,
+        liveness: &Liveness,
         now: Duration,
     ) -> bool {
+        let election_timeout = liveness.silence_max / 2;
         self.stopping.is_some_and(|(other, since)| {
             other != id
                 && configuration.contains(other.get())
-                && now.saturating_sub(since) < STOPPING_MAX
+                && now.saturating_sub(since) < scale_timeout(STOPPING_MAX, election_timeout)
         })
     }
 

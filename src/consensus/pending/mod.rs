@@ -3,5 +3,6 @@
 pub(super) mod member_changes;
 pub(super) mod reads;
 pub(super) mod ready;
+pub(super) mod round_trip;
 pub(super) mod subscriptions;
 pub(super) mod writes;

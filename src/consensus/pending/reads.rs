@@ -1,45 +1,50 @@
 //! Linearizable reads, by Raft's ReadIndex.
 //!
-//! All waiting reads share one query to the leader, one query at a time. Each query has a new context: if a
-//! context were used twice, an answer to the first query could release a read that arrived after it and let
-//! that read see an old state.
+//! Reads that arrive together share one query to the leader, and several queries may be in flight. A response confirms the
+//! reads of its query and of all earlier ones, however late it is. Each query has a new context, so that no response can
+//! confirm a read that arrived after its query was sent.
 //!
 //! At the leader the queries of followers wait together with its own reads, and share its next query, for which it asks the
 //! followers whether it still leads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::oneshot;
 
+use super::round_trip::RoundTrip;
 use crate::cluster::MemberId;
 use crate::consensus::answer::Refused;
 use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::settings::Settings;
 
-/// How long a read waits before it is refused.
-const READ_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// How long a query may take before another is sent: the raft crate drops a query silently if there is no
-/// leader, or if nothing is committed in the leader's term yet.
-const QUERY_MAX: Duration = Duration::from_millis(100);
+/// Heartbeat intervals after which an unanswered query is followed by another: queries are dropped silently.
+const RETRY_HEARTBEATS: u32 = 2;
 
 /// The pending reads of one member.
 pub(crate) struct PendingReads {
     member: MemberId,
+    timeout: Duration,
+    retry_after: Duration,
     /// The number of the last query; part of its context.
     queries: u64,
     /// Reads that are not part of a query yet.
     waiting: Vec<PendingRead>,
     /// At the leader: the contexts of the queries of followers that are not part of a query yet.
     waiting_followers: Followers,
-    /// The query under way.
-    query: Option<ReadIndexQuery>,
+    /// The unanswered queries, oldest first; each is dropped after `timeout`.
+    in_flight: VecDeque<ReadIndexQuery>,
+    /// Whether to send a query even without reads, to measure the round trip.
+    needs_probe: bool,
+    round_trip: RoundTrip,
+    /// The latency of the last answered query.
+    latency: Duration,
     /// Reads whose commit index is confirmed and not applied here yet.
     confirmed: Vec<(u64, Vec<PendingRead>)>,
 }
 
-/// The contexts of queries, by the member that asks. A member has one query at a time: a new one replaces the one before.
+/// The context of the newest query of each follower; the response to it covers the earlier ones.
 type Followers = BTreeMap<MemberId, Bytes>;
 
 struct PendingRead {
@@ -56,14 +61,19 @@ struct ReadIndexQuery {
 }
 
 impl PendingReads {
-    /// No reads yet. `queries` makes the contexts differ from those before this member's last restart.
-    pub(crate) fn new(member: MemberId, queries: u64) -> Self {
+    /// Creates an empty set.
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            member,
-            queries,
+            member: settings.member,
+            timeout: settings.request_timeout(),
+            retry_after: settings.heartbeat * RETRY_HEARTBEATS,
+            queries: settings.first_id(),
             waiting: Vec::new(),
             waiting_followers: Followers::new(),
-            query: None,
+            in_flight: VecDeque::new(),
+            needs_probe: false,
+            round_trip: RoundTrip::default(),
+            latency: Duration::ZERO,
             confirmed: Vec::new(),
         }
     }
@@ -78,21 +88,36 @@ impl PendingReads {
         self.waiting_followers.insert(follower, context);
     }
 
-    /// Start a query if one is due. Returns its context.
-    pub(crate) fn start_query(&mut self, term: u64, now: Duration) -> Option<Bytes> {
-        if let Some(query) = &self.query {
-            let is_lost = query.term != term || now.saturating_sub(query.at) >= QUERY_MAX;
-            if !is_lost {
+    /// Requests a query that measures the round trip.
+    pub(crate) fn probe(&mut self) {
+        self.needs_probe = true;
+    }
+
+    /// Returns the round trip to a quorum, as the queries measured it.
+    pub(crate) fn round_trip(&self) -> RoundTrip {
+        self.round_trip
+    }
+
+    /// Returns when the next query is due in `term`; `None` if none is needed.
+    pub(crate) fn query_due_at(&self, term: u64) -> Option<Duration> {
+        let delay =
+            if self.needs_probe || !self.waiting.is_empty() || !self.waiting_followers.is_empty() {
+                self.round_trip.hold(self.latency)
+            } else if self.in_flight.iter().any(|query| !query.reads.is_empty()) {
+                self.retry_after
+            } else {
                 return None;
-            }
-        }
-        // A follower whose query was lost asks again.
-        if let Some(query) = self.query.take() {
-            self.waiting.extend(query.reads);
-        }
-        if self.waiting.is_empty() && self.waiting_followers.is_empty() {
+            };
+        let last = self.in_flight.back().filter(|last| last.term == term);
+        Some(last.map_or(Duration::ZERO, |last| last.at + delay))
+    }
+
+    /// Starts a query if one is due, and returns its context.
+    pub(crate) fn start_query(&mut self, term: u64, now: Duration) -> Option<Bytes> {
+        if now < self.query_due_at(term)? {
             return None;
         }
+        self.needs_probe = false;
         self.queries += 1;
         let mut context = BytesMut::with_capacity(16);
         context.put_u64(self.member.get());
@@ -100,7 +125,7 @@ impl PendingReads {
         let context = context.freeze();
         let reads = std::mem::take(&mut self.waiting);
         let followers = std::mem::take(&mut self.waiting_followers);
-        self.query = Some(ReadIndexQuery {
+        self.in_flight.push_back(ReadIndexQuery {
             context: context.clone(),
             term,
             at: now,
@@ -110,16 +135,26 @@ impl PendingReads {
         Some(context)
     }
 
-    /// The leader confirmed the query with this context: `index` was committed when it was sent. Answers to
-    /// an earlier query, or in another term, are ignored. Returns the queries of followers that it answers as well.
-    pub(crate) fn confirm(&mut self, context: &[u8], index: u64, term: u64) -> Followers {
-        let is_answered =
-            |query: &mut ReadIndexQuery| query.context == context && query.term == term;
-        let Some(query) = self.query.take_if(is_answered) else {
-            return Followers::new();
-        };
-        self.confirmed.push((index, query.reads));
-        query.followers
+    /// Handles the response to a query of this term: `index` covers all that was committed when the query was sent. Returns the
+    /// queries of followers that it answers as well.
+    pub(crate) fn confirm(
+        &mut self,
+        context: &[u8],
+        index: u64,
+        term: u64,
+        now: Duration,
+    ) -> Followers {
+        let is_answered = |query: &ReadIndexQuery| query.context == context && query.term == term;
+        let mut followers = Followers::new();
+        if let Some(position) = self.in_flight.iter().position(is_answered) {
+            self.latency = now.saturating_sub(self.in_flight[position].at);
+            self.round_trip.record(self.latency, now);
+            for query in self.in_flight.drain(..=position) {
+                self.confirmed.push((index, query.reads));
+                followers.extend(query.followers);
+            }
+        }
+        followers
     }
 
     /// The log is applied up to `index`: release the reads that waited for it.
@@ -135,31 +170,35 @@ impl PendingReads {
         });
     }
 
-    /// Refuse the reads that waited for [`READ_WAIT_MAX`].
-    pub(crate) fn expire(&mut self, now: Duration) {
-        let is_late = |read: &mut PendingRead| now.saturating_sub(read.since) >= READ_WAIT_MAX;
-        let query = self.query.as_mut().map(|query| &mut query.reads);
+    /// Refuses the reads that timed out.
+    pub(crate) fn expire(&mut self, now: Duration, reason: Refused) {
+        let is_late = |since| now.saturating_sub(since) >= self.timeout;
+        let in_flight = self.in_flight.iter_mut().map(|query| &mut query.reads);
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
-        for reads in query
-            .into_iter()
-            .chain(confirmed)
-            .chain([&mut self.waiting])
-        {
-            for read in reads.extract_if(.., is_late) {
-                let _ = read.answer.send(Err(Refused::NoLeader));
+        for reads in in_flight.chain(confirmed).chain([&mut self.waiting]) {
+            for read in reads.extract_if(.., |read| is_late(read.since)) {
+                let _ = read.answer.send(Err(reason));
             }
         }
+        self.in_flight.retain(|query| !is_late(query.at));
+        self.confirmed.retain(|(_, reads)| !reads.is_empty());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::ClusterId;
 
     const MS: Duration = Duration::from_millis(1);
 
     fn reads() -> PendingReads {
-        PendingReads::new(MemberId::new(7).expect("not zero"), 1 << 40)
+        let settings = Settings::new(
+            ClusterId::new(1).expect("not zero"),
+            MemberId::new(7).expect("not zero"),
+            1,
+        );
+        PendingReads::new(&settings.with_timing(200 * MS, 2_000 * MS))
     }
 
     #[test]
@@ -170,8 +209,8 @@ mod tests {
         reads.add(one, MS);
         reads.add(two, MS);
         let context = reads.start_query(3, MS).expect("two are waiting");
-        assert_eq!(reads.start_query(3, 2 * MS), None, "one query at a time");
-        reads.confirm(&context, 10, 3);
+        assert_eq!(reads.start_query(3, 2 * MS), None, "no read waits");
+        reads.confirm(&context, 10, 3, MS);
         reads.release(9);
         assert!(first.try_recv().is_err());
         reads.release(10);
@@ -188,46 +227,43 @@ mod tests {
         reads.add_query(two, Bytes::from("b"));
         reads.add_query(three, Bytes::from("c"));
         reads.add_query(three, Bytes::from("d"));
-        assert_eq!(reads.start_query(3, MS), None, "one query at a time");
-        let answered = reads.confirm(&first, 10, 3);
+        let answered = reads.confirm(&first, 10, 3, MS);
         assert_eq!(answered, Followers::from([(two, Bytes::from("a"))]));
         let second = reads.start_query(3, MS).expect("followers ask");
-        assert!(reads.confirm(&first, 11, 3).is_empty());
-        let answered = reads.confirm(&second, 11, 3);
+        assert!(reads.confirm(&first, 11, 3, MS).is_empty());
+        let answered = reads.confirm(&second, 11, 3, MS);
         let latest = [(two, Bytes::from("b")), (three, Bytes::from("d"))];
         assert_eq!(answered, Followers::from(latest));
     }
 
-    #[test]
-    fn a_late_answer_to_an_earlier_query_is_ignored() {
-        let mut reads = reads();
-        let (one, mut answer) = oneshot::channel();
-        reads.add(one, MS);
-        let old = reads.start_query(3, MS).expect("one is waiting");
-        let new = reads
-            .start_query(3, MS + QUERY_MAX)
-            .expect("a second query");
-        assert_ne!(old, new);
-        reads.confirm(&old, 1, 3);
-        reads.release(100);
-        assert!(answer.try_recv().is_err());
-        reads.confirm(&new, 1, 4);
-        reads.release(100);
-        assert!(answer.try_recv().is_err(), "an answer of another term");
-        reads.confirm(&new, 1, 3);
-        reads.release(100);
-        assert_eq!(answer.try_recv(), Ok(Ok(())));
+    /// Adds a read and starts its query in term 3.
+    fn query(reads: &mut PendingReads) -> (Bytes, oneshot::Receiver<Result<(), Refused>>) {
+        let (sender, receiver) = oneshot::channel();
+        reads.add(sender, MS);
+        (reads.start_query(3, MS).expect("a read waits"), receiver)
     }
 
     #[test]
-    fn refuses_after_the_timeout() {
+    fn a_late_response_confirms_earlier_reads_and_no_later_one() {
         let mut reads = reads();
-        let (one, mut answer) = oneshot::channel();
-        reads.add(one, MS);
-        reads.start_query(1, MS);
-        reads.expire(READ_WAIT_MAX);
-        assert!(answer.try_recv().is_err());
-        reads.expire(READ_WAIT_MAX + MS);
-        assert_eq!(answer.try_recv(), Ok(Err(Refused::NoLeader)));
+        let mut queries = [(); 3].map(|()| query(&mut reads));
+        assert!(reads.start_query(3, 501 * MS).is_some(), "a retry");
+        for (term, expected) in [(4, [false; 3]), (3, [true, true, false])] {
+            reads.confirm(&queries[1].0, 1, term, 900 * MS);
+            reads.release(1);
+            let released = queries.each_mut().map(|(_, read)| read.try_recv().is_ok());
+            assert_eq!(released, expected);
+        }
+    }
+
+    #[test]
+    fn refuses_after_five_election_timeouts() {
+        let mut reads = reads();
+        let (_, mut read) = query(&mut reads);
+        reads.expire(10_000 * MS, Refused::NoLeader);
+        assert!(read.try_recv().is_err());
+        reads.expire(10_001 * MS, Refused::NoLeader);
+        assert_eq!(read.try_recv(), Ok(Err(Refused::NoLeader)));
+        assert!(reads.in_flight.is_empty());
     }
 }

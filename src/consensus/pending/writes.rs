@@ -13,17 +13,18 @@ use crate::cluster::MemberId;
 use crate::consensus::answer::{Refused, Written};
 use crate::consensus::applied_state::DiskStatus;
 use crate::consensus::message::Forwarded;
+use crate::consensus::settings::Settings;
 use crate::store::CommandId;
 
-/// How long a write is pending before it is refused.
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// How long a follower waits for a forwarded write before it sends it again.
+/// Minimum time after which a follower forwards a write again. With slow heartbeats it is ten intervals, up to the election
+/// timeout.
 const FORWARD_RETRY: Duration = Duration::from_secs(1);
 
 /// The pending writes of one member.
 pub(crate) struct PendingWrites {
     member: MemberId,
+    timeout: Duration,
+    retry_after: Duration,
     /// The sequence number of the next command.
     next: u64,
     /// By sequence number.
@@ -44,10 +45,15 @@ struct PendingWrite {
 }
 
 impl PendingWrites {
-    /// No writes yet. `next` makes the ids differ from those this member gave before its last restart.
-    pub(crate) fn new(member: MemberId, next: u64) -> Self {
+    /// Creates an empty set.
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let next = settings.first_id();
         Self {
-            member,
+            member: settings.member,
+            timeout: settings.request_timeout(),
+            retry_after: FORWARD_RETRY
+                .max(settings.heartbeat * 10)
+                .min(settings.request_timeout() / 5),
             next,
             pending: BTreeMap::new(),
             first_new: next,
@@ -100,7 +106,7 @@ impl PendingWrites {
         let is_due = |write: &PendingWrite| match write.sent {
             None => true,
             Some((then, _)) if then != term => true,
-            Some((_, at)) => !leads && now.saturating_sub(at) >= FORWARD_RETRY,
+            Some((_, at)) => !leads && now.saturating_sub(at) >= self.retry_after,
         };
         let writes = self.pending.iter_mut().filter(|(_, write)| is_due(write));
         writes
@@ -130,11 +136,11 @@ impl PendingWrites {
         self.pending.remove(&id.sequence).map(|write| write.answer)
     }
 
-    /// Refuse the writes that are pending for [`WRITE_WAIT_MAX`]. Returns their number.
+    /// Refuse the writes that timed out. Returns their number.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_late =
-            |_: &u64, write: &mut PendingWrite| now.saturating_sub(write.since) >= WRITE_WAIT_MAX;
+            |_: &u64, write: &mut PendingWrite| now.saturating_sub(write.since) >= self.timeout;
         for (_, write) in self.pending.extract_if(.., is_late) {
             let may_be_applied = write.sent.is_some() || write.sent_before;
             let refused = match disk {
@@ -173,12 +179,18 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
+    use crate::cluster::ClusterId;
 
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
     fn a_write_that_was_ever_sent_may_be_applied() {
-        let mut writes = PendingWrites::new(MemberId::new(7).expect("not zero"), 1 << 40);
+        let settings = Settings::new(
+            ClusterId::new(1).expect("not zero"),
+            MemberId::new(7).expect("not zero"),
+            1,
+        );
+        let mut writes = PendingWrites::new(&settings);
         let permits = Arc::new(Semaphore::new(2));
         let permit = || permits.clone().try_acquire_owned().expect("one is left");
         let (first, mut first_answer) = oneshot::channel();
@@ -190,7 +202,10 @@ mod tests {
         let retries = writes.take_retries(2, true, 2 * MS);
         assert_eq!((new.len(), retries.len()), (1, 2));
         writes.mark_unsent(retries.into_iter().map(|forwarded| forwarded.id));
-        assert_eq!(writes.expire(WRITE_WAIT_MAX + MS, DiskStatus::Working), 2);
+        assert_eq!(
+            writes.expire(settings.request_timeout() + MS, DiskStatus::Working),
+            2
+        );
         let refused = |answer: Result<_, _>| answer.map(|answer: Result<Written, _>| answer.err());
         assert_eq!(
             refused(first_answer.try_recv()),

@@ -1,0 +1,157 @@
+//! The leader's replication pipeline: when the next batch of entries is proposed, and how many may be in flight.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::consensus::pending::round_trip::{HOLD_MAX, RoundTrip};
+use crate::consensus::settings::APPENDS_IN_FLIGHT_MIN;
+
+/// Maximum number of unacknowledged appends to a follower that keeps up.
+const WINDOW_APPENDS: usize = 512;
+
+/// Maximum size of those appends, in bytes. The raft crate limits only their number.
+const WINDOW_BYTES: usize = 4 << 20;
+
+/// Batch size from which a saturated leader lingers: the clients of that batch are about to write again, so the next batch
+/// waits for as many entries.
+const LINGER_ENTRIES: usize = 8;
+
+/// Time from one batch to the end of lingering, in commit latencies.
+const LINGER_FACTOR: u32 = 3;
+
+/// Bounds of that time.
+const LINGER_MIN: Duration = Duration::from_millis(2);
+const LINGER_MAX: Duration = Duration::from_millis(15);
+
+/// The recent batches of this leader.
+#[derive(Default)]
+pub(super) struct Pipeline {
+    /// The newest batch, and those before it that fit in the window; oldest first.
+    batches: VecDeque<Batch>,
+    bytes: usize,
+    committed: u64,
+    /// Time from proposal to commit of the last committed batch.
+    latency: Duration,
+}
+
+/// Entries that were proposed together.
+pub(super) struct Batch {
+    pub(super) last_index: u64,
+    pub(super) entries: usize,
+    pub(super) bytes: usize,
+    pub(super) proposed_at: Duration,
+}
+
+impl Pipeline {
+    /// Records a proposed batch.
+    pub(super) fn push(&mut self, batch: Batch) {
+        self.bytes += batch.bytes;
+        while (self.bytes > WINDOW_BYTES || self.batches.len() >= WINDOW_APPENDS)
+            && let Some(oldest) = self.batches.pop_front()
+        {
+            self.bytes -= oldest.bytes;
+        }
+        self.batches.push_back(batch);
+    }
+
+    /// Records the commit index.
+    pub(super) fn record_commit(&mut self, committed: u64, now: Duration) {
+        let before = std::mem::replace(&mut self.committed, committed);
+        if committed > before
+            && let Some(batch) = self
+                .batches
+                .iter()
+                .rfind(|batch| batch.last_index <= committed)
+            && batch.last_index > before
+        {
+            self.latency = now.saturating_sub(batch.proposed_at);
+        }
+    }
+
+    /// Returns whether a batch was proposed after `time`.
+    pub(super) fn is_active_since(&self, time: Duration) -> bool {
+        self.batches
+            .back()
+            .is_some_and(|batch| batch.proposed_at > time)
+    }
+
+    /// Returns until when `queued` entries wait for more. The leader's log is on disk up to `persisted`.
+    pub(super) fn holds_until(
+        &self,
+        queued: usize,
+        persisted: u64,
+        round_trip: RoundTrip,
+    ) -> Option<Duration> {
+        let last = self.batches.back()?;
+        let expects_more = last.entries >= LINGER_ENTRIES && queued < last.entries;
+        let hold = if last.last_index <= self.committed {
+            let linger = (self.latency * LINGER_FACTOR).clamp(LINGER_MIN, LINGER_MAX);
+            (expects_more && round_trip.is_saturated(self.latency)).then_some(linger)?
+        } else if last.last_index > persisted {
+            HOLD_MAX
+        } else {
+            round_trip.hold(self.latency)
+        };
+        Some(last.proposed_at + hold)
+    }
+
+    /// Returns how many appends may be in flight to a follower that has the log up to `matched`. One that is far behind gets
+    /// appends of the maximum size, and many of those would overflow its send queue.
+    pub(super) fn window(&self, matched: u64) -> usize {
+        let follows = |oldest: &Batch| matched + oldest.entries as u64 >= oldest.last_index;
+        if self.bytes <= WINDOW_BYTES && self.batches.front().is_some_and(follows) {
+            WINDOW_APPENDS
+        } else {
+            APPENDS_IN_FLIGHT_MIN
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn batch(last_index: u64, bytes: usize) -> Batch {
+        Batch {
+            last_index,
+            entries: 30,
+            bytes,
+            proposed_at: Duration::ZERO,
+        }
+    }
+
+    fn round_trip(time: Duration) -> RoundTrip {
+        let mut round_trip = RoundTrip::default();
+        round_trip.record(time, MS);
+        round_trip
+    }
+
+    #[test]
+    fn entries_wait_for_a_busy_disk_or_cpu_and_not_for_the_network() {
+        let (near, far) = (round_trip(MS / 10), round_trip(3 * MS));
+        let mut pipeline = Pipeline::default();
+        pipeline.push(batch(30, 1));
+        pipeline.record_commit(30, 3 * MS);
+        assert_eq!(pipeline.holds_until(29, 30, near), Some(9 * MS));
+        assert_eq!(pipeline.holds_until(30, 30, near), None);
+        assert_eq!(pipeline.holds_until(29, 30, far), None);
+        pipeline.push(batch(60, 1));
+        assert_eq!(pipeline.holds_until(1, 30, far), Some(HOLD_MAX));
+        assert_eq!(pipeline.holds_until(1, 60, far), Some(Duration::ZERO));
+        assert_eq!(pipeline.holds_until(1, 60, near), Some(HOLD_MAX));
+    }
+
+    #[test]
+    fn the_window_is_bounded_in_bytes() {
+        let mut pipeline = Pipeline::default();
+        for last_index in [30, 60, 90] {
+            pipeline.push(batch(last_index, WINDOW_BYTES / 2));
+        }
+        assert_eq!(pipeline.window(30), WINDOW_APPENDS);
+        assert_eq!(pipeline.window(29), APPENDS_IN_FLIGHT_MIN);
+        pipeline.push(batch(120, WINDOW_BYTES + 1));
+        assert_eq!(pipeline.window(90), APPENDS_IN_FLIGHT_MIN);
+    }
+}

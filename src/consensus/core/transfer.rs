@@ -1,0 +1,43 @@
+//! Leadership transfer.
+
+use raft::{Progress, ProgressState};
+
+use super::Core;
+use crate::cluster::MemberId;
+
+impl Core {
+    /// Transfers leadership to the reachable voter whose log is most complete, if this member leads.
+    pub fn transfer_leadership(&mut self) {
+        self.transfer_leadership_beyond(0);
+    }
+
+    /// Transfers leadership to a voter that has an entry above `index`, unless that is 0.
+    pub(super) fn transfer_leadership_beyond(&mut self, index: u64) {
+        self.transfer_leadership_if(|_, progress| index == 0 || progress.matched > index);
+    }
+
+    /// Transfers leadership to a voter for which `is_suitable` holds. Returns whether a transfer is in progress.
+    pub(super) fn transfer_leadership_if(
+        &mut self,
+        is_suitable: impl Fn(u64, &Progress) -> bool,
+    ) -> bool {
+        if !self.leads() || self.raft.raft.lead_transferee.is_some() {
+            return self.leads();
+        }
+        let timeout = self.settings.election_timeout();
+        let voters = self.applier.configuration().voters.iter();
+        let ranked = voters.filter_map(|&id| {
+            let member = MemberId::new(id).filter(|id| *id != self.settings.member)?;
+            // Not `recent_active`, which the raft crate clears once per election timeout.
+            let heard = self.peer_activity.heard_within(member, timeout)?;
+            let progress = self.raft.raft.prs().get(id)?;
+            let is_replicating = progress.state == ProgressState::Replicate;
+            is_suitable(id, progress).then_some((is_replicating, progress.matched, heard, id))
+        });
+        let best = ranked.max();
+        if let Some((.., id)) = best {
+            self.raft.transfer_leader(id);
+        }
+        best.is_some()
+    }
+}

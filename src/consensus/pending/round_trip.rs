@@ -1,0 +1,72 @@
+//! Tells network delay from load.
+//!
+//! Batching saves work while disks or CPUs are busy, and only adds latency while a response is in transit. Read-index
+//! queries reach a quorum without touching a disk, so the fastest recent one measures the network alone.
+
+use std::time::Duration;
+
+/// Length of a sampling window. A sample counts for one to two windows.
+const WINDOW: Duration = Duration::from_millis(500);
+
+/// Latency, in round trips, from which disks or CPUs are the bottleneck.
+const SATURATED_ROUND_TRIPS: u32 = 4;
+
+/// Maximum time for which a batch waits for the one before it.
+pub(crate) const HOLD_MAX: Duration = Duration::from_millis(10);
+
+/// The minimum recent round-trip time to a quorum.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RoundTrip {
+    window_start: Duration,
+    current: Option<Duration>,
+    previous: Option<Duration>,
+}
+
+impl RoundTrip {
+    /// Records the latency of a read-index query.
+    pub(crate) fn record(&mut self, sample: Duration, now: Duration) {
+        let age = now.saturating_sub(self.window_start);
+        if age >= WINDOW {
+            self.previous = self.current.take().filter(|_| age < 2 * WINDOW);
+            self.window_start = now;
+        }
+        self.current = Some(self.current.map_or(sample, |least| least.min(sample)));
+    }
+
+    /// Returns whether the network accounts for only a small part of `latency`.
+    pub(crate) fn is_saturated(&self, latency: Duration) -> bool {
+        self.minimum()
+            .is_some_and(|least| latency > least * SATURATED_ROUND_TRIPS)
+    }
+
+    /// Returns how long an unacknowledged batch holds back the next one, given the `latency` of the last response.
+    pub(crate) fn hold(&self, latency: Duration) -> Duration {
+        if self.is_saturated(latency) {
+            return HOLD_MAX;
+        }
+        let processing = latency.saturating_sub(self.minimum().unwrap_or(latency));
+        (processing / 2).min(HOLD_MAX)
+    }
+
+    fn minimum(&self) -> Option<Duration> {
+        self.current.into_iter().chain(self.previous).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn load_holds_a_batch_back_and_distance_does_not() {
+        let mut round_trip = RoundTrip::default();
+        assert_eq!(round_trip.hold(50 * MS), Duration::ZERO);
+        round_trip.record(MS, MS);
+        round_trip.record(50 * MS, WINDOW);
+        assert_eq!(round_trip.hold(50 * MS), HOLD_MAX);
+        round_trip.record(50 * MS, 2 * WINDOW);
+        assert_eq!(round_trip.hold(50 * MS), Duration::ZERO);
+    }
+}

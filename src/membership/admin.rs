@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep};
 use super::client::ask_leader;
 use super::requests::AdminRequest;
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, Settings};
-use crate::consensus::{Change, Handle, Role};
+use crate::consensus::{Change, Handle, Refused, Role};
 use crate::transport::Local;
+use crate::transport::timeouts::scaled;
 
 /// How long a request waits for a leader that can carry it out; a leader that is to be removed first transfers
 /// leadership.
@@ -138,7 +139,7 @@ impl Administration {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let end = Instant::now() + LEADER_TIMEOUT;
+        let end = Instant::now() + scaled(LEADER_TIMEOUT);
         loop {
             // Boxed: a link takes kilobytes, for which the future of each HTTP request would have room.
             match Box::pin(attempt()).await {
@@ -178,12 +179,17 @@ impl Administration {
 
     /// Wait until everything committed before now is applied here.
     pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
-        let no_leader = |_| Refusal::Unavailable(Refusal::NotLeader { leader: None }.to_string());
-        self.handle.barrier().await.map_err(no_leader)
+        self.handle.barrier().await.map_err(|refused| {
+            Refusal::Unavailable(if refused == Refused::NoLeader {
+                Refusal::NotLeader { leader: None }.to_string()
+            } else {
+                "this member did not catch up with the leader in time".to_owned()
+            })
+        })
     }
 
     /// Wait until a change is applied here. A member that removed itself does not wait any longer.
     async fn wait_until_applied(&self) {
-        let _ = tokio::time::timeout(LEADER_TIMEOUT, self.handle.barrier()).await;
+        let _ = tokio::time::timeout(scaled(LEADER_TIMEOUT), self.handle.barrier()).await;
     }
 }

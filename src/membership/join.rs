@@ -17,6 +17,7 @@ use crate::cluster::{
 };
 use crate::consensus::{Change, Handle, Role};
 use crate::net::staggered_race;
+use crate::transport::timeouts::scaled;
 use crate::transport::{KnownMembers, Local};
 
 /// The time between two attempts to record this member's addresses.
@@ -120,7 +121,7 @@ impl Membership {
             };
             // The member of that name may have died a moment ago, and the leader not know yet.
             let may_be_over = matches!(refusal, Refusal::NameTaken { .. });
-            if !may_be_over || started.elapsed() >= NAMESAKE_TIMEOUT {
+            if !may_be_over || started.elapsed() >= scaled(NAMESAKE_TIMEOUT) {
                 return Err(refusal);
             }
             sleep(NAMESAKE_INTERVAL).await;

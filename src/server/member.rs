@@ -36,11 +36,14 @@ use crate::wal::{
     DataDir, EntryKind, Note, RealDisk, Snapshot, StorageError, random_number, write_snapshot,
 };
 
-/// The time between two checks whether the entries that clients need are applied.
+/// Polling interval for the applied state.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The time for the last messages to be sent after everything else has stopped.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
+
+/// Maximum wait for a leadership transfer; below `TimeoutStopSec` of the unit.
+const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A running member.
 pub(super) struct Member {
@@ -220,9 +223,30 @@ impl Member {
         }
     }
 
-    /// Transfer leadership, if this member has it, before it stops.
-    pub(super) fn transfer_leadership(&self) {
-        self.running.transfer_leadership();
+    /// Transfers leadership, if this member has it, and waits until another member leads: the successor needs the last entries
+    /// and the vote of this one. Gives up after two attempts of one election timeout each.
+    pub(super) async fn transfer_leadership(&self, election_timeout: Duration) {
+        let me = self.identity.id;
+        let leader = || self.handle.applied().raft_status.leader;
+        if leader() != Some(me) {
+            return;
+        }
+        let transfer = async {
+            while leader().is_none_or(|leader| leader == me) && self.has_linked_voter() {
+                self.running.transfer_leadership();
+                tokio::time::sleep(APPLIED_INTERVAL).await;
+            }
+        };
+        let limit = (2 * election_timeout).min(TRANSFER_WAIT_MAX);
+        if tokio::time::timeout(limit, transfer).await.is_err() {
+            warn!("leadership transfer timed out: the other members will hold an election");
+        }
+    }
+
+    fn has_linked_voter(&self) -> bool {
+        let voters = self.handle.applied().configuration.voters.clone();
+        let mut voters = voters.into_iter().filter_map(MemberId::new);
+        voters.any(|id| self.listener.is_linked(id))
     }
 
     /// Ask its watches, requests and idle connections to end.

@@ -39,6 +39,7 @@ use crate::http::{
 };
 use crate::limits;
 use crate::net::RuntimeThread;
+use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;
 use member::{Member, MemberEvent};
 pub(crate) use ports::Port;
@@ -92,6 +93,7 @@ impl Server {
     ///
     /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start`].
     pub async fn bind(config: Config, sockets: Sockets) -> Result<Self, Failure> {
+        timeouts::configure(config.election_timeout);
         let tls = Tls::open(&config)?;
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
@@ -203,7 +205,9 @@ impl Server {
             Role::None => None,
         };
         if let Some(member) = &member {
-            member.transfer_leadership();
+            member
+                .transfer_leadership(self.config.election_timeout)
+                .await;
             member.end_requests();
         }
         if let Some(monitoring) = self.monitoring {

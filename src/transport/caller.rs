@@ -12,6 +12,7 @@ use super::hello::{HELLO_BYTES_MAX, Hello, Side};
 use super::kind::Kind;
 use super::refusal::Refusal;
 use super::stream::{Ended, FrameStream};
+use super::timeouts::scaled;
 use super::wire::Malformed;
 use super::{Local, Purpose, version};
 use crate::net::links::{self, Binding, Incoming, LinkStream, LinkTls};
@@ -73,8 +74,8 @@ impl Caller {
     ) -> Result<Self, NoCaller> {
         let stream = tls.accept(incoming).await.map_err(NoCaller::Handshake)?;
         let binding = links::binding(&stream).map_err(NoCaller::Handshake)?;
-        let mut stream = FrameStream::new(stream, HELLO_TIMEOUT, HELLO_BYTES_MAX);
-        let first = stream.next(HELLO_TIMEOUT).await?;
+        let mut stream = FrameStream::new(stream, scaled(HELLO_TIMEOUT), HELLO_BYTES_MAX);
+        let first = stream.next(scaled(HELLO_TIMEOUT)).await?;
         let hello = if first.kind == Kind::Hello {
             Hello::read(&first.body, (Side::Caller, &binding))
         } else {

@@ -9,10 +9,11 @@ use tokio::time::{Instant, timeout};
 
 use super::frame::{self, FRAME_BYTES_MAX, TooLarge};
 use super::hello::{HELLO_BYTES_MAX, Hello, Side};
-use super::http::{ANSWER_BYTES_MAX, CONNECT_OPTIONS, Failure};
+use super::http::{ANSWER_BYTES_MAX, Failure, connect_options};
 use super::kind::Kind;
 use super::refusal::{self, RefusalCode};
 use super::stream::{Ended, FrameStream};
+use super::timeouts::scaled;
 use super::{Identity, Local, Purpose};
 use crate::cluster::{Address, MemberId, PublicKey};
 use crate::net::connect_tcp;
@@ -112,9 +113,12 @@ pub async fn dial(
     address: &Address,
     purpose: Purpose,
 ) -> Result<Link, DialError> {
-    timeout(DIAL_TIMEOUT, open(local, expected, address, purpose))
-        .await
-        .unwrap_or_else(|_| Err(super::timed_out("waiting for the answer").into()))
+    timeout(
+        scaled(DIAL_TIMEOUT),
+        open(local, expected, address, purpose),
+    )
+    .await
+    .unwrap_or_else(|_| Err(super::timed_out("waiting for the answer").into()))
 }
 
 async fn open(
@@ -123,20 +127,20 @@ async fn open(
     address: &Address,
     purpose: Purpose,
 ) -> Result<Link, DialError> {
-    let stream = connect_tcp(address, CONNECT_OPTIONS)
+    let stream = connect_tcp(address, connect_options())
         .await
         .map_err(|error| Failure::Unreachable(error.into()))?;
     let stream = local.tls.connect(&address.host, stream).await;
     let stream = stream.map_err(describe_handshake)?;
     let binding = links::binding(&stream)?;
-    let mut stream = FrameStream::new(stream, WRITE_MAX, HELLO_BYTES_MAX);
+    let mut stream = FrameStream::new(stream, scaled(WRITE_MAX), HELLO_BYTES_MAX);
     let to = expected.map(|(id, _)| id);
     let put = |out: &mut BytesMut| {
         Hello::put(local, purpose, to, (Side::Caller, &binding), out);
     };
     frame::put(Kind::Hello, stream.batch(), put).map_err(too_large)?;
     stream.flush().await?;
-    let answer = stream.next(DIAL_TIMEOUT).await?;
+    let answer = stream.next(scaled(DIAL_TIMEOUT)).await?;
     if answer.kind == Kind::Refused {
         return Err(read_unsigned_refusal(answer.body)?);
     }
@@ -147,7 +151,7 @@ async fn open(
         .map_err(|refusal| Failure::Answer(refusal.to_string()))?;
     let listener = listener.identity;
     let is_expected = expected.is_none_or(|expected| expected == (listener.id, listener.key));
-    let verdict = stream.next(DIAL_TIMEOUT).await?;
+    let verdict = stream.next(scaled(DIAL_TIMEOUT)).await?;
     if verdict.kind == Kind::Refused {
         let (code, text) = read_refusal(verdict.body)?;
         let is_own_cluster = listener.cluster.is_some() && listener.cluster == local.cluster;
@@ -212,14 +216,14 @@ fn too_large(TooLarge(bytes): TooLarge) -> Failure {
 }
 
 impl Link {
-    /// Send a request and wait for its answer.
+    /// Send a request and wait for its answer. The time limit grows with an election timeout above one second.
     ///
     /// # Errors
     ///
     /// - [`Failure::Unreachable`]: the link was lost, or the timeout passed.
     /// - [`Failure::Answer`]: the answer is not one.
     pub async fn ask(mut self, request: &[u8], time_limit: Duration) -> Result<Bytes, Failure> {
-        let end = Instant::now() + time_limit;
+        let end = Instant::now() + scaled(time_limit);
         self.stream.send(Kind::Request, request).await?;
         let left = end.saturating_duration_since(Instant::now());
         let answer = self.stream.next(left).await?;

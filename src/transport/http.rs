@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::timeouts::scaled;
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, connect};
@@ -24,10 +25,12 @@ pub const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The timeout for connecting, including the lookup of the host name.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) const CONNECT_OPTIONS: ConnectOptions = ConnectOptions {
-    timeout: CONNECT_TIMEOUT,
-    keepalive: None,
-};
+pub(super) fn connect_options() -> ConnectOptions {
+    ConnectOptions {
+        timeout: scaled(CONNECT_TIMEOUT),
+        keepalive: None,
+    }
+}
 
 /// Why a request has no valid answer.
 #[derive(Debug)]
@@ -60,7 +63,8 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Send one request on a new connection and read the answer, with a timeout for both together.
+/// Send one request on a new connection and read the answer, with a timeout for both together. The timeout grows
+/// with an election timeout above one second.
 ///
 /// The `Host` header is set from `to`, which also determines whether TLS is used; the request's URI is a path.
 ///
@@ -86,11 +90,13 @@ pub async fn request(
             body,
         })
     };
-    timeout(time_limit, exchange).await.unwrap_or_else(|_| {
-        Err(Failure::Unreachable(super::timed_out(
-            "waiting for the answer",
-        )))
-    })
+    timeout(scaled(time_limit), exchange)
+        .await
+        .unwrap_or_else(|_| {
+            Err(Failure::Unreachable(super::timed_out(
+                "waiting for the answer",
+            )))
+        })
 }
 
 /// Send one request on a new connection. The caller reads the body of the answer.
@@ -99,7 +105,7 @@ async fn open(
     to: &Address,
     mut request: Request<Full<Bytes>>,
 ) -> Result<Response<Incoming>, Failure> {
-    let stream = connect(to, tls, CONNECT_OPTIONS)
+    let stream = connect(to, tls, connect_options())
         .await
         .map_err(|error| Failure::Unreachable(error.into()))?;
     let host = to.to_string().parse();

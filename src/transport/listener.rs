@@ -20,6 +20,7 @@ use super::message;
 use super::refusal::{Refusal, TwoProcesses};
 use super::snapshot;
 use super::stream::Ended;
+use super::timeouts::scaled;
 use super::unproved::Ticket;
 use super::wire::Malformed;
 use super::{Handlers, Identity, Local, Purpose, Received, Report, Request, Stats};
@@ -285,9 +286,9 @@ impl Listener {
         let from = caller.hello.identity.id;
         let mut stream = caller.stream;
         stream.set_frame_bytes_max(FRAME_BYTES_MAX);
-        stream.set_write_max(IDLE_MAX);
+        stream.set_write_max(scaled(IDLE_MAX));
         loop {
-            let frame = stream.next(IDLE_MAX).await?;
+            let frame = stream.next(scaled(IDLE_MAX)).await?;
             if let Some(link) = self
                 .peers()
                 .get_mut(&from)
@@ -357,7 +358,7 @@ impl Listener {
         let mut stream = caller.stream;
         stream.set_frame_bytes_max(REQUEST_BYTES_MAX);
         // A request that arrives byte by byte has no more time than another one.
-        let receiving = timeout(HELLO_TIMEOUT, stream.next(HELLO_TIMEOUT));
+        let receiving = timeout(scaled(HELLO_TIMEOUT), stream.next(scaled(HELLO_TIMEOUT)));
         let frame = tokio::select! {
             frame = receiving => {
                 frame.map_err(|_| super::timed_out("receiving the request"))??

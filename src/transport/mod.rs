@@ -20,6 +20,7 @@ pub mod codec;
 pub mod http;
 pub mod snapshot_files;
 pub mod stats;
+pub(crate) mod timeouts;
 
 mod active_link;
 mod caller;

@@ -14,6 +14,7 @@ use super::frame::{self, FrameError, TooLarge};
 use super::kind::Kind;
 use super::queue::Queue;
 use super::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
+use super::timeouts::scaled;
 use super::wire::Malformed;
 use super::{Inbox, Local, Purpose, Report, Stats, stats};
 use crate::cluster::{Address, MemberId, PublicKey};
@@ -148,7 +149,7 @@ impl Peer {
         match dial(&self.local, expected, &target.address, Purpose::Messages).await {
             Ok(link) => {
                 let mut stream = link.stream;
-                stream.set_write_max(WRITE_MAX);
+                stream.set_write_max(scaled(WRITE_MAX));
                 self.talk(stream, &target).await
             }
             Err(DialError::Removed) => End::Removed,
@@ -187,7 +188,7 @@ impl Peer {
             let first = tokio::select! {
                 biased;
                 () = &mut ping => None,
-                frame = stream.next(PONG_WAIT * 2) => {
+                frame = stream.next(scaled(PONG_WAIT) * 2) => {
                     unanswered = None;
                     // A peer that accepts connections and closes them at once is not logged each time.
                     if !announced && started.elapsed() >= STEADY_AFTER {
@@ -209,7 +210,7 @@ impl Peer {
             };
             let now = Instant::now();
             if now + PING_EARLY >= ping.deadline() {
-                if now >= *unanswered.get_or_insert(now) + PONG_WAIT {
+                if now >= *unanswered.get_or_insert(now) + scaled(PONG_WAIT) {
                     return End::Lost("ping timed out".to_owned());
                 }
                 // A frame without a body is never too large.

@@ -14,6 +14,7 @@ use super::caller::{Caller, HELLO_TIMEOUT, NoCaller};
 use super::hello::Hello;
 use super::listener::Listener;
 use super::refusal::Refusal;
+use super::timeouts::scaled;
 use super::unproved::Ticket;
 use super::{Local, Purpose};
 use crate::cluster::{Address, ClusterId, Member, peer_address};
@@ -151,7 +152,10 @@ impl PeerPort {
         let port = self.clone();
         tokio::spawn(async move {
             let [source, _] = ends;
-            let read = timeout(HELLO_TIMEOUT, Caller::read(&port.tls, incoming, ends));
+            let read = timeout(
+                scaled(HELLO_TIMEOUT),
+                Caller::read(&port.tls, incoming, ends),
+            );
             let caller = tokio::select! {
                 caller = read => caller,
                 () = ticket.closed() => return,

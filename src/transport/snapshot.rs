@@ -21,6 +21,7 @@ use super::kind::Kind;
 use super::message::{put_snapshot, read_snapshot};
 use super::peer::Target;
 use super::stream::{Ended, FrameStream};
+use super::timeouts::scaled;
 use super::wire::{Cursor, Malformed};
 use super::{Handlers, Identity, IsLeader, Local, Purpose};
 use crate::cluster::MemberId;
@@ -188,7 +189,7 @@ async fn send(
         .await
         .map_err(SendError::Dial)?;
     let mut stream = link.stream;
-    stream.set_write_max(IDLE_MAX);
+    stream.set_write_max(scaled(IDLE_MAX));
     frame::put(Kind::Snapshot, stream.batch(), |out| {
         put_snapshot(length, raft, out);
     })
@@ -201,7 +202,7 @@ async fn send(
         sent += chunk.len() as u64;
         // The receiver may have sent a reason before it closed the connection.
         if let Err(ended) = stream.send(Kind::Chunk, &chunk).await {
-            let reason = read_answer(&mut stream, REASON_WAIT).await.err();
+            let reason = read_answer(&mut stream, scaled(REASON_WAIT)).await.err();
             return Err(reason.unwrap_or(SendError::Ended(ended)));
         }
     }
@@ -272,7 +273,7 @@ pub(super) async fn receive<Io>(
 where
     Io: AsyncRead + AsyncWrite + Unpin,
 {
-    let frame = stream.next(IDLE_MAX).await?;
+    let frame = stream.next(scaled(IDLE_MAX)).await?;
     if frame.kind != Kind::Snapshot {
         return Err(protocol_error("a frame before the start of the snapshot"));
     }
@@ -334,7 +335,7 @@ where
 async fn is_from_leader(is_leader: &IsLeader, from: MemberId, term: u64) -> bool {
     let started = Instant::now();
     while !is_leader(from, term) {
-        if started.elapsed() >= LEADER_WAIT {
+        if started.elapsed() >= scaled(LEADER_WAIT) {
             return false;
         }
         sleep(LEADER_INTERVAL).await;
@@ -354,7 +355,7 @@ where
 {
     let mut missing = length;
     while missing > 0 {
-        let frame = stream.next(IDLE_MAX).await?;
+        let frame = stream.next(scaled(IDLE_MAX)).await?;
         let bytes = frame.body.len() as u64;
         if frame.kind != Kind::Chunk || bytes == 0 {
             return Err(protocol_error("another frame within a snapshot"));

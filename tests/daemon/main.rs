@@ -46,6 +46,7 @@ mod peer_pages;
 mod quota;
 mod recovery;
 mod resize;
+mod slow_links;
 mod snapshot;
 mod standby;
 mod static_lists;

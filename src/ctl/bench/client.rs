@@ -28,11 +28,19 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(20);
 /// The number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
 
-/// What all clients share.
+/// TLS and credentials of the clients.
+#[derive(Clone, Default)]
+pub(super) struct Security {
+    /// TLS for members whose URL is `https`.
+    pub(super) tls: Connector,
+    /// The name and the password of a user.
+    pub(super) credentials: Option<(String, String)>,
+}
+
+/// State shared by all clients.
 pub(super) struct Shared {
     pub(super) plan: Plan,
-    /// TLS for members whose URL is `https`.
-    tls: Connector,
+    security: Security,
     /// The start of the run.
     pub(super) start: Instant,
     /// The number of the next request.
@@ -60,10 +68,10 @@ pub(super) struct Worker {
 }
 
 impl Shared {
-    pub(super) fn new(plan: &Plan, tls: &Connector) -> Arc<Self> {
+    pub(super) fn new(plan: &Plan, security: &Security) -> Arc<Self> {
         Arc::new(Self {
             plan: plan.clone(),
-            tls: tls.clone(),
+            security: security.clone(),
             start: Instant::now(),
             next: AtomicU64::new(0),
             done: AtomicU64::new(0),
@@ -113,7 +121,7 @@ impl Worker {
     pub(super) fn new(shared: &Arc<Shared>, outcome: &Rc<RefCell<Outcome>>, number: usize) -> Self {
         Self {
             shared: Arc::clone(shared),
-            requests: Requests::new(&shared.plan, number),
+            requests: Requests::new(&shared.plan, shared.security.credentials.as_ref(), number),
             outcome: Rc::clone(outcome),
             timeout: None,
             member: number,
@@ -191,14 +199,18 @@ impl Worker {
                 .as_ref()
                 .is_some_and(|connection| connection.alive)
             {
-                self.connection =
-                    match Box::pin(Connection::open(self.member(), &self.shared.tls)).await {
-                        Ok(connection) => Some(connection),
-                        Err(error) => {
-                            self.disconnect();
-                            return Err(Failure::Connect(error.kind()));
-                        }
-                    };
+                self.connection = match Box::pin(Connection::open(
+                    self.member(),
+                    &self.shared.security.tls,
+                ))
+                .await
+                {
+                    Ok(connection) => Some(connection),
+                    Err(error) => {
+                        self.disconnect();
+                        return Err(Failure::Connect(error.kind()));
+                    }
+                };
             }
             let Some(connection) = self.connection.as_mut() else {
                 break;

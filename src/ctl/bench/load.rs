@@ -10,24 +10,23 @@ use std::time::Instant;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use super::client::{Shared, Worker};
+use super::client::{Security, Shared, Worker};
 use super::failure::Failure;
 use super::outcome::Outcome;
 use super::{Plan, Workload, progress, watch};
 use crate::ctl::Exit;
 use crate::host::signals;
-use crate::net::tls::Connector;
 
 /// Write the keys if the workload reads them, then measure.
 ///
 /// # Errors
 ///
 /// The keys cannot be written, or there is no runtime.
-pub(super) fn run(plan: &Plan, tls: &Connector) -> Result<Outcome, Exit> {
+pub(super) fn run(plan: &Plan, security: &Security) -> Result<Outcome, Exit> {
     if plan.workload.reads() {
-        fill(plan, tls)?;
+        fill(plan, security)?;
     }
-    let shared = Shared::new(plan, tls);
+    let shared = Shared::new(plan, security);
     stop_on_signal(&shared);
     let started = Instant::now();
     let mut outcome = Outcome::default();
@@ -87,9 +86,9 @@ fn run_clients(
 }
 
 /// Write every key once.
-fn fill(plan: &Plan, tls: &Connector) -> Result<(), Exit> {
+fn fill(plan: &Plan, security: &Security) -> Result<(), Exit> {
     const CLIENTS: u64 = 64;
-    let shared = Shared::new(plan, tls);
+    let shared = Shared::new(plan, security);
     let runtime = runtime()?;
     LocalSet::new().block_on(&runtime, async {
         let mut running = Vec::new();

@@ -41,13 +41,20 @@ pub fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
         .enable_all()
         .build()
         .map_err(|error| Exit::unreachable(format!("cannot start the runtime: {error}")))?;
-    let client = Client::new(plan.members.clone()).with_tls(global.tls.clone());
+    let mut client = Client::new(plan.members.clone()).with_tls(global.tls.clone());
+    if let Some((name, password)) = &global.credentials {
+        client = client.with_credentials(name, password);
+    }
     let server = runtime
         .block_on(client.send(&Request::page("/version")))
         .map_err(|error| Exit::unreachable(format!("no member reachable: {error}")))?;
     let server = String::from_utf8_lossy(&server.body).trim().to_owned();
 
-    let outcome = load::run(&plan, &global.tls);
+    let security = client::Security {
+        tls: global.tls.clone(),
+        credentials: global.credentials.clone(),
+    };
+    let outcome = load::run(&plan, &security);
     let removed = runtime.block_on(async {
         let whole = Delete {
             recursive: true,

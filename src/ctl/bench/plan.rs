@@ -26,7 +26,7 @@ pub enum Workload {
     Get,
     /// Read keys with `quorum=true`.
     QuorumGet,
-    /// Four reads for each write.
+    /// Nine reads for each write.
     Mixed,
     /// Watch one key, which one more client writes.
     Watch,

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use super::client::Security;
 use super::load;
 use super::{Limit, Plan, Workload};
 use crate::cluster::Address;
-use crate::net::tls::Connector;
 
 /// How the test server responds.
 #[derive(Clone, Copy)]
@@ -94,7 +94,7 @@ fn plan(member: Address, workload: Workload) -> Plan {
 fn the_given_number_of_requests_is_sent() {
     let (member, count) = server(Behavior::Ok);
     let outcome =
-        load::run(&plan(member, Workload::Put), &Connector::default()).expect("an outcome");
+        load::run(&plan(member, Workload::Put), &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 100);
     assert_eq!(count.load(Ordering::SeqCst), 100);
     assert!(outcome.failures.is_empty());
@@ -104,7 +104,7 @@ fn the_given_number_of_requests_is_sent() {
 fn keys_to_read_are_written_first() {
     let (member, count) = server(Behavior::Ok);
     let outcome =
-        load::run(&plan(member, Workload::QuorumGet), &Connector::default()).expect("an outcome");
+        load::run(&plan(member, Workload::QuorumGet), &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 100);
     assert_eq!(count.load(Ordering::SeqCst), 107);
 }
@@ -113,7 +113,7 @@ fn keys_to_read_are_written_first() {
 fn failures_are_counted_by_kind_and_have_no_latency() {
     let (member, _) = server(Behavior::Flaky);
     let outcome =
-        load::run(&plan(member, Workload::Put), &Connector::default()).expect("an outcome");
+        load::run(&plan(member, Workload::Put), &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 50);
     assert_eq!(outcome.failures.get("HTTP 503, error 300"), Some(&50));
     let (member, _) = server(Behavior::Closes);
@@ -121,7 +121,7 @@ fn failures_are_counted_by_kind_and_have_no_latency() {
         limit: Limit::Total(8),
         ..plan(member, Workload::Put)
     };
-    let outcome = load::run(&few, &Connector::default()).expect("an outcome");
+    let outcome = load::run(&few, &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 0);
     assert_eq!(outcome.failures.get("connection: closed"), Some(&8));
 }
@@ -131,7 +131,7 @@ fn a_redirect_is_followed_once_and_remembered() {
     let (leader, led) = server(Behavior::Ok);
     let (follower, asked) = server(Behavior::Redirects(leader.port));
     let outcome =
-        load::run(&plan(follower, Workload::Put), &Connector::default()).expect("an outcome");
+        load::run(&plan(follower, Workload::Put), &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 100);
     assert_eq!(led.load(Ordering::SeqCst), 100);
     assert!((1..=4).contains(&asked.load(Ordering::SeqCst)));
@@ -145,6 +145,17 @@ fn rate_and_duration_are_kept() {
         limit: Limit::Duration(Duration::from_millis(200)),
         ..plan(member, Workload::Put)
     };
-    let outcome = load::run(&paced, &Connector::default()).expect("an outcome");
+    let outcome = load::run(&paced, &Security::default()).expect("an outcome");
     assert_eq!(outcome.count(), 40);
+}
+
+#[test]
+fn credentials_go_only_to_the_named_members() {
+    let member = crate::cluster::peer_address("http://127.0.0.1:1").expect("an address");
+    let credentials = ("a".to_owned(), "b".to_owned());
+    let mut requests =
+        super::workload::Requests::new(&plan(member, Workload::Get), Some(&credentials), 0);
+    let header = b"\r\nAuthorization: Basic YTpi\r\n\r\n";
+    assert!(requests.next("127.0.0.1:1").ends_with(header));
+    assert!(!requests.next("127.0.0.1:2").ends_with(header));
 }

@@ -1,11 +1,15 @@
 //! The bytes of the requests.
 
+use data_encoding::BASE64;
+
 use super::{Plan, Workload};
 
 /// Formats one client's requests in one buffer.
 pub(super) struct Requests {
     workload: Workload,
     directory: String,
+    /// The `Authorization` line, and the members that get it: the target of a redirect does not.
+    authorization: Option<(String, Vec<String>)>,
     keys: u64,
     value: Vec<u8>,
     random: u64,
@@ -14,8 +18,14 @@ pub(super) struct Requests {
 
 impl Requests {
     /// The requests of client number `number`.
-    pub(super) fn new(plan: &Plan, number: usize) -> Self {
+    pub(super) fn new(plan: &Plan, credentials: Option<&(String, String)>, number: usize) -> Self {
+        let authorization = credentials.map(|(name, password)| {
+            let encoded = BASE64.encode(format!("{name}:{password}").as_bytes());
+            let members = plan.members.iter().map(ToString::to_string).collect();
+            (format!("Authorization: Basic {encoded}\r\n"), members)
+        });
         Self {
+            authorization,
             workload: plan.workload,
             directory: plan.directory.clone(),
             keys: plan.keys,
@@ -94,6 +104,11 @@ impl Requests {
             member,
             "\r\n",
         ]);
+        if let Some((line, members)) = &self.authorization
+            && members.iter().any(|named| named == member)
+        {
+            self.buffer.extend_from_slice(line.as_bytes());
+        }
     }
 
     fn append<const N: usize>(&mut self, parts: [&str; N]) {

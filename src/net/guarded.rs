@@ -33,6 +33,11 @@ impl<S> Guarded<S> {
         &self.stream
     }
 
+    /// Returns the stream itself.
+    pub(crate) fn get_mut(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     /// Fails if the end has come; otherwise the task is woken when it does.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end

@@ -97,8 +97,7 @@ impl Server {
         let tls = Tls::open(&config)?;
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
-        let lanes = tls.client.is_none().then(Lanes::start).transpose();
-        let lanes = lanes.map_err(not_started)?.map(Arc::new);
+        let lanes = Some(Arc::new(Lanes::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
         let client = client.with_socket(socket.transpose()?);

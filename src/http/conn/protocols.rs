@@ -25,13 +25,12 @@ pub struct Protocols {
     pub tls: Option<Acceptor>,
     /// Takes the links; none at other ports than the peer port.
     pub links: Option<Arc<PeerPort>>,
-    /// The threads for the connections; none for those of the runtime that accepts them. A TLS handshake would hold up the
-    /// other connections of a thread, so they are for plain HTTP.
+    /// The threads for the connections; none for those of the runtime that accepts them.
     pub lanes: Option<Arc<Lanes>>,
 }
 
 /// A TLS connection that ends when its certificate is no longer trusted.
-type PageTls<S> = Box<Guarded<TlsStream<S>>>;
+pub(crate) type PageTls<S> = Box<Guarded<TlsStream<S>>>;
 
 /// What an accepted connection speaks.
 pub(crate) enum Opened {
@@ -66,7 +65,12 @@ impl Protocols {
             return Ok(Opened::Pages(match &self.tls {
                 None => PageStream::Plain(stream),
                 Some(tls) => {
-                    let stream = tls.accept(stream).await?;
+                    let acceptor = tls.clone();
+                    let handshake = async move { acceptor.accept(stream).await };
+                    let stream = match &self.lanes {
+                        Some(workers) => workers.offload(handshake).await?,
+                        None => handshake.await?,
+                    };
                     let certificate = certificate_of(&stream);
                     PageStream::Tls(Box::new(tls.guard(stream)), certificate)
                 }

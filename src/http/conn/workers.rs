@@ -8,6 +8,8 @@ use std::task::Poll;
 use std::thread::available_parallelism;
 
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::balance::{self, Loads};
@@ -17,7 +19,11 @@ use crate::net::RuntimeThread;
 /// A thread for each processor, on which connections are served. A connection stays on its thread while that has the right
 /// [load](balance), so that its requests wake no other one: with a pool of threads that take over each other's tasks, a read
 /// takes a fifth more processor time.
-pub struct Lanes(Vec<Lane>);
+pub struct Lanes {
+    workers: Vec<Lane>,
+    /// The runtime that started the workers, if any.
+    pool: Option<Handle>,
+}
 
 struct Lane {
     thread: RuntimeThread,
@@ -48,7 +54,25 @@ impl Lanes {
             thread.runtime().spawn(submit_together());
             Ok(Lane { thread, wakes })
         });
-        lanes.collect::<io::Result<_>>().map(Self)
+        Ok(Self {
+            workers: lanes.collect::<io::Result<_>>()?,
+            pool: Handle::try_current().ok(),
+        })
+    }
+
+    /// Runs CPU-heavy work, such as a TLS handshake, on the pool: on a worker it would delay the other connections.
+    ///
+    /// # Errors
+    ///
+    /// The work failed, or the pool has shut down.
+    pub(crate) async fn offload<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = io::Result<T>> + Send + 'static,
+    ) -> io::Result<T> {
+        // Dropping the set cancels the work.
+        let mut task = JoinSet::new();
+        task.spawn_on(work, &self.pool.clone().unwrap_or_else(Handle::current));
+        task.join_next().await.ok_or(io::ErrorKind::Interrupted)??
     }
 
     /// Serve a connection on the thread that has the fewest.
@@ -59,9 +83,15 @@ impl Lanes {
     ) where
         F: Future<Output = ()> + Send,
     {
-        let tasks = |number: &usize| self.0[*number].thread.runtime().metrics().num_alive_tasks();
+        let tasks = |number: &usize| {
+            self.workers[*number]
+                .thread
+                .runtime()
+                .metrics()
+                .num_alive_tasks()
+        };
         let closed = |error| debug!("connection closed before the first request: {error}");
-        match ((0..self.0.len()).min_by_key(tasks), stream.into_std()) {
+        match ((0..self.workers.len()).min_by_key(tasks), stream.into_std()) {
             (Some(number), Ok(stream)) => {
                 let task = async move {
                     match TcpStream::from_std(stream) {
@@ -78,7 +108,7 @@ impl Lanes {
 
     /// Run a task on the thread with this number, until it ends or leaves for another one.
     fn run(self: &Arc<Self>, number: usize, mut task: Task) {
-        let Some(lane) = self.0.get(number) else {
+        let Some(lane) = self.workers.get(number) else {
             return;
         };
         let (lanes, wakes) = (self.clone(), lane.wakes.clone());

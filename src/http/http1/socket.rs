@@ -19,6 +19,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use super::input::Input;
 use super::linger::Linger;
 use crate::http::conn::activity::Activity;
+use crate::http::conn::protocols::PageTls;
 use crate::http::{Endpoint, reply};
 
 /// A stream that notes what happens on it.
@@ -67,7 +68,11 @@ impl<S> Socket<S> {
 impl<S: 'static> Socket<S> {
     /// Let the runtime of this thread watch the stream, after the connection came here from another one.
     pub(crate) fn stay_here(&mut self) {
-        let stream = (&mut self.stream as &mut dyn Any).downcast_mut::<TcpStream>();
+        let stream: &mut dyn Any = &mut self.stream;
+        let stream = match stream.downcast_mut::<PageTls<TcpStream>>() {
+            Some(tls) => Some(tls.get_mut().get_mut().0),
+            None => stream.downcast_mut::<TcpStream>(),
+        };
         // Without another file, the thread before continues to watch it.
         if let Some(stream) = stream
             && let Ok(copy) = stream.as_fd().try_clone_to_owned()

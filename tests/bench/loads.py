@@ -26,7 +26,7 @@ class Load(NamedTuple):
 SINGLE = Load("3 members, PUT c=1", "put", 1, LEADER)
 PEAK = Load("3 members, PUT c=256", "put", 256)
 PACED = Load("3 members, PUT at half of etcd's peak rate", "put", 64)
-# The loads by number of members. Those without a target are measured in the first round only.
+# The loads by number of members. Those with `once` are measured in the first round only.
 LOADS = {
     1: [Load("1 member, PUT c=1", "put", 1, once=True),
         Load("1 member, PUT c=64", "put", 64),

@@ -1,17 +1,15 @@
-"""The report of a run, which is also the measured part of docs/performance.md."""
+"""The report of a run, and the measured parts of docs/performance.md."""
 import os
 
 import plots
 import tables
 
-BEGIN, END = "<!-- written by tests/bench/compare --write -->\n", "<!-- end -->\n"
+BEGIN, END = "<!-- written by tests/bench/{} --write -->\n", "<!-- end -->\n"
 RUN = "On {date}, at commit `{commit}`: {host}. Rounds completed: {rounds}, with turns of {duration:g} s."
-TARGETS = ("Values are medians, unless a line says worst. The spread is from the lowest to the highest sample. A ratio "
-           "compares neighbouring measurements. Growth is compared with a new cluster: 100 % means no change.")
 LOADS = ("Each cell has oxetcd / etcd, and for GET also the bare server. CPU, system calls and context switches are "
          "those of all members, for a request; the cost of writing and deleting the keys for reads is subtracted. A "
          "single client connects to the leader. Turns with 1,000 clients take three times as long. "
-         "Loads without a target are measured in the first round only. ")
+         "Some loads are measured in the first round only. ")
 SYSCALLS = {
     "perf": "System calls are counted once, with perf, in a turn that is not timed.",
     "strace": "System calls are counted once, with strace, in a turn that is not timed. strace slows the members, "
@@ -25,12 +23,17 @@ PEERS = ("The rate, and the CPU of all servers for a request; measured once. Val
          "(Redis: `appendfsync always`), and reads need no quorum. The clients differ and share the host, so CPU "
          "compares better than rates: etcd's `benchmark` (which reads a single key), `redis-benchmark`, and for "
          "ZooKeeper a client in Python.")
-PLOTS = "The axes are logarithmic. Points for 8 and 1,000 connections, 5 members and few watchers are from one round."
+# The cases that the page shows.
+CAPACITY = ("10,000 watchers: the next PUT, ms", "10,000 watchers: until all are notified, ms",
+            "memory: idle connection, kB", "memory: waiting watcher, kB", "memory: key besides its 192 bytes, B",
+            "1,000,000 keys: slowest request under write load, ms", "1,000,000 keys: resident memory, MB",
+            "1,000,000 keys: PUT rate, % of an empty store's", "failover: until a write succeeds, s",
+            "3 idle members: CPU, % of a core")
 
 
 def format_report(results):
     parts = [RUN.format(**results.about)]
-    for title, text, table in (("Targets", TARGETS, tables.format_targets(results)),
+    for title, text, table in (("Baseline", "Ratios of neighbouring turns.", tables.format_baseline(results)),
                                ("Loads", LOADS + SYSCALLS[results.about["syscalls"]], tables.format_loads(results)),
                                ("Cases", CASES, tables.format_cases(results)),
                                ("Other stores", PEERS, tables.format_peers(results))):
@@ -45,10 +48,17 @@ def format_report(results):
 
 def write(docs, results):
     """Replace the measured part of the page, and its plots."""
+    parts = [tables.format_cases(results, CAPACITY), tables.format_peers(results),
+             "Host: {host}. {rounds} rounds.".format(**results.about), *results.notes, plots.write(docs, results)]
+    replace(docs, "compare", "\n\n".join(parts))
+
+
+def replace(docs, script, measured):
+    """Replace the part of the page that this script writes."""
+    begin = BEGIN.format(script)
     path = os.path.join(docs, "performance.md")
     with open(path, encoding="utf-8") as file:
-        before, rest = file.read().split(BEGIN)
-    measured = "\n\n".join([format_report(results), "### Plots", PLOTS, plots.write(docs, results)])
-    text = f"{before}{BEGIN}\n{measured}\n\n{END}{rest.split(END)[1]}"
+        before, rest = file.read().split(begin)
+    text = f"{before}{begin}\n{measured}\n\n{END}{rest.split(END, 1)[1]}"
     with open(path, "w", encoding="utf-8") as file:
         file.write(text)

@@ -10,15 +10,9 @@ SIDES = {"oxetcd": "#c2410c", "etcd": "#2563eb"}
 WIDTH, HEIGHT, LEFT, TOP, RIGHT, BOTTOM = 640, 320, 70, 40, 35, 45
 
 # What grows: the title, the names of the works that are its points, and the quantity and unit of each plot.
-OF_LOAD = {"throughput": ("rate", "requests/s"), "latency": ("p99", "99th percentile, ms")}
 MEMORY = {"memory": ("resident memory, MB", "resident memory, MB")}
 PLOTS = {
-    "connections": ("PUT on three members", r"3 members, PUT c=(\d+)", OF_LOAD),
-    "members": ("PUT with 64 connections", r"(\d+) members?, PUT c=64", OF_LOAD),
-    "keys": ("One member, PUT with 64 connections", r"([\d,]+) keys", OF_LOAD | MEMORY),
-    "watchers": ("One change in a watched directory", r"([\d,]+) watchers", {
-        "throughput": ("watchers notified/s", "watchers notified/s"),
-        "latency": ("until all are notified, ms", "until all are notified, ms")} | MEMORY),
+    "keys": ("One member, PUT with 64 connections", r"([\d,]+) keys", MEMORY),
 }
 
 

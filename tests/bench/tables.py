@@ -3,7 +3,6 @@ import statistics
 
 from loads import LOADS
 from peers import WORKS
-from targets import BASELINE_COMMIT, LINES
 
 SIDES = ("oxetcd", "etcd")
 LOAD_NAMES = [load.name for loads in LOADS.values() for load in loads]
@@ -12,34 +11,11 @@ LOAD_COLUMNS = {"cpu": "CPU, µs", "syscalls": "system calls", "switches": "cont
                 "p99": "p99, ms"}
 
 
-def format_targets(results):
-    rows, lines = [], {}
-    for line, targets in enumerate(LINES, 1):
-        verdicts = []
-        for target in targets:
-            values = target.select(results)
-            verdicts.append(target.judge(values))
-            value = number(target.summary(values)) if values else "–"
-            if values or not results.about["only"]:
-                rows.append([f"{line}. {target.work}: {target.label or target.quantity}",
-                             f"{target.sign} {target.limit}", value, spread(values), str(len(values)), verdicts[-1]])
-        verdict = "missed" if "missed" in verdicts else "met" if set(verdicts) == {"met"} else "not fully measured"
-        lines.setdefault(verdict, []).append(str(line))
-    summary = " ".join(f"Lines {verdict}: {', '.join(numbers)}." for verdict, numbers in sorted(lines.items()))
-    head = ["line", "target", "measured", "spread", "samples", "result"]
-    return table(head, rows) + "\n\n" + summary + format_baseline(results) if rows else ""
-
-
 def format_baseline(results):
-    """The targets for absolute processor times as ratios, if a baseline was measured."""
-    rows = [[f"{line}. {target.work}", number(target.baseline), number(target.limit / target.baseline),
-             median(results.get(target.work, target.quantity, "baseline")), median_with_spread(ratios)]
-            for line, targets in enumerate(LINES, 1) for target in targets
-            if target.baseline and (ratios := results.ratios(target.work, target.quantity, "baseline"))]
-    text = (f"The targets for CPU were set on another host, against commit `{BASELINE_COMMIT}`. Below they are ratios "
-            "to the baseline of this run, which does not count for the results above.")
-    head = ["CPU, in the units above", "baseline there", "target, × baseline", "baseline here", "measured, × baseline"]
-    return f"\n\n{text}\n\n{table(head, rows)}" if rows else ""
+    rows = [[f"{work}: {quantity}", median_with_spread(results.ratios(work, quantity, "baseline"))]
+            for work, quantities in results.works.items() for quantity, sides in quantities.items()
+            if all(sides.get("baseline", [0]))]
+    return table(["measurement", "× baseline"], rows)
 
 
 def format_loads(results):
@@ -52,13 +28,12 @@ def format_loads(results):
     return table(["load", "requests/s", "× etcd", *LOAD_COLUMNS.values()], rows)
 
 
-def format_cases(results):
-    """The cases, without what only the plots show."""
-    works = dict.fromkeys([target.work for targets in LINES for target in targets] + ["100,000 keys"])
+def format_cases(results, only=None):
+    """All cases, or only these."""
     rows = [[f"{work}: {quantity}", *(median_with_spread(results.get(work, quantity, side)) for side in SIDES)]
-            for work in works for quantity in results.works.get(work, ())
+            for work, quantities in results.works.items() for quantity in quantities
             if quantity not in ("rate", "failed", *LOAD_COLUMNS)]
-    return table(["case", *SIDES], rows)
+    return table(["case", *SIDES], [row for row in rows if not only or row[0] in only])
 
 
 def format_peers(results):

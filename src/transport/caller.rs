@@ -1,6 +1,5 @@
 //! A link that another host opened, from its TLS handshake to the verdict.
 
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -35,30 +34,17 @@ pub(super) struct Caller {
 }
 
 /// Why there is no caller.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum NoCaller {
     /// The TLS handshake failed.
+    #[error("TLS handshake failed: {0}")]
     Handshake(io::Error),
     /// The connection ended, or sent something that is not a frame.
-    Ended(Ended),
+    #[error("{0}")]
+    Ended(#[from] Ended),
     /// The hello is not valid; that was answered.
+    #[error("{0}")]
     Refused(Refusal),
-}
-
-impl fmt::Display for NoCaller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Handshake(error) => write!(f, "TLS handshake failed: {error}"),
-            Self::Ended(ended) => ended.fmt(f),
-            Self::Refused(refusal) => refusal.fmt(f),
-        }
-    }
-}
-
-impl From<Ended> for NoCaller {
-    fn from(ended: Ended) -> Self {
-        Self::Ended(ended)
-    }
 }
 
 impl Caller {

@@ -1,6 +1,5 @@
 //! Opens links.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -35,38 +34,27 @@ pub struct Link {
 }
 
 /// Why a link could not be opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The address cannot be reached, or does not speak the peer protocol.
+    #[error("{0}")]
     Failed(Failure),
     /// The listener refused the link, for this reason.
+    #[error("link refused by the peer: {0}")]
     Refused(String),
     /// The listener refused it, and may accept it a moment later.
+    #[error("link refused by the peer: {0}")]
     Later(String),
     /// The listener is a standby; the peer URL of the leader, if it knows one.
+    #[error("link refused by the peer: it is a standby")]
     Standby(Option<String>),
     /// The expected member reports that this member was removed from the cluster.
+    #[error("the peer reports that this member was removed from the cluster")]
     Removed,
     /// The expected member reports that another process with this member's key runs, in this sentence.
+    #[error("link refused by the peer: {0}")]
     IsCopy(String),
 }
-
-impl fmt::Display for DialError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(failure) => failure.fmt(f),
-            Self::Refused(reason) | Self::Later(reason) | Self::IsCopy(reason) => {
-                write!(f, "link refused by the peer: {reason}")
-            }
-            Self::Standby(_) => f.write_str("link refused by the peer: it is a standby"),
-            Self::Removed => {
-                f.write_str("the peer reports that this member was removed from the cluster")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DialError {}
 
 impl From<Failure> for DialError {
     fn from(failure: Failure) -> Self {

@@ -6,8 +6,6 @@
 //! body
 //! ```
 
-use std::fmt;
-
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::kind::Kind;
@@ -113,27 +111,14 @@ impl Frame {
 }
 
 /// Why received bytes are not a valid frame.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     /// The length is out of range.
+    #[error("invalid frame length: {0} bytes")]
     Length(usize),
     /// The kind or the body is not valid.
-    Body(Malformed),
-}
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Length(bytes) => write!(f, "invalid frame length: {bytes} bytes"),
-            Self::Body(malformed) => malformed.fmt(f),
-        }
-    }
-}
-
-impl From<Malformed> for FrameError {
-    fn from(malformed: Malformed) -> Self {
-        Self::Body(malformed)
-    }
+    #[error("{0}")]
+    Body(#[from] Malformed),
 }
 
 /// Take the next frame from the front of `buffer`; none if it is incomplete, and then the buffer has capacity to read

@@ -1,6 +1,5 @@
 //! A single HTTP request for a page of a peer port.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -33,24 +32,15 @@ pub(super) fn connect_options() -> ConnectOptions {
 }
 
 /// Why a request has no valid answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The address could not be reached, or the answer did not come in time.
+    #[error("{0}")]
     Unreachable(io::Error),
     /// The answer is not HTTP, is too long, or is truncated.
+    #[error("{0}")]
     Answer(String),
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable(error) => error.fmt(f),
-            Self::Answer(what) => f.write_str(what),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}
 
 /// A complete answer.
 #[derive(Debug)]

@@ -1,7 +1,5 @@
 //! Why a link is refused, as the listener decides it and as the caller reads it.
 
-use std::fmt;
-
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::PROTOCOL_VERSION;
@@ -13,15 +11,22 @@ use crate::cluster::{ClusterId, MemberId};
 const REASON_BYTES_MAX: usize = 1024;
 
 /// Why a link is refused. `Display` is the reason that both sides log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     /// The caller uses another version of the protocol.
+    #[error(
+        "version {PROTOCOL_VERSION} of the peer protocol is spoken here, and version {0} by the caller: \
+         run the same version of oxetcd on all members"
+    )]
     Version(u8),
     /// The hello is not valid.
-    Malformed(Malformed),
+    #[error("the hello is not valid: {0}")]
+    Malformed(#[from] Malformed),
     /// The hello is not signed by the key that it names, or it was signed for another connection.
+    #[error("the hello is not signed by the key that it names")]
     Signature,
     /// The caller belongs to another cluster.
+    #[error("cluster id mismatch: {own} here, {theirs} at the caller")]
     Cluster {
         /// The receiver's cluster.
         own: ClusterId,
@@ -29,6 +34,7 @@ pub(super) enum Refusal {
         theirs: ClusterId,
     },
     /// The caller expects another member here.
+    #[error("member id mismatch: {own} ({name}) here, {expected} expected by the caller")]
     Receiver {
         /// The receiver.
         own: MemberId,
@@ -38,20 +44,30 @@ pub(super) enum Refusal {
         expected: MemberId,
     },
     /// The caller has the id of the receiver.
+    #[error("the caller has the id of the receiver, {0}")]
     OwnId(MemberId),
     /// The caller is not a member as far as the receiver knows.
+    #[error("{0} is not the id of a member of this cluster")]
     NotAMember(MemberId),
     /// The caller has the id of a member, and another key.
+    #[error("the member {0} has another key")]
     OtherKey(MemberId),
     /// The caller was removed from the receiver's cluster.
+    #[error("the member of this id was removed from the cluster")]
     Removed,
     /// Another process with the caller's key has a link.
+    #[error("the member {} ({}) runs at {} (from {}), and the process at {} (from {}) uses a copy of its data \
+         directory: stop one of them, and start it with an empty data directory and another -name",
+        .0.name, .0.id, .0.first.peer_url, .0.first.source, .0.caller.peer_url, .0.caller.source)]
     Copy(Box<TwoProcesses>),
     /// Another snapshot is being received.
+    #[error("another snapshot is being received")]
     SnapshotBusy,
     /// The receiver is a standby; the peer URL of the leader, if it knows one.
+    #[error("this host is a standby")]
     Standby(Option<String>),
     /// The receiver is not a member yet.
+    #[error("it is still starting, and not a member yet")]
     Starting,
 }
 
@@ -141,57 +157,4 @@ pub(super) fn read(body: Bytes) -> Result<(RefusalCode, String), Malformed> {
         code.map_or(RefusalCode::Other, |(code, _)| *code),
         printable,
     ))
-}
-
-impl From<Malformed> for Refusal {
-    fn from(malformed: Malformed) -> Self {
-        Self::Malformed(malformed)
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => write!(
-                f,
-                "version {PROTOCOL_VERSION} of the peer protocol is spoken here, and version {version} by the caller: \
-                 run the same version of oxetcd on all members"
-            ),
-            Self::Malformed(malformed) => write!(f, "the hello is not valid: {malformed}"),
-            Self::Signature => f.write_str("the hello is not signed by the key that it names"),
-            Self::Cluster { own, theirs } => {
-                write!(f, "cluster id mismatch: {own} here, {theirs} at the caller")
-            }
-            Self::Receiver {
-                own,
-                name,
-                expected,
-            } => write!(
-                f,
-                "member id mismatch: {own} ({name}) here, {expected} expected by the caller"
-            ),
-            Self::OwnId(id) => write!(f, "the caller has the id of the receiver, {id}"),
-            Self::NotAMember(id) => write!(f, "{id} is not the id of a member of this cluster"),
-            Self::OtherKey(id) => write!(f, "the member {id} has another key"),
-            Self::Removed => f.write_str("the member of this id was removed from the cluster"),
-            Self::Copy(processes) => {
-                let TwoProcesses {
-                    name,
-                    id,
-                    first,
-                    caller,
-                    ..
-                } = &**processes;
-                write!(
-                    f,
-                    "the member {name} ({id}) runs at {} (from {}), and the process at {} (from {}) uses a copy of its data \
-                     directory: stop one of them, and start it with an empty data directory and another -name",
-                    first.peer_url, first.source, caller.peer_url, caller.source
-                )
-            }
-            Self::SnapshotBusy => f.write_str("another snapshot is being received"),
-            Self::Standby(_) => f.write_str("this host is a standby"),
-            Self::Starting => f.write_str("it is still starting, and not a member yet"),
-        }
-    }
 }

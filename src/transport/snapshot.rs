@@ -3,7 +3,6 @@
 //! The sender sends the length of the image and Raft's message with the snapshot's metadata, then the image in chunks.
 //! The receiver answers when the image is on disk under its final name, or with the reason why it is not.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -73,13 +72,16 @@ pub type ReceiveSnapshot =
     Arc<dyn Fn(&SnapshotMeta, u64, &mut dyn io::Read) -> io::Result<()> + Send + Sync>;
 
 /// Why a snapshot could not be sent.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum SendError {
     /// The message has no snapshot metadata.
+    #[error("the message has no snapshot metadata")]
     NotASnapshot,
     /// The file could not be opened or read.
-    Read(io::Error),
+    #[error("cannot read the snapshot: {0}")]
+    Read(#[from] io::Error),
     /// The file has another length than announced.
+    #[error("the snapshot has {read} bytes, expected {expected}")]
     Length {
         /// The number of bytes that were read.
         read: u64,
@@ -87,38 +89,20 @@ enum SendError {
         expected: u64,
     },
     /// No connection to the receiver could be opened.
+    #[error("{0}")]
     Dial(DialError),
     /// The message with the metadata is too large for a frame; its size in bytes.
+    #[error("its metadata is too large: {0} bytes")]
     TooLarge(usize),
     /// The connection ended before the answer.
+    #[error("{0}")]
     Ended(Ended),
     /// The receiver could not store it, for this reason.
+    #[error("the receiver could not store it: {0}")]
     Refused(String),
     /// The receiver's answer is a frame of another kind.
+    #[error("unexpected answer of the receiver")]
     UnexpectedAnswer,
-}
-
-impl fmt::Display for SendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotASnapshot => f.write_str("the message has no snapshot metadata"),
-            Self::Read(error) => write!(f, "cannot read the snapshot: {error}"),
-            Self::Length { read, expected } => {
-                write!(f, "the snapshot has {read} bytes, expected {expected}")
-            }
-            Self::Dial(error) => error.fmt(f),
-            Self::TooLarge(bytes) => write!(f, "its metadata is too large: {bytes} bytes"),
-            Self::Ended(ended) => ended.fmt(f),
-            Self::Refused(reason) => write!(f, "the receiver could not store it: {reason}"),
-            Self::UnexpectedAnswer => f.write_str("unexpected answer of the receiver"),
-        }
-    }
-}
-
-impl From<io::Error> for SendError {
-    fn from(error: io::Error) -> Self {
-        Self::Read(error)
-    }
 }
 
 /// The index of the snapshot in `message`; 0 if there is none.

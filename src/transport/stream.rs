@@ -1,6 +1,5 @@
 //! Frames in both directions of an open connection.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -26,36 +25,17 @@ pub(super) struct FrameStream<Io> {
 }
 
 /// Why a connection ended.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     /// The peer closed it.
+    #[error("connection closed by the peer")]
     Closed,
     /// Reading or writing failed, or timed out.
-    Broken(io::Error),
+    #[error("{0}")]
+    Broken(#[from] io::Error),
     /// The peer sent something that is not valid.
-    ProtocolError(FrameError),
-}
-
-impl fmt::Display for Ended {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed => write!(f, "connection closed by the peer"),
-            Self::Broken(error) => error.fmt(f),
-            Self::ProtocolError(error) => write!(f, "protocol error: {error}"),
-        }
-    }
-}
-
-impl From<io::Error> for Ended {
-    fn from(error: io::Error) -> Self {
-        Self::Broken(error)
-    }
-}
-
-impl From<FrameError> for Ended {
-    fn from(error: FrameError) -> Self {
-        Self::ProtocolError(error)
-    }
+    #[error("protocol error: {0}")]
+    ProtocolError(#[from] FrameError),
 }
 
 impl FrameStream<LinkStream> {

@@ -1,34 +1,25 @@
 //! Bounds-checked reading of a peer's bytes. No length is used for an allocation before it is checked.
 
-use std::fmt;
-
 use bytes::{Buf, Bytes};
 
 /// A payload of at least this many bytes may stay a slice of its frame.
 const SLICE_BYTES_MIN: usize = 16 * 1024;
 
 /// Why the body of a frame is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
     /// The body ends too early.
+    #[error("truncated message")]
     Short,
     /// This number of bytes follows the end.
+    #[error("{0} bytes after the end of a message")]
     Trailing(usize),
     /// A number that is not a valid value of the named field.
+    #[error("unknown {0} {1}")]
     Unknown(&'static str, u64),
     /// A value that no member sends.
+    #[error("{0}")]
     Impossible(&'static str),
-}
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => write!(f, "truncated message"),
-            Self::Trailing(bytes) => write!(f, "{bytes} bytes after the end of a message"),
-            Self::Unknown(field, number) => write!(f, "unknown {field} {number}"),
-            Self::Impossible(what) => write!(f, "{what}"),
-        }
-    }
 }
 
 /// Reads the body of one frame from front to back.

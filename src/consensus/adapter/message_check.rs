@@ -2,7 +2,6 @@
 //! is impossible; here it is dropped instead, and the reason is logged.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use crate::cluster::MemberId;
 use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
@@ -25,34 +24,27 @@ pub(crate) struct Held {
 }
 
 /// Why no member sends such a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Impossible {
     /// Its term is more than [`TERMS_MAX`] above this member's.
+    #[error("its term is impossibly far above that of this member")]
     Term,
     /// The leader replaces an entry that is committed here.
+    #[error(
+        "the leader lacks an entry that is committed here: the other members lost acknowledged writes, or this \
+         data directory belongs to another history. Keep a copy of it, then restart this member with an empty \
+         data directory"
+    )]
     ReplacesCommitted,
     /// A follower confirms entries that its leader does not have.
+    #[error("it confirms entries that this leader does not have")]
     ConfirmedAboveLast,
     /// The configuration of a snapshot is not one that Raft can have.
+    #[error("the configuration of its snapshot is not valid")]
     Configuration,
     /// A forwarded command cannot be decoded, is of a kind that no client sends, or has the id of another member.
+    #[error("a forwarded command is not that of a client of the sender")]
     Command,
-}
-
-impl fmt::Display for Impossible {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Term => "its term is impossibly far above that of this member",
-            Self::ReplacesCommitted => {
-                "the leader lacks an entry that is committed here: the other members lost acknowledged writes, or this \
-                 data directory belongs to another history. Keep a copy of it, then restart this member with an empty \
-                 data directory"
-            }
-            Self::ConfirmedAboveLast => "it confirms entries that this leader does not have",
-            Self::Configuration => "the configuration of its snapshot is not valid",
-            Self::Command => "a forwarded command is not that of a client of the sender",
-        })
-    }
 }
 
 /// Check a message of the Raft protocol.

@@ -1,44 +1,35 @@
 //! Why a request failed.
 
-use std::fmt;
 use std::io::ErrorKind;
 
 /// Why a request failed. Displayed in a word or two: failures are counted by this text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// No response within the timeout.
+    #[error("timeout")]
     Timeout,
     /// No connection was opened.
+    #[error("connecting: {0}")]
     Connect(ErrorKind),
     /// The member closed the connection.
+    #[error("connection: closed")]
     Closed,
     /// The connection failed.
+    #[error("connection: {0}")]
     Connection(ErrorKind),
     /// A status other than 2xx, and the API's error code.
+    #[error("HTTP {0}{code}", code = .1.map(|code| format!(", error {code}")).unwrap_or_default())]
     Status(u16, Option<u64>),
     /// A redirect without a valid location.
+    #[error("HTTP 307 without a valid Location")]
     BadRedirect,
     /// More redirects than are followed.
+    #[error("too many redirects")]
     TooManyRedirects,
     /// The writer of the watch workload failed.
+    #[error("writing: {0}")]
     Write(Box<Failure>),
     /// The task of a client panicked.
+    #[error("client panicked")]
     Panicked,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Timeout => write!(f, "timeout"),
-            Self::Connect(kind) => write!(f, "connecting: {kind}"),
-            Self::Closed => write!(f, "connection: closed"),
-            Self::Connection(kind) => write!(f, "connection: {kind}"),
-            Self::Status(status, None) => write!(f, "HTTP {status}"),
-            Self::Status(status, Some(code)) => write!(f, "HTTP {status}, error {code}"),
-            Self::BadRedirect => write!(f, "HTTP 307 without a valid Location"),
-            Self::TooManyRedirects => write!(f, "too many redirects"),
-            Self::Write(failure) => write!(f, "writing: {failure}"),
-            Self::Panicked => write!(f, "client panicked"),
-        }
-    }
 }

@@ -1,9 +1,12 @@
-//! The part of HTTP/1.1 that a load generator needs to parse. It is written by hand because a general HTTP client
-//! takes a large part of the time that is to be measured.
+//! Response parsing for the load generator. A general HTTP client would take much of the time that is to be measured.
 
 use std::io::{Error, ErrorKind};
 
-use memchr::{memchr, memchr_iter, memmem};
+use httparse::{Header, Status};
+use memchr::memmem::find;
+
+/// Maximum number of header fields.
+const FIELDS_MAX: usize = 64;
 
 /// The longest header section that is read; a longer one is an error.
 pub(super) const HEAD_MAX: usize = 64 << 10;
@@ -45,32 +48,25 @@ pub(super) enum Body {
 ///
 /// `InvalidData` if it is too long, has no valid status line or no valid length.
 pub(super) fn head(input: &[u8]) -> Result<Option<Head>, Error> {
-    let mut ends = memchr_iter(b'\n', input).map(|at| at + 1);
-    let incomplete = || match input.len() > HEAD_MAX {
-        true => Err(invalid("header section too long")),
-        false => Ok(None),
-    };
-    let Some(length) = ends.next() else {
-        return incomplete();
+    let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+    let mut response = httparse::Response::new(&mut fields);
+    let length = match response.parse(input).map_err(|_| invalid("not HTTP"))? {
+        Status::Complete(length) => length,
+        Status::Partial if input.len() > HEAD_MAX => {
+            return Err(invalid("header section too long"));
+        }
+        Status::Partial => return Ok(None),
     };
     let mut head = Head {
-        status: status(&input[..length])?,
+        status: response.code.unwrap_or_default(),
         length,
         body: Body::UntilEnd,
-        keep_alive: input.starts_with(b"HTTP/1.1"),
+        keep_alive: response.version == Some(1),
         location: None,
         index: None,
     };
-    loop {
-        let Some(end) = ends.next() else {
-            return incomplete();
-        };
-        let line = &input[head.length..end];
-        head.length = end;
-        if line == b"\r\n" {
-            break;
-        }
-        field(&mut head, line)?;
+    for header in response.headers {
+        field(&mut head, *header)?;
     }
     if matches!(head.status, 100..200 | 204 | 304) {
         head.body = Body::Fixed(0);
@@ -92,17 +88,15 @@ pub(super) fn chunked(input: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>,
     let mut at = 0;
     loop {
         let rest = input.get(at..).unwrap_or_default();
-        let Some(line) = find(rest, b"\r\n") else {
+        let parsed = httparse::parse_chunk_size(rest).map_err(|_| invalid("invalid chunk size"))?;
+        let Status::Complete((line, size)) = parsed else {
             return Ok(None);
         };
-        let size = rest.get(..line).unwrap_or_default();
-        let size = size.split(|byte| *byte == b';').next().unwrap_or_default();
-        let size = std::str::from_utf8(size)
+        let size = usize::try_from(size)
             .ok()
-            .and_then(|digits| usize::from_str_radix(digits.trim(), 16).ok())
             .filter(|size| body.len().saturating_add(*size) <= BODY_MAX)
             .ok_or_else(|| invalid("invalid chunk size"))?;
-        at += line + 2;
+        at += line;
         if size == 0 {
             // Trailers are not supported: an empty line ends the body.
             return match input.get(at..at + 2) {
@@ -127,23 +121,10 @@ pub(super) fn number_after(text: &[u8], name: &[u8]) -> Option<u64> {
     decimal(rest)
 }
 
-fn status(line: &[u8]) -> Result<u16, Error> {
-    line.strip_prefix(b"HTTP/1.")
-        .and_then(|rest| rest.get(2..5))
-        .and_then(decimal)
-        .and_then(|status| u16::try_from(status).ok())
-        .ok_or_else(|| invalid("not HTTP"))
-}
-
-fn field(head: &mut Head, line: &[u8]) -> Result<(), Error> {
-    let Some(colon) = memchr(b':', line) else {
-        return Ok(());
-    };
-    let (name, value) = line.split_at(colon);
-    let value = value.get(1..).unwrap_or_default().trim_ascii();
+fn field(head: &mut Head, Header { name, value }: Header<'_>) -> Result<(), Error> {
     // Compare the length first: most fields are not among these.
     match name.len() {
-        14 if name.eq_ignore_ascii_case(b"content-length") => {
+        14 if name.eq_ignore_ascii_case("content-length") => {
             let length = decimal(value)
                 .and_then(|length| usize::try_from(length).ok())
                 .filter(|length| *length <= BODY_MAX)
@@ -152,14 +133,14 @@ fn field(head: &mut Head, line: &[u8]) -> Result<(), Error> {
                 head.body = Body::Fixed(length);
             }
         }
-        17 if name.eq_ignore_ascii_case(b"transfer-encoding") => head.body = Body::Chunked,
-        10 if name.eq_ignore_ascii_case(b"connection") => {
+        17 if name.eq_ignore_ascii_case("transfer-encoding") => head.body = Body::Chunked,
+        10 if name.eq_ignore_ascii_case("connection") => {
             head.keep_alive = !value.eq_ignore_ascii_case(b"close");
         }
-        8 if name.eq_ignore_ascii_case(b"location") => {
+        8 if name.eq_ignore_ascii_case("location") => {
             head.location = Some(String::from_utf8_lossy(value).into_owned());
         }
-        12 if name.eq_ignore_ascii_case(b"x-etcd-index") => head.index = decimal(value),
+        12 if name.eq_ignore_ascii_case("x-etcd-index") => head.index = decimal(value),
         _ => {}
     }
     Ok(())
@@ -169,10 +150,6 @@ fn field(head: &mut Head, line: &[u8]) -> Result<(), Error> {
 fn decimal(text: &[u8]) -> Option<u64> {
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(text.get(..digits)?).ok()?.parse().ok()
-}
-
-fn find(text: &[u8], what: &[u8]) -> Option<usize> {
-    memmem::find(text, what)
 }
 
 fn invalid(what: &str) -> Error {

@@ -1,4 +1,4 @@
-//! How the driver answers a request: with a written event, or with the reason why there is none.
+//! The driver's responses: the result of a write, or a refusal.
 
 use crate::store::{self, Outcome};
 
@@ -22,7 +22,7 @@ pub struct Position {
     pub raft_term: u64,
 }
 
-/// Why a request failed before the store could answer it.
+/// The reason why a request failed before the store could answer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// There was no leader for as long as a request waits. A write was not applied and will not be.

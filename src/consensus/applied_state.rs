@@ -20,7 +20,7 @@ pub struct AppliedState {
     pub configuration: Configuration,
     /// This member's part in Raft.
     pub raft_status: RaftStatus,
-    /// What this member measures.
+    /// The metrics of this member.
     pub metrics: Arc<Metrics>,
     /// The origin of this process's monotonic time, which all [`Duration`]s here count from.
     pub origin: Instant,
@@ -59,7 +59,7 @@ pub enum DiskStatus {
 }
 
 impl DiskStatus {
-    /// What is wrong with it, in words; none if it works.
+    /// Describes its problem; none if it works.
     pub fn problem(self) -> Option<&'static str> {
         match self {
             Self::Working => None,

@@ -33,7 +33,7 @@ impl Backup {
         self.position
     }
 
-    /// The pieces of the file. Encoding takes processor time: use a thread that serves nobody else.
+    /// The pieces of the file. Encoding takes CPU time: use a thread that serves nobody else.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
         encode_snapshot(&self.meta, image::encode(&self.store))
     }

@@ -35,7 +35,7 @@ pub(super) enum Step {
     Remove(u64),
 }
 
-/// What the leader does next about a change.
+/// The leader's next step for a change.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
     /// Nothing: the membership is already as the change wants it.

@@ -1,4 +1,4 @@
-//! What is proposed for each change, case by case. Who may join is tested in `cluster::admission`.
+//! The proposal for each change, case by case. Who may join is tested in `cluster::admission`.
 
 use std::time::Duration;
 

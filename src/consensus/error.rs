@@ -1,10 +1,10 @@
-//! Why a member's part in the cluster does not start, or ended.
+//! Reasons why a member's part in the cluster does not start, or ended.
 
 use std::io;
 
 use crate::wal::StorageError;
 
-/// Why the consensus part does not start.
+/// The reason why the consensus part does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The raft crate refused the settings or the recovered state.
@@ -15,7 +15,7 @@ pub enum StartError {
     Thread(#[source] io::Error),
 }
 
-/// Why the driver ended without being told to.
+/// The reason why the driver ended without being told to.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// A write or sync of the write-ahead log failed, or reading a snapshot that was just written.

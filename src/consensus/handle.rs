@@ -16,7 +16,7 @@ use super::pending::subscriptions::search_history;
 use crate::cluster::Refusal;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
 
-/// How many writes may be pending at one member; another one is refused with [`Refused::Busy`].
+/// Number of writes that may be pending at one member; another one is refused with [`Refused::Busy`].
 pub const PENDING_WRITES_MAX: usize = 4096;
 
 /// A handle on the driver; cheap to clone.
@@ -129,7 +129,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Those of [`admit`](crate::cluster::admit) for a member that joins, and for all changes:
+    /// The errors of [`admit`](crate::cluster::admit) for a member that joins, and for all changes:
     ///
     /// - [`Refusal::UnknownMember`], [`Refusal::CannotRemove`], [`Refusal::NoSuccessor`]: a member cannot be removed.
     /// - [`Refusal::NotLeader`]: this member is not the leader.
@@ -164,7 +164,7 @@ impl Handle {
         Backup::new(&self.applied())
     }
 
-    /// What this member measures.
+    /// The metrics of this member.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.applied().metrics.clone()
     }

@@ -35,7 +35,7 @@ pub enum Input {
     Persisted(u64),
     /// Whether the kernel shows that requests to this member's disk are not completed.
     DiskStuck(bool),
-    /// How many bytes of entries can still be written to the log because the disk is full; none if it is not.
+    /// Number of bytes of entries that can still be written to the log because the disk is full; none if it is not.
     LogSpace(Option<u64>),
     /// A WAL write or sync failed, or a snapshot that was just written cannot be read. The member must not acknowledge
     /// anything from now on.
@@ -78,7 +78,7 @@ pub enum Request {
     Barrier(oneshot::Sender<Result<(), Refused>>),
     /// Start a watch.
     Watch {
-        /// Which events.
+        /// The event filter.
         interest: Interest,
         /// Whether the watch continues after its first event.
         stream: bool,
@@ -100,7 +100,7 @@ pub enum Request {
     },
 }
 
-/// How far the driver lags. An answer at all shows that the driver is running.
+/// The lag of the driver. An answer at all shows that the driver is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriverHealth {
     /// The age of the oldest WAL write that is not on disk yet; zero if there is none.
@@ -130,11 +130,11 @@ pub struct StartedWatch {
     /// bound, see [`WatchRest::MoreHistory`]), otherwise the first. An error if the history no longer
     /// reaches back that far.
     pub past: Result<Vec<Arc<Event>>, store::Error>,
-    /// What follows [`StartedWatch::past`].
+    /// The continuation of [`StartedWatch::past`].
     pub rest: WatchRest,
 }
 
-/// What follows the past events of a watch.
+/// The continuation of a watch after its past events.
 pub enum WatchRest {
     /// Nothing: the watch was for one event and has it, or it failed.
     Done,

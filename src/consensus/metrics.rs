@@ -1,4 +1,4 @@
-//! What the driver and the WAL thread measure. Each value has one writer, and all may read it without a lock.
+//! Metrics of the driver and the WAL thread. Each value has one writer, and all may read it without a lock.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const LINE_PERIOD: Duration = Duration::from_secs(1);
 /// The measurements of one member since it started.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// How often there was a new leader.
+    /// Number of leader changes.
     pub leader_changes: Number,
     /// The index of the last entry that is known to be committed.
     pub committed: Number,
@@ -26,11 +26,11 @@ pub struct Metrics {
     pub watches: Number,
     /// Watches that were ended because their client read too slowly.
     pub lagged_watches: Number,
-    /// How long it takes to apply a batch of entries.
+    /// Time to apply a batch of entries.
     pub applies: Histogram,
-    /// How often that took longer than 50 ms.
+    /// Number of batches that took longer than 50 ms.
     pub slow_applies: Number,
-    /// How long a write to the log takes, its sync included.
+    /// Duration of a write to the log, its sync included.
     pub log_writes: Histogram,
     /// The longest of them of late.
     pub longest_log_write: Longest,
@@ -38,7 +38,7 @@ pub struct Metrics {
     pub log_written_bytes: Number,
     /// The size of the log on disk.
     pub log_bytes: Number,
-    /// How long it takes to encode and write a snapshot.
+    /// Time to encode and write a snapshot.
     pub snapshots: Histogram,
     /// The size of the last one.
     pub snapshot_bytes: Number,

@@ -1,15 +1,11 @@
 //! Raft, and the one task that runs it.
 //!
-//! In reading order: `input` is what the driver receives and `answer` how requests are answered; `handle`
-//! is the way in for requests, which `submissions` sends, `wakes` the way back, and `applied_state` what
-//! every task may read.
-//! `driver` is the task, with its `timer`, `core` what it runs, `wal_thread` the owner of the log on disk.
+//! This level is the interface: [`Handle`] for requests, [`Input`] for the driver, [`AppliedState`] for readers.
 //!
-//! `core` is built from `pending_writes`, `pending_reads`, `subscriptions` and `member_changes` (the
-//! requests that wait), `change` (what a membership change requires), `apply` (committed entries into the
-//! store), `pending_ready` (what waits for the disk), `snapshot_schedule` (when a snapshot is due),
-//! `hashes`, `clock` and `raft_log`. `message_check` keeps impossible messages from it, `metrics` is what all of them
-//! measure, `backup` a snapshot for a client. `convert` keeps the raft crate's types out of all other rooms.
+//! - `core`: the Raft logic, without I/O.
+//! - `pending`: requests and work that wait.
+//! - `driver`: the task that runs the core, and the WAL thread.
+//! - `adapter`: glue for the raft crate, whose types stay inside this module.
 
 mod adapter;
 mod answer;
@@ -35,7 +31,7 @@ pub use applied_state::{AppliedState, DiskStatus, RaftStatus, Role};
 pub use backup::Backup;
 pub use change::Change;
 pub use driver::start::{Running, Start};
-pub use driver::submissions::submit_together;
+pub use driver::submissions::{run_batcher, run_batcher as submit_together};
 pub use driver::wakes::Wakes;
 pub use driver::wal_thread::{commit, gather};
 pub use driver::{End, wall_clock};

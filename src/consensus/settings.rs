@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use crate::cluster::{ClusterId, MemberId};
 
-/// How many ticks of the raft crate make a heartbeat interval. Election timeouts are drawn in ticks: with few possible
+/// Number of ticks of the raft crate that make a heartbeat interval. Election timeouts are drawn in ticks: with few possible
 /// ones, members that lose their leader at the same moment often campaign together, and none wins.
 pub(super) const HEARTBEAT_TICKS: u32 = 50;
 
-/// How many bytes of entries one message to a peer carries at most, unless a single entry is larger.
+/// Number of bytes of entries that one message to a peer carries at most, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
 /// Number of such messages in flight to a follower that is far behind; `core/pipeline.rs` allows the others more.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
-/// How many bytes may be proposed and uncommitted; beyond that, proposals wait.
+/// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// How many bytes of entries are applied while the lock is held once, unless a single entry is larger.
+/// Number of bytes of entries that are applied while the lock is held once, unless a single entry is larger.
 const APPLY_BYTES_MAX: u64 = 1 << 20;
 
 /// Time after which a pending read or write is refused, before [scaling](scale_timeout).
@@ -36,9 +36,9 @@ pub struct Settings {
     pub cluster: ClusterId,
     /// The id of this member.
     pub member: MemberId,
-    /// How often its data directory was opened; makes ids unique across restarts.
+    /// Number of times its data directory was opened; makes ids unique across restarts.
     pub boot: u32,
-    /// Where the numbers of this start's commands and reads begin: a random number below 2^39. An older copy of the data
+    /// The first number of this start's commands and reads: a random number below 2^39. An older copy of the data
     /// directory counts the same starts again, and its commands must not have the ids of other ones.
     pub first_number: u64,
     /// The time between two heartbeats of the leader, and between two calls of
@@ -52,17 +52,17 @@ pub struct Settings {
     /// The number of entries after which a snapshot is taken, once the log since the last snapshot is as
     /// large as that snapshot; none to take no snapshots.
     pub snapshot_every: Option<u64>,
-    /// How many applied entries are kept behind a snapshot, so that a follower that was away for a moment
+    /// Number of applied entries that are kept behind a snapshot, so that a follower that was away for a moment
     /// catches up without one; fewer if they are large.
     pub trailing_entries: u64,
-    /// How often the leader writes its reading of the clock while a deadline is pending. A restart of all
+    /// Interval at which the leader writes its reading of the clock while a deadline is pending. A restart of all
     /// members extends a time to live by this at most.
     pub clock_written_every: Duration,
     /// Members compare their stores at each multiple of this index.
     pub hash_every: u64,
     /// The length of all keys and values at which the alarm NOSPACE stops writes, in bytes; none for no limit.
     pub store_bytes_max: Option<u64>,
-    /// How many entries a learner may be behind the commit index when it becomes a voter.
+    /// Number of entries that a learner may be behind the commit index when it becomes a voter.
     pub learner_lag_max: u64,
 }
 
@@ -142,7 +142,7 @@ impl Settings {
             batch_append: false,
             // Not LeaseBased: after a pause a process would answer from an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,
-            // The core tells the followers, see `core/told_commits.rs`.
+            // The core tells the followers, see `core/commit_notifier.rs`.
             skip_bcast_commit: true,
             ..Default::default()
         }

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 /// A link that was silent for this time may belong to a host that lost power; peers send a ping every second.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
-/// Where a process is: the peer URL that it names, and the address that its links come from.
+/// The location of a process: the peer URL that it names, and the address that its links come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// Its peer URL.
@@ -19,7 +19,7 @@ pub(super) struct Place {
     pub(super) source: IpAddr,
 }
 
-/// What a caller with the key of a member is to the process that has the current link.
+/// The relation of a caller with a member's key to the process that has the current link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caller {
     /// The same process, or its successor: it may replace the link.
@@ -34,7 +34,7 @@ pub(super) enum Caller {
 pub(super) struct ActiveLink {
     /// Its number.
     pub(super) number: u64,
-    /// Where the member is.
+    /// The location of the member.
     pub(super) place: Place,
     /// Notified when a newer link replaces this one.
     pub(super) replaced: Arc<Notify>,
@@ -67,9 +67,10 @@ impl ActiveLink {
             return Caller::Successor;
         }
         let refused = *self.refused.get_or_insert(now);
-        match self.heard > refused {
-            true => Caller::Copy,
-            false => Caller::Unclear,
+        if self.heard > refused {
+            Caller::Copy
+        } else {
+            Caller::Unclear
         }
     }
 }

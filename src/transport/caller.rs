@@ -16,14 +16,14 @@ use super::wire::Malformed;
 use super::{Local, Purpose, version};
 use crate::net::links::{self, Binding, Incoming, LinkStream, LinkTls};
 
-/// How long a connection may take to say who opened it, and for what. The timeout of a write as well.
+/// Time for which a connection may take to say who opened it, and for what. The timeout of a write as well.
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A caller that holds the key in its hello; whether it is a member is not known yet.
 pub(super) struct Caller {
     /// The open connection.
     pub(super) stream: FrameStream<LinkStream>,
-    /// Who it is, and what it wants.
+    /// Its identity and purpose.
     pub(super) hello: Hello,
     /// The value that binds signatures and proofs to this connection.
     pub(super) binding: Binding,
@@ -33,7 +33,7 @@ pub(super) struct Caller {
     pub(super) is_loopback: bool,
 }
 
-/// Why there is no caller.
+/// The reason why there is no caller.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoCaller {
     /// The TLS handshake failed.

@@ -1,4 +1,4 @@
-//! What peers send, without a link. `tests/fuzz` reads and writes it here with the code of members.
+//! The encoding of peer messages, without a link. `tests/fuzz` reads and writes it here with the code of members.
 
 use std::io;
 

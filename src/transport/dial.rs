@@ -33,7 +33,7 @@ pub struct Link {
     pub binding: Binding,
 }
 
-/// Why a link could not be opened.
+/// The reason why a link could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The address cannot be reached, or does not speak the peer protocol.

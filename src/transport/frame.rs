@@ -20,7 +20,7 @@ pub(super) const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Forwarded commands of more bytes than this are sent in several frames.
 const FORWARD_BYTES_MAX: usize = 4 << 20;
 
-/// How many bytes the read buffer grows by at a time, independent of the length in a frame.
+/// Number of bytes that the read buffer grows by at a time, independent of the length in a frame.
 const READ_STEP: usize = 64 * 1024;
 
 /// The read buffer grows when it has room for fewer bytes than this.
@@ -110,7 +110,7 @@ impl Frame {
     }
 }
 
-/// Why received bytes are not a valid frame.
+/// The reason why received bytes are not a valid frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     /// The length is out of range.

@@ -31,7 +31,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// The bytes of an admission.
 const ADMISSION_BYTES: usize = 8 + PublicKey::BYTES + SIGNATURE_BYTES;
 
-/// Which side sends a hello. A signature of one side is not valid as that of the other.
+/// The side that sends a hello. A signature of one side is not valid as that of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     /// The side that opened the connection.
@@ -52,7 +52,7 @@ impl Side {
 /// A hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
-    /// What the link is for.
+    /// The purpose of the link.
     pub(super) purpose: Purpose,
     /// The sender.
     pub(super) identity: Identity,
@@ -120,9 +120,10 @@ impl Hello {
         let (hello, signature) = Self::read_unverified(body)?;
         let content = &body[..body.len() - SIGNATURE_BYTES];
         let message = signed(side, binding, content);
-        match hello.identity.key.verifies(&message, &signature) {
-            true => Ok(hello),
-            false => Err(Refusal::Signature),
+        if hello.identity.key.verifies(&message, &signature) {
+            Ok(hello)
+        } else {
+            Err(Refusal::Signature)
         }
     }
 
@@ -144,7 +145,7 @@ impl Hello {
     }
 }
 
-/// What a signature covers.
+/// Returns the signed bytes.
 fn signed(side: Side, binding: &Binding, content: &[u8]) -> Vec<u8> {
     [side.label(), binding, content].concat()
 }

@@ -31,7 +31,7 @@ pub(super) fn connect_options() -> ConnectOptions {
     }
 }
 
-/// Why a request has no valid answer.
+/// The reason why a request has no valid answer.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The address could not be reached, or the answer did not come in time.

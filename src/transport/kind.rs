@@ -3,7 +3,7 @@
 /// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Who sends, to whom and for what, signed; the first frame in each direction.
+    /// Sender, receiver and purpose, signed; the first frame in each direction.
     Hello,
     /// The listener accepts the link.
     Accepted,

@@ -1,4 +1,4 @@
-//! Whom this member accepts as a peer: the members of its applied configuration, and those that joined later and prove
+//! The peers that this member accepts: the members of its applied configuration, and those that joined later and prove
 //! it by their chain of admissions.
 
 use std::collections::{BTreeSet, HashMap};
@@ -22,7 +22,7 @@ pub struct KnownMembers {
 
 #[derive(Default)]
 struct Keys {
-    /// Those of the applied configuration.
+    /// The members of the applied configuration.
     members: HashMap<MemberId, PublicKey>,
     /// Members whose admission is not applied here yet.
     admitted: HashMap<MemberId, Identity>,
@@ -79,9 +79,10 @@ impl KnownMembers {
         let known = self.key_of(id);
         // An admission counts as long as a member stands for it: it is looked at each time.
         if let Some(known) = known {
-            return match known == key {
-                true => Ok(()),
-                false => Err(Refusal::OtherKey(id)),
+            return if known == key {
+                Ok(())
+            } else {
+                Err(Refusal::OtherKey(id))
             };
         }
         let is_removed = |id| self.is_removed(id);

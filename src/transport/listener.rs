@@ -28,10 +28,10 @@ use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::host::log_limit::{LogLimit, network};
 
-/// How long a link for messages may be silent before it is closed; peers send a ping every second.
+/// Time for which a link for messages may be silent before it is closed; peers send a ping every second.
 const IDLE_MAX: Duration = Duration::from_secs(4);
 
-/// How many KiB of messages of one peer may be unhandled by the driver; the largest frame fits. Beyond that
+/// Number of KiB of messages of one peer that may be unhandled by the driver; the largest frame fits. Beyond that
 /// the connection is not read, so the peer cannot send more.
 const UNHANDLED_KIB_MAX: usize = FRAME_BYTES_MAX / 1024 + 1;
 

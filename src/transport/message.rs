@@ -245,9 +245,10 @@ fn check(message: &RaftMessage) -> Result<(), Malformed> {
     );
     if message.kind != RaftKind::Append {
         // The raft crate reads the context of a query from its only entry.
-        return match message.entries.len() == usize::from(is_query) {
-            true => Ok(()),
-            false => Err(Malformed::Impossible("entries in a message without them")),
+        return if message.entries.len() == usize::from(is_query) {
+            Ok(())
+        } else {
+            Err(Malformed::Impossible("entries in a message without them"))
         };
     }
     if message.log_term == 0 && message.index > 0 {

@@ -8,10 +8,10 @@
 //!
 //! - [`Peers`]: the sending side, owned by the driver; one task per peer.
 //! - [`PeerPort`]: takes the links that arrive at the peer port, and passes them to the [`Listener`] of a member.
-//! - [`Unproved`]: the budget for connections of hosts that are not known to be members.
+//! - [`UnauthenticatedConnections`]: the budget for connections of hosts that are not known to be members.
 //! - [`dial`]: opens a link, for requests.
 //! - [`KnownMembers`]: whom a member accepts as a peer.
-//! - [`stats`]: what was sent and received, for the statistics pages.
+//! - [`stats`]: what was sent and received, for the statistics endpoints.
 //! - [`codec`]: what is sent, without a link.
 //!
 //! An invalid frame closes its link and has no other effect.
@@ -61,7 +61,7 @@ pub(crate) use port::ForeignMember;
 pub use port::PeerPort;
 pub use snapshot::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 pub use stats::Stats;
-pub use unproved::{Ticket, Unproved};
+pub use unproved::{Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved};
 
 use crate::cluster::{AdmissionChain, ClusterId, MemberId, MemberKey, PublicKey};
 use crate::consensus::message::Message;
@@ -70,7 +70,7 @@ use crate::net::links::{Binding, CertificateDer, LinkTls};
 /// The version of the peer protocol. Hosts of different versions refuse each other's links, with both numbers.
 pub const PROTOCOL_VERSION: u8 = 1;
 
-/// What a link is for.
+/// The purpose of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Messages of a member, for as long as it lasts.
@@ -149,7 +149,7 @@ pub struct Identity {
 
 /// A request to join, or an administrative one.
 pub struct Request {
-    /// Which of the two. Only a member sends an administrative one.
+    /// The kind of request. Only a member sends an administrative one.
     pub purpose: Purpose,
     /// The host that sent it.
     pub caller: Identity,
@@ -175,7 +175,7 @@ pub type IsLeader = Arc<dyn Fn(MemberId, u64) -> bool + Send + Sync>;
 /// The leader, as far as this member knows.
 pub type CurrentLeader = Arc<dyn Fn() -> Option<MemberId> + Send + Sync>;
 
-/// What a member does with what its peers send.
+/// A member's handlers for incoming peer traffic.
 #[derive(Clone)]
 pub struct Handlers {
     /// Receives the messages, and a snapshot once it is stored.
@@ -213,7 +213,7 @@ pub enum Report {
     IsCopy {
         /// The peer.
         by: MemberId,
-        /// What both processes are, as a sentence that names the peer.
+        /// Both processes, described in a sentence that names the peer.
         sentence: String,
     },
     /// The file of this member's snapshot at this index cannot be sent, because it is damaged.

@@ -34,7 +34,7 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 /// The longest time between two pings.
 const PING_EVERY: Duration = Duration::from_secs(1);
 
-/// How much earlier a ping is sent if it can go with a message, such as a heartbeat: then it wakes neither member.
+/// Time by which a ping is advanced if it can go with a message, such as a heartbeat: then it wakes neither member.
 const PING_EARLY: Duration = Duration::from_millis(200);
 
 /// The timeout for the answer to a ping. A host that lost power does not close its connections.
@@ -67,7 +67,7 @@ pub(super) struct Peer {
     last_warning: RepeatFilter,
 }
 
-/// Why a connection, or an attempt to open one, ended.
+/// The reason why a connection, or an attempt to open one, ended.
 enum End {
     /// The attempt failed, or the connection was lost, for this reason.
     Lost(String),

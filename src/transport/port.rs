@@ -58,7 +58,7 @@ pub struct PeerPort {
     log_limit: LogLimit<IpAddr>,
 }
 
-/// Who answers.
+/// The current owner of the port.
 #[derive(Clone)]
 struct Answering {
     role: Role,

@@ -1,4 +1,4 @@
-//! The queue of messages to one peer: bounded, and with a lane for urgent messages.
+//! The queue of messages to one peer: bounded, and with priority for urgent messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 use super::message;
 use crate::consensus::message::{Body, RaftKind};
 
-/// How many messages each of the two lanes holds; further ones are dropped.
+/// Number of messages that each of the two channels holds; further ones are dropped.
 const MESSAGES_MAX: usize = 1024;
 
-/// How many bytes the bulk lane holds; further messages are dropped, but one always fits.
+/// Number of bytes the bulk channel holds; further messages are dropped, but one always fits.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The driver's end of the queue.
@@ -28,8 +28,8 @@ pub(super) struct Queue {
     bulk_bytes: Arc<AtomicUsize>,
 }
 
-/// A queue of two lanes. Heartbeats, votes and answers overtake entries and forwarded commands, so that a
-/// long append does not delay a heartbeat. Raft allows any order between them. If a lane is full, the message
+/// Creates a priority queue of two channels. Heartbeats, votes and answers overtake entries and forwarded commands, so that a
+/// long append does not delay a heartbeat. Raft allows any order between them. If a channel is full, the message
 /// is dropped; Raft repeats it if necessary.
 pub(super) fn queue() -> (Sender, Queue) {
     let (urgent, urgent_out) = mpsc::channel(MESSAGES_MAX);
@@ -49,7 +49,7 @@ pub(super) fn queue() -> (Sender, Queue) {
 }
 
 impl Sender {
-    /// Add `body` to its lane. Returns false if the lane is full; the message is then dropped.
+    /// Add `body` to its channel. Returns false if the channel is full; the message is then dropped.
     pub(super) fn push(&self, body: Body) -> bool {
         if is_urgent(&body) {
             return self.urgent.try_send(body).is_ok();
@@ -86,7 +86,7 @@ impl Queue {
         Some(self.take_bytes(body))
     }
 
-    /// Subtract a message that was taken from the bulk lane.
+    /// Subtract a message that was taken from the bulk channel.
     fn take_bytes(&self, body: Body) -> Body {
         let bytes = message::weight(&body);
         self.bulk_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -122,18 +122,18 @@ mod tests {
     }
 
     #[test]
-    fn a_full_lane_drops_messages_until_it_is_drained() {
+    fn a_full_channel_drops_messages_until_it_is_drained() {
         let (sender, mut queue) = queue();
         assert!(sender.push(append(1, BYTES_MAX * 2)), "one always fits");
         assert!(!sender.push(append(2, 1)));
-        assert!(sender.push(heartbeat(1)), "the other lane is free");
+        assert!(sender.push(heartbeat(1)), "the other channel is free");
         while queue.try_next().is_some() {}
         assert!(sender.push(append(3, BYTES_MAX / 2)));
         assert!(!sender.push(append(4, BYTES_MAX / 2)));
         for _ in 0..MESSAGES_MAX {
             sender.push(append(5, 1));
         }
-        assert!(!sender.push(append(6, 1)), "the lane is full");
+        assert!(!sender.push(append(6, 1)), "the channel is full");
         assert_eq!(
             std::iter::from_fn(|| queue.try_next()).count(),
             MESSAGES_MAX

@@ -1,4 +1,4 @@
-//! Why a link is refused, as the listener decides it and as the caller reads it.
+//! Reasons why a link is refused, as the listener decides it and as the caller reads it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,10 +7,10 @@ use super::active_link::Place;
 use super::wire::{Cursor, Malformed};
 use crate::cluster::{ClusterId, MemberId};
 
-/// How many bytes of a refusal's reason are read.
+/// Number of bytes of a refusal's reason that are read.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Why a link is refused. `Display` is the reason that both sides log.
+/// The reason why a link is refused. `Display` is the reason that both sides log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     /// The caller uses another version of the protocol.
@@ -78,15 +78,15 @@ pub(super) struct TwoProcesses {
     pub(super) name: String,
     /// Its id.
     pub(super) id: MemberId,
-    /// Where the one with the link is.
+    /// The location of the linked process.
     pub(super) first: Place,
-    /// Where the caller is.
+    /// The location of the caller.
     pub(super) caller: Place,
     /// Whether both are known to run, and the caller must end.
     pub(super) is_certain: bool,
 }
 
-/// What a refusal means to the caller beyond its text. The numbers are the same in every version.
+/// The meaning of a refusal to the caller beyond its text. The numbers are the same in every version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RefusalCode {
     /// Nothing more than the text.

@@ -30,7 +30,7 @@ use crate::wal::SnapshotMeta;
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// How many chunks are in memory between the disk and the connection.
+/// Number of chunks that are in memory between the disk and the connection.
 const CHUNKS_MAX: usize = 4;
 
 /// The timeout for receiving or sending one chunk.
@@ -39,19 +39,19 @@ pub(super) const IDLE_MAX: Duration = Duration::from_secs(15);
 /// The timeout for the receiver's answer after the last chunk.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long to wait for the receiver's reason after it stopped reading.
+/// Time to wait for the receiver's reason after it stopped reading.
 const REASON_WAIT: Duration = Duration::from_secs(1);
 
 /// The pause before a failure is reported, which delays the next attempt.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a snapshot waits until its sender is known to lead: its first heartbeat may still be on its way.
+/// Time for which a snapshot waits until its sender is known to lead: its first heartbeat may still be on its way.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The time between two looks meanwhile.
 const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How many bytes of the receiver's reason are logged.
+/// Number of bytes of the receiver's reason that are logged.
 const REASON_BYTES_MAX: usize = 1024;
 
 /// A snapshot's image that is about to be sent.
@@ -71,7 +71,7 @@ pub type OpenSnapshot = Arc<dyn Fn(&SnapshotMeta) -> io::Result<SnapshotBody> + 
 pub type ReceiveSnapshot =
     Arc<dyn Fn(&SnapshotMeta, u64, &mut dyn io::Read) -> io::Result<()> + Send + Sync>;
 
-/// Why a snapshot could not be sent.
+/// The reason why a snapshot could not be sent.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     /// The message has no snapshot metadata.

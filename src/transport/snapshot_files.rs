@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 use crate::wal::{Disk, RealDisk, Snapshot, SnapshotWriter, StorageError};
 
-/// How many bytes are read or written at a time.
+/// Number of bytes that are read or written at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// What must stay free on the disk beside a received snapshot. The log needs no more: its next segment is preallocated,
+/// Space that must stay free on the disk beside a received snapshot. The log needs no more: its next segment is preallocated,
 /// and installing the snapshot frees the old ones.
 const RESERVE_BYTES: u64 = 4 << 20;
 

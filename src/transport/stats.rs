@@ -1,4 +1,4 @@
-//! Counters of the messages between members, for the statistics pages.
+//! Counters of the messages between members, for the statistics endpoints.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,13 +10,13 @@ use crate::cluster::MemberId;
 use crate::consensus::message::{Body, RaftKind, RaftMessage};
 use crate::metrics::Distribution;
 
-/// How many of the last packages a rate is computed over.
+/// Number of recent packages that a rate is computed over.
 const SAMPLES_MAX: usize = 200;
 
 /// The rates are zero after this time without a package.
 const RATE_MEMORY: Duration = Duration::from_secs(1);
 
-/// How many unanswered appends to one follower are kept for measuring; older ones are not measured.
+/// Number of unanswered appends to one follower that are kept for measuring; older ones are not measured.
 const APPENDS_MAX: usize = 512;
 
 /// An answer that took longer is not measured: it belongs to an earlier term of this leader.
@@ -53,9 +53,9 @@ pub struct Traffic {
 /// Appends and heartbeats to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Follower {
-    /// How many were answered.
+    /// Number of responses.
     pub success: u64,
-    /// How many could not be sent.
+    /// Number of send failures.
     pub fail: u64,
     /// The latency of the answers.
     pub latency: Latency,

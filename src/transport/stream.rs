@@ -24,7 +24,7 @@ pub(super) struct FrameStream<Io> {
     frame_bytes_max: usize,
 }
 
-/// Why a connection ended.
+/// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     /// The peer closed it.

@@ -13,7 +13,7 @@ use crate::host::log_limit::LogLimit;
 use crate::limits::{Budget, Resource};
 
 /// The connections to the peer port without a proof: those that have not sent a hello yet, and those for pages.
-pub struct Unproved {
+pub struct UnauthenticatedConnections {
     budget: Arc<Budget>,
     tickets: Mutex<Tickets>,
     log_limit: LogLimit<IpAddr>,
@@ -30,10 +30,10 @@ struct Tickets {
 pub struct Ticket {
     number: u64,
     closed: Arc<Notify>,
-    budget: Arc<Unproved>,
+    budget: Arc<UnauthenticatedConnections>,
 }
 
-impl Unproved {
+impl UnauthenticatedConnections {
     /// As many connections as the `budget` of the peer port allows. For another one, the oldest of the host with the most
     /// is closed.
     pub fn new(budget: Arc<Budget>) -> Arc<Self> {
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_one_host_closes_its_own_connections() {
-        let budget = Unproved::new(peer_port(CONNECTIONS_MAX * 16));
+        let budget = UnauthenticatedConnections::new(peer_port(CONNECTIONS_MAX * 16));
         let honest = budget.enter(host(1));
         let flood: Vec<_> = (0..200).map(|_| budget.enter(host(2))).collect();
         assert_eq!(honest.closed().now_or_never(), None);
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_many_hosts_closes_the_oldest() {
-        let budget = Unproved::new(peer_port(CONNECTIONS_MAX * 16));
+        let budget = UnauthenticatedConnections::new(peer_port(CONNECTIONS_MAX * 16));
         let tickets: Vec<_> = (0..=100).map(|number| budget.enter(host(number))).collect();
         assert!(tickets[0].closed().now_or_never().is_some());
         assert!(tickets[100].closed().now_or_never().is_none());

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 /// A payload of at least this many bytes may stay a slice of its frame.
 const SLICE_BYTES_MIN: usize = 16 * 1024;
 
-/// Why the body of a frame is not valid.
+/// The reason why the body of a frame is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
     /// The body ends too early.

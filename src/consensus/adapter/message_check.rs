@@ -8,13 +8,13 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// How far a term may be above this member's: with ten elections a second it takes 19 days. Terms never go back, so that one
+/// Maximum lead of a term over this member's: with ten elections a second it takes 19 days. Terms never go back, so that one
 /// message with the highest would end all elections.
 const TERMS_MAX: u64 = 1 << 24;
 
-/// What this member holds.
+/// The term and log position of this member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Held {
+pub(crate) struct LocalLogState {
     /// Its term.
     pub(crate) term: u64,
     /// The index of its last entry.
@@ -23,9 +23,9 @@ pub(crate) struct Held {
     pub(crate) committed: (u64, u64),
 }
 
-/// Why no member sends such a message.
+/// The reason why no member sends such a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Impossible {
+pub(crate) enum InvalidMessage {
     /// Its term is more than [`TERMS_MAX`] above this member's.
     #[error("its term is impossibly far above that of this member")]
     Term,
@@ -51,27 +51,32 @@ pub(crate) enum Impossible {
 ///
 /// # Errors
 ///
-/// [`Impossible`]: the raft crate must not see it.
-pub(crate) fn check(message: &RaftMessage, held: Held) -> Result<(), Impossible> {
+/// [`InvalidMessage`]: the raft crate must not see it.
+pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(), InvalidMessage> {
     // A member that joins has no term yet.
-    if held.term > 0 && message.term > held.term.saturating_add(TERMS_MAX) {
-        return Err(Impossible::Term);
+    if log_state.term > 0 && message.term > log_state.term.saturating_add(TERMS_MAX) {
+        return Err(InvalidMessage::Term);
     }
     match message.kind {
         // In a message of an earlier term it does not count.
-        RaftKind::Append if message.term >= held.term && replaces_committed(message, held) => {
-            Err(Impossible::ReplacesCommitted)
+        RaftKind::Append
+            if message.term >= log_state.term && replaces_committed(message, log_state) =>
+        {
+            Err(InvalidMessage::ReplacesCommitted)
         }
         RaftKind::AppendResponse
-            if message.term == held.term && !message.reject && message.index > held.last_index =>
+            if message.term == log_state.term
+                && !message.reject
+                && message.index > log_state.last_index =>
         {
-            Err(Impossible::ConfirmedAboveLast)
+            Err(InvalidMessage::ConfirmedAboveLast)
         }
         RaftKind::Snapshot => {
             let configuration = message.snapshot.as_ref().map(|meta| &meta.configuration);
-            match configuration.is_some_and(is_valid) {
-                true => Ok(()),
-                false => Err(Impossible::Configuration),
+            if configuration.is_some_and(is_valid) {
+                Ok(())
+            } else {
+                Err(InvalidMessage::Configuration)
             }
         }
         RaftKind::Append
@@ -90,8 +95,8 @@ pub(crate) fn check(message: &RaftMessage, held: Held) -> Result<(), Impossible>
 }
 
 /// Whether entries, or the one before them, differ from the last one that is committed here.
-fn replaces_committed(message: &RaftMessage, held: Held) -> bool {
-    let (term, index) = held.committed;
+fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
+    let (term, index) = log_state.committed;
     let sent = match index.checked_sub(message.index) {
         Some(0) => Some(message.log_term),
         Some(distance) => usize::try_from(distance - 1)
@@ -130,16 +135,17 @@ fn is_valid(configuration: &Configuration) -> bool {
 ///
 /// # Errors
 ///
-/// [`Impossible::Command`]: none of them is proposed.
+/// [`InvalidMessage::Command`]: none of them is proposed.
 pub(crate) fn check_commands(
     from: MemberId,
     commands: Vec<Forwarded>,
-) -> Result<Vec<Forwarded>, Impossible> {
+) -> Result<Vec<Forwarded>, InvalidMessage> {
     let is_valid =
         |Forwarded { id, command }: &Forwarded| id.member == from && codec::is_forwardable(command);
-    match commands.iter().all(is_valid) {
-        true => Ok(commands),
-        false => Err(Impossible::Command),
+    if commands.iter().all(is_valid) {
+        Ok(commands)
+    } else {
+        Err(InvalidMessage::Command)
     }
 }
 
@@ -151,7 +157,7 @@ mod tests {
     use crate::store::{Command, CommandId, Content, Path};
     use crate::wal::SnapshotMeta;
 
-    const HELD: Held = Held {
+    const HELD: LocalLogState = LocalLogState {
         term: 5,
         last_index: 10,
         committed: (4, 8),
@@ -170,7 +176,10 @@ mod tests {
         let good = message(RaftKind::AppendResponse);
         assert_eq!(check(&good, HELD), Ok(()));
         let beyond = RaftMessage { index: 11, ..good };
-        assert_eq!(check(&beyond, HELD), Err(Impossible::ConfirmedAboveLast));
+        assert_eq!(
+            check(&beyond, HELD),
+            Err(InvalidMessage::ConfirmedAboveLast)
+        );
         let earlier = RaftMessage { term: 4, ..beyond };
         assert_eq!(check(&earlier, HELD), Ok(()), "raft ignores it");
         let far = RaftMessage {
@@ -182,8 +191,8 @@ mod tests {
             term: far.term + 1,
             ..far
         };
-        assert_eq!(check(&too_far, HELD), Err(Impossible::Term));
-        let joining = Held { term: 0, ..HELD };
+        assert_eq!(check(&too_far, HELD), Err(InvalidMessage::Term));
+        let joining = LocalLogState { term: 0, ..HELD };
         assert_eq!(check(&too_far, joining), Ok(()));
     }
 
@@ -204,7 +213,7 @@ mod tests {
             };
             check(&message, HELD)
         };
-        let replaces = Err(Impossible::ReplacesCommitted);
+        let replaces = Err(InvalidMessage::ReplacesCommitted);
         assert_eq!(append(8, 4, vec![entry(9, 5)]), Ok(()));
         assert_eq!(append(8, 5, Vec::new()), replaces);
         assert_eq!(append(6, 4, vec![entry(7, 4), entry(8, 4)]), Ok(()));
@@ -272,7 +281,7 @@ mod tests {
             forwarded(from, Bytes::new()),
         ] {
             let list = vec![forwarded(from, set.clone()), bad];
-            assert_eq!(check_commands(from, list), Err(Impossible::Command));
+            assert_eq!(check_commands(from, list), Err(InvalidMessage::Command));
         }
     }
 }

@@ -12,7 +12,7 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use super::convert;
 use crate::wal::{HardState, SnapshotMeta};
 
-/// How many bytes of entries are kept behind a snapshot at most; older entries are dropped first.
+/// Number of bytes of entries that are kept behind a snapshot at most; older entries are dropped first.
 const TRAILING_BYTES_MAX: u64 = 16 << 20;
 
 /// For how many further entries there is always room.
@@ -28,7 +28,7 @@ pub(crate) struct RaftLog {
     /// The state the raft crate starts from.
     initial: RaftState,
     bytes: u64,
-    /// How many applied entries are kept behind a snapshot, so that a follower that was away for a moment
+    /// Number of applied entries that are kept behind a snapshot, so that a follower that was away for a moment
     /// catches up without one.
     trailing_entries: u64,
     /// Whether a follower needs a newer snapshot than `snapshot`.

@@ -9,18 +9,18 @@ use crate::consensus::answer::Refused;
 use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::{Alarm, AlarmChange, Command, codec};
 
-/// How long this member waits for a change of its alarms to be applied before it sends it again.
+/// Time for which this member waits for a change of its alarms to be applied before it sends it again.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
 /// The time between two attempts to hand the lead over because the disk is full. During an attempt that fails, deletes are
 /// not accepted either.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the store of this member must differ from others before the alarm CORRUPT is raised: until all members have
+/// Time for which the store of this member must differ from others before the alarm CORRUPT is raised: until all members have
 /// compared theirs, it is not known whose is damaged.
 const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 
-/// What was sent about the alarms of this member.
+/// The proposed alarm changes of this member.
 #[derive(Default)]
 pub(super) struct OwnAlarms {
     /// The changes that were last sent.
@@ -115,9 +115,10 @@ impl Core {
         }
         let commands = changes.iter().map(|&(alarm, is_active)| {
             let (name, reason) = (alarm.name(), alarm.reason());
-            match is_active {
-                true => warn!("ALARM {name}: {reason}"),
-                false => info!("alarm {name} ended: {reason}"),
+            if is_active {
+                warn!("ALARM {name}: {reason}")
+            } else {
+                info!("alarm {name} ended: {reason}")
             }
             let command = Command::SetAlarm(AlarmChange {
                 member: self.settings.member,
@@ -156,7 +157,7 @@ impl Core {
         }
     }
 
-    /// Why this member does not accept a write of a client, if it does not.
+    /// The reason why this member does not accept a write of a client, if it does not.
     pub(super) fn refusal_of(&self, command: &[u8]) -> Option<Refused> {
         let is_refused =
             self.is_disk_full() && (codec::needs_space(command) || !self.has_log_space(0));

@@ -11,7 +11,7 @@ use crate::cluster::{Member, MemberId};
 use crate::consensus::adapter::raft_log::RaftLog;
 use crate::consensus::answer::{Position, Refused, Written};
 use crate::consensus::applied_state::{AppliedState, RaftStatus};
-use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
@@ -283,7 +283,7 @@ impl Applier {
         }
         // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
         // thread, so after these events.
-        wake_together(Waiter::Request, || {
+        batch_wakeups(Waiter::Request, || {
             for (answer, written) in self.answers.drain(..) {
                 // The client may have disconnected.
                 let _ = answer.send(written);

@@ -1,4 +1,4 @@
-//! What the core knows of this member's disk: whether it responds, and what is written to it while nothing else is.
+//! The state of this member's disk: whether it responds, and what is written to it while nothing else is.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct DiskWatch {
     is_commit_due: bool,
     /// Whether the kernel shows that requests to it are not completed.
     is_stuck: bool,
-    /// How many bytes of entries fit on the disk, if it is full.
+    /// Number of bytes of entries that fit on the disk, if it is full.
     space: Option<u64>,
     /// The writes that are not on disk: number and size. Bounded as the queue of the WAL.
     unsynced: VecDeque<(u64, u64)>,

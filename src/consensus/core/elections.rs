@@ -28,7 +28,7 @@ impl Core {
         }
         self.ticked_until = now;
         for _ in 0..HEARTBEAT_TICKS {
-            // It may lose the lead meanwhile.
+            // It may lose leadership meanwhile.
             if self.leads() {
                 self.raft.tick();
             }
@@ -45,9 +45,10 @@ impl Core {
         let may_campaign = self.may_campaign();
         while !self.leads() && self.ticked_until + tick <= now {
             self.ticked_until += tick;
-            let has_campaigned = match may_campaign {
-                true => self.raft.tick(),
-                false => self.wait_for_others(),
+            let has_campaigned = if may_campaign {
+                self.raft.tick()
+            } else {
+                self.wait_for_others()
             };
             if has_campaigned && self.raft.raft.state == StateRole::PreCandidate {
                 // The raft crate keeps the timeout: two that asked at the same moment would do so again.
@@ -103,7 +104,7 @@ impl Core {
             self.campaigns_at(),
             self.proposals_wait_until(),
             self.query_due_at(),
-            self.told_commits.due(),
+            self.commit_notifier.due(),
         ];
         due.into_iter().flatten().min()
     }

@@ -7,10 +7,10 @@ use tracing::error;
 
 use crate::cluster::MemberId;
 
-/// How many hashes are kept for comparison: of this member, and of all others together.
+/// Number of hashes that are kept for comparison: of this member, and of all others together.
 const HASHES_MAX: usize = 32;
 
-/// What the hashes say about this member's store.
+/// The verdict of the hashes on this member's store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Agreement {
     /// Nothing against it: it is the same as that of most members, or has not been compared.

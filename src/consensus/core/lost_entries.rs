@@ -13,15 +13,15 @@ use super::Core;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 
-/// How many election timeouts a member whose last record was incomplete waits with its first vote: if the record was
+/// Number of election timeouts that a member whose last record was incomplete waits with its first vote: if the record was
 /// acknowledged, a member that knows so speaks up in this time.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
-/// How long there is no leader before missing entries are logged, and how often then.
+/// Time for which there is no leader before missing entries are logged, and how often then.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// What this member knows of entries that its log should have.
+/// Entries that this member's log should have.
 #[derive(Default)]
 pub(super) struct KnownEntries {
     /// Term and index of the last entry that is known to be committed. (Of an entry that was lost here, the term is at
@@ -175,7 +175,7 @@ impl Core {
     }
 }
 
-/// What a follower says that rejects entries.
+/// The meaning of a follower's rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rejection {
     /// Its log does not have the entry before them.

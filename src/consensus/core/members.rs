@@ -17,13 +17,13 @@ use crate::store::codec;
 /// The time between two checks whether a member is to be removed; each check removes one member at most.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many election timeouts a leader that is to be removed waits for a successor.
+/// Number of election timeouts that a leader that is to be removed waits for a successor.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// How many election timeouts a member must be without a leader before it believes that it is a copy.
+/// Number of election timeouts that a member must be without a leader before it believes that it is a copy.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// What this member knows of the others from their messages.
+/// The activity of the other members, from their messages.
 pub(super) struct PeerActivity {
     /// When each other member was last heard from.
     last_heard: BTreeMap<MemberId, Duration>,

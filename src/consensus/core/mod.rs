@@ -6,6 +6,7 @@
 mod alarms;
 pub(super) mod apply;
 pub mod clock;
+mod commit_notifier;
 mod disk;
 mod elections;
 pub(super) mod hashes;
@@ -19,7 +20,6 @@ pub mod snapshot_schedule;
 #[cfg(test)]
 mod tests;
 mod time;
-mod told_commits;
 mod transfer;
 mod work;
 
@@ -33,7 +33,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 use tracing::{debug, error, info, warn};
 
 use super::adapter::convert;
-use super::adapter::message_check::{self, Held, Impossible};
+use super::adapter::message_check::{self, InvalidMessage, LocalLogState};
 use super::adapter::raft_log::RaftLog;
 use super::applied_state::{AppliedState, RaftStatus, Role};
 use super::error::StartError;
@@ -77,8 +77,8 @@ pub struct Core {
     /// Entries to propose together, at the leader.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
     pipeline: pipeline::Pipeline,
-    /// What the followers know of the commit index, if this member leads.
-    told_commits: told_commits::ToldCommits,
+    /// The commit index sent to each follower, if this member leads.
+    commit_notifier: commit_notifier::CommitNotifier,
     /// Messages that do not come from the raft crate, for the next work.
     outgoing: Vec<Message>,
     /// A snapshot from the leader, until the raft crate accepts it.
@@ -88,7 +88,7 @@ pub struct Core {
     installing: Option<(u64, u64)>,
     /// The stamp of the last proposed expiry or clock reading, until it is applied.
     clock_proposed: Option<ClusterTime>,
-    /// What the wall clock shows at the origin of this process's monotonic time, if it is known.
+    /// The wall time at the origin of this process's monotonic time, if it is known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
     /// Whether a member's peer URL changed; for the next work.
@@ -104,7 +104,7 @@ pub struct Core {
     /// Whether a leader tried to replace an entry that is committed here.
     has_conflict: bool,
     /// The last message that was dropped because no member sends such a one.
-    last_refused: Option<(MemberId, Impossible)>,
+    last_refused: Option<(MemberId, InvalidMessage)>,
     raft_status: RaftStatus,
     metrics: Arc<Metrics>,
 }
@@ -155,7 +155,7 @@ impl Core {
             hard_state,
             proposals: Vec::new(),
             pipeline: pipeline::Pipeline::default(),
-            told_commits: told_commits::ToldCommits::default(),
+            commit_notifier: commit_notifier::CommitNotifier::default(),
             outgoing: Vec::new(),
             received: None,
             installing: None,
@@ -239,7 +239,7 @@ impl Core {
         }
         match message.body {
             Body::Raft(mut raft) => {
-                if let Err(impossible) = message_check::check(&raft, self.held()) {
+                if let Err(impossible) = message_check::check(&raft, self.log_state()) {
                     return self.refuse_message(message.from, impossible);
                 }
                 if !self.check_for_losses(message.from, &mut raft) {
@@ -296,9 +296,9 @@ impl Core {
         }
     }
 
-    fn held(&self) -> Held {
+    fn log_state(&self) -> LocalLogState {
         let log = &self.raft.raft.raft_log;
-        Held {
+        LocalLogState {
             term: self.term(),
             last_index: log.last_index(),
             committed: (log.term(log.committed).unwrap_or(0), log.committed),
@@ -306,8 +306,8 @@ impl Core {
     }
 
     /// Drop a message that no member sends; it may come again with every heartbeat, and is logged once.
-    fn refuse_message(&mut self, from: MemberId, reason: Impossible) {
-        self.has_conflict |= reason == Impossible::ReplacesCommitted;
+    fn refuse_message(&mut self, from: MemberId, reason: InvalidMessage) {
+        self.has_conflict |= reason == InvalidMessage::ReplacesCommitted;
         self.raft_status.diverged |= self.has_conflict;
         if self.last_refused.replace((from, reason)) != Some((from, reason)) {
             error!(%from, %reason, "impossible message dropped");

@@ -10,7 +10,7 @@ use super::pipeline::Batch;
 use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::{ClusterTime, Command, WallTime, codec};
 
-/// How far the wall clock of a deadline may be off before the leader corrects it: more than the clocks of hosts
+/// Maximum wall-clock error of a deadline before the leader corrects it: more than the clocks of hosts
 /// usually differ.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
@@ -119,7 +119,7 @@ impl Core {
         self.resize_windows();
         let me = self.settings.member;
         for id in ids.into_iter().flatten().filter(|id| id.member != me) {
-            self.told_commits.awaits(id.member.get(), last);
+            self.commit_notifier.awaits(id.member.get(), last);
         }
     }
 
@@ -168,7 +168,7 @@ impl Core {
         ));
     }
 
-    /// What wall clocks showed when the cluster's clock read zero, if that is not what the store has.
+    /// Returns the wall time at which the cluster's clock read zero, if that is not what the store has.
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,

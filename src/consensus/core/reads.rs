@@ -64,9 +64,10 @@ impl Core {
             return;
         }
         if let Some(entry) = message.entries.pop() {
-            match self.knows_commit() && self.is_majority_with(from) {
-                true => self.answer_query(from, self.raft.raft.raft_log.committed, entry.data),
-                false => self.reads.add_query(from, entry.data),
+            if self.knows_commit() && self.is_majority_with(from) {
+                self.answer_query(from, self.raft.raft.raft_log.committed, entry.data)
+            } else {
+                self.reads.add_query(from, entry.data)
             }
         }
     }
@@ -82,7 +83,7 @@ impl Core {
     }
 
     fn answer_query(&mut self, to: MemberId, index: u64, context: Bytes) {
-        self.told_commits.awaits(to.get(), index);
+        self.commit_notifier.awaits(to.get(), index);
         let answer = RaftMessage::read_index_response(self.term(), index, context);
         self.send_raft(to, answer);
     }

@@ -22,7 +22,7 @@ impl Core {
         self.forward_new(now);
         self.propose_change(now);
         self.propose_due(now);
-        self.tell_commit(now);
+        self.notify_commit(now);
         self.query_commit(now);
         let mut work = Work::default();
         if self.raft.has_ready() {
@@ -33,7 +33,7 @@ impl Core {
             && !self.is_commit_due()
             && !self.snapshots.is_due(self.applied_index(), now)
         {
-            // Last, so that the next query has left before the lanes take the processor.
+            // Last, so that the next query has left before the workers take the processor.
             self.reads.release(self.applied_index());
             return None;
         }
@@ -48,7 +48,7 @@ impl Core {
     }
 
     /// Send the answers and events of the last work; the next [`Core::work`] does so at the latest. They wait until its messages
-    /// and writes are on their way, because the lanes that they wake compete for the processor.
+    /// and writes are on their way, because the workers that they wake compete for the processor.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -157,13 +157,12 @@ impl Core {
     /// ones, in case it leads next.
     fn forget_entries(&mut self) {
         let (applied, raft) = (self.applied_index(), &self.raft.raft);
-        let unneeded = match self.leads() {
-            true => {
-                let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
-                let matched = others.map(|(_, progress)| progress.matched);
-                matched.min().unwrap_or(applied).min(applied)
-            }
-            false => applied.saturating_sub(self.settings.trailing_entries),
+        let unneeded = if self.leads() {
+            let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
+            let matched = others.map(|(_, progress)| progress.matched);
+            matched.min().unwrap_or(applied).min(applied)
+        } else {
+            applied.saturating_sub(self.settings.trailing_entries)
         };
         self.raft.mut_store().forget(unneeded);
     }

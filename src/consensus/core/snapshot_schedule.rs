@@ -7,11 +7,11 @@ use crate::consensus::settings::Settings;
 use crate::store::Store;
 use crate::wal::SnapshotMeta;
 
-/// How many bytes of entries make a snapshot due, however few the entries are: until it is taken the
+/// Number of bytes of entries that make a snapshot due, however few the entries are: until it is taken the
 /// write-ahead log cannot be shortened.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// How many times as many bytes as the last snapshot the entries since then take before the next one, up to [`LOG_BYTES_MAX`]: a
+/// Log size that makes a snapshot due, as a multiple of the last snapshot's size, up to [`LOG_BYTES_MAX`]: a
 /// restart applies them again, and each snapshot encodes the whole store.
 const LOG_SHARE: u64 = 4;
 
@@ -57,14 +57,14 @@ pub(crate) struct SnapshotSchedule {
     /// The file of the last one is damaged.
     is_damaged: bool,
     /// The next attempt to make space.
-    for_space: ForSpace,
+    for_space: DiskFullBackoff,
     /// Durable, and not yet noted in the write-ahead log.
     to_note: Option<SnapshotMeta>,
 }
 
 /// When a snapshot is tried next because the disk is full.
 #[derive(Default)]
-struct ForSpace {
+struct DiskFullBackoff {
     /// The time of the last attempt, and the pause after it.
     last: Option<(Duration, Duration)>,
     /// The applied index at that time.
@@ -87,7 +87,7 @@ impl SnapshotSchedule {
             is_needed: false,
             wanted: false,
             is_damaged: false,
-            for_space: ForSpace::default(),
+            for_space: DiskFullBackoff::default(),
             to_note: None,
         }
     }
@@ -109,7 +109,7 @@ impl SnapshotSchedule {
 
     /// Note that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
-        let ForSpace {
+        let DiskFullBackoff {
             last,
             index: before,
         } = self.for_space;
@@ -121,7 +121,7 @@ impl SnapshotSchedule {
         if !is_early && !self.running && index > self.durable_index {
             self.wanted = true;
             let last = Some((now, pause));
-            self.for_space = ForSpace { last, index };
+            self.for_space = DiskFullBackoff { last, index };
         }
     }
 

@@ -16,7 +16,7 @@ const NOW: Duration = Duration::from_secs(1);
 /// Voters, of which the first one leads.
 struct Cluster {
     cores: Vec<Core>,
-    /// What the cores queue for themselves.
+    /// Inputs that the cores queue for themselves.
     inputs: mpsc::UnboundedReceiver<Input>,
 }
 

@@ -1,4 +1,4 @@
-//! Which readings this member's clock follows.
+//! The readings that this member's clock follows.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What goes into a core at the start, and the work that comes out of it.
+//! The initial state of a core, and its output.
 
 use crate::cluster::{Member, MemberId};
 use crate::consensus::core::snapshot_schedule::SnapshotJob;
@@ -17,7 +17,7 @@ pub struct Recovered {
     pub is_end_incomplete: bool,
 }
 
-/// What the driver has to do, in the order of the fields, except that `messages` may leave at once.
+/// Work for the driver, in the order of the fields, except that `messages` may leave at once.
 #[derive(Default)]
 pub struct Work {
     /// Messages to other members.
@@ -27,7 +27,7 @@ pub struct Work {
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on another thread than the driver's.
     pub snapshot: Option<SnapshotJob>,
-    /// How many entries were applied to make this work.
+    /// Number of entries that were applied to make this work.
     pub applied: usize,
     /// The members with their current peer URLs, if something about them changed.
     pub members: Option<Vec<Member>>,

@@ -29,10 +29,10 @@ use outbox::Outbox;
 use timer::Timer;
 use wal_thread::WalQueue;
 
-/// How many inputs are handled before the work they cause is done: many proposals share one sync.
+/// Number of inputs that are handled before the work they cause is done: many proposals share one sync.
 const BATCH_MAX: usize = 512;
 
-/// Why a member's part in the cluster ended without an error.
+/// The reason why a member's part in the cluster ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
     /// It received [`Input::Stop`].
@@ -71,7 +71,7 @@ pub type SaveSnapshot = std::sync::Arc<
         + Sync,
 >;
 
-/// What the wall clock of this host shows.
+/// Reads the wall clock of this host.
 pub fn wall_clock() -> WallTime {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let nanos = since_epoch.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
@@ -326,7 +326,7 @@ impl<O: Outbox> Driver<O> {
 }
 
 /// Let the tasks run that are ready on this thread: the links to the peers send what the driver gave them. Unlike
-/// [`yield_now`](tokio::task::yield_now) it does not ask the kernel for news first.
+/// [`yield_now`](tokio::task::yield_now) it does not poll the I/O driver.
 async fn run_others() {
     let mut is_first = true;
     std::future::poll_fn(|context| {

@@ -148,7 +148,7 @@ impl Running {
     }
 
     fn send(&self, input: Input) {
-        // Why a driver has ended is the result of `ended`.
+        // The reason why a driver has ended is the result of `ended`.
         let _ = self.inputs.send(input);
     }
 }

@@ -1,7 +1,7 @@
 //! Sending the requests of a thread to the driver together.
 //!
 //! The driver sleeps until it receives something, and to wake it costs a system call. A thread that serves many
-//! connections parses several requests in a row; with [`submit_together`] they reach the driver as one input.
+//! connections parses several requests in a row; with [`run_batcher`] they reach the driver as one input.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use crate::consensus::input::{Input, Inputs, Request};
 
 thread_local! {
     /// The requests of this thread that are not sent yet; none if each is sent at once.
-    static GATHERED: RefCell<Option<Gathered>> = const { RefCell::new(None) };
+    static BATCH: RefCell<Option<RequestBatch>> = const { RefCell::new(None) };
 }
 
-struct Gathered {
+struct RequestBatch {
     /// The queue of the driver that they are for, if there are any.
     inputs: Option<Arc<Inputs>>,
     requests: Vec<Request>,
     first: Arc<Notify>,
 }
 
-impl Gathered {
+impl RequestBatch {
     fn send(&mut self) {
         if let Some(inputs) = self.inputs.take() {
             // After the driver has stopped, dropping the requests answers them.
@@ -33,34 +33,34 @@ impl Gathered {
 
 /// Send the requests of this thread together from now on, whenever the tasks that are ready have run. Does not end; it
 /// must run on this thread only.
-pub async fn submit_together() {
+pub async fn run_batcher() {
     let first = Arc::new(Notify::new());
-    GATHERED.set(Some(Gathered {
+    BATCH.set(Some(RequestBatch {
         inputs: None,
         requests: Vec::new(),
         first: first.clone(),
     }));
     loop {
         first.notified().await;
-        GATHERED.with_borrow_mut(|gathered| gathered.as_mut().map(Gathered::send));
+        BATCH.with_borrow_mut(|batch| batch.as_mut().map(RequestBatch::send));
     }
 }
 
 /// Send a request to a driver. It is dropped without an answer if the driver has stopped.
 pub(crate) fn submit(inputs: &Arc<Inputs>, request: Request) {
-    GATHERED.with_borrow_mut(|gathered| match gathered {
-        Some(gathered) => {
+    BATCH.with_borrow_mut(|batch| match batch {
+        Some(batch) => {
             // A member that was removed may have been followed by another one in this process.
-            if let Some(other) = &gathered.inputs
+            if let Some(other) = &batch.inputs
                 && !Arc::ptr_eq(inputs, other)
             {
-                gathered.send();
+                batch.send();
             }
-            if gathered.inputs.is_none() {
-                gathered.inputs = Some(inputs.clone());
-                gathered.first.notify_one();
+            if batch.inputs.is_none() {
+                batch.inputs = Some(inputs.clone());
+                batch.first.notify_one();
             }
-            gathered.requests.push(request);
+            batch.requests.push(request);
         }
         None => {
             let _ = inputs.send(Input::Requests(vec![request]));
@@ -81,7 +81,7 @@ mod tests {
         let [first, second] = [first, second].map(Arc::new);
         let request = || Request::Barrier(oneshot::channel().0);
         submit(&first, request());
-        tokio::spawn(submit_together());
+        tokio::spawn(run_batcher());
         tokio::task::yield_now().await;
         for inputs in [&first, &first, &second, &second, &second, &first] {
             submit(inputs, request());

@@ -11,7 +11,7 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// How often the timer is put off at most. A later time costs a system call, or a wake-up in vain.
+/// Minimum interval between postponements of the timer. A later time costs a system call, or a spurious wakeup.
 const PUT_OFF_EVERY: Duration = Duration::from_millis(10);
 
 /// Wakes the driver at a time that changes with almost every input.
@@ -19,10 +19,10 @@ const PUT_OFF_EVERY: Duration = Duration::from_millis(10);
 /// It is one of the kernel's. Those of tokio are a millisecond late, wake an idle thread several times for a time that is far
 /// away, and cost another wake-up whenever they are set.
 pub(crate) struct Timer {
-    /// What the times count from.
+    /// The origin of all times.
     origin: Instant,
     file: AsyncFd<OwnedFd>,
-    /// What it is set to, unless that is over.
+    /// The armed deadline, unless it has passed.
     until: Option<Duration>,
     /// When it was set.
     set: Duration,
@@ -54,7 +54,7 @@ impl Timer {
     ///
     /// # Errors
     ///
-    /// Those of the operating system; there are none for a timer that exists.
+    /// The errors of the operating system; there are none for a timer that exists.
     pub(crate) async fn sleep_until(&mut self, at: Duration) -> io::Result<()> {
         let now = self.origin.elapsed();
         let is_set = self.until.is_some_and(|until| {
@@ -64,7 +64,7 @@ impl Timer {
             self.set(at.saturating_sub(now))?;
             (self.until, self.set) = (Some(at), now);
         }
-        // What the file has to say is not read: to set the timer again clears it.
+        // Re-arming clears the timerfd, so it is never read.
         self.file.readable().await?.clear_ready();
         self.until = None;
         Ok(())
@@ -100,7 +100,7 @@ mod tests {
             timer.sleep_until(early).await.expect("it is set");
             assert!(origin.elapsed() >= early, "a time that is over is no error");
         }
-        // Set to a later time at once, it may wake in vain, but only once.
+        // Set to a later time at once, it may wake spuriously, but only once.
         let soon = origin.elapsed() + PUT_OFF_EVERY / 2;
         let _ = timeout(Duration::ZERO, timer.sleep_until(soon)).await;
         let _ = timeout(early, timer.sleep_until(late)).await;

@@ -1,8 +1,8 @@
-//! Waking the tasks of a lane (a thread that serves clients) together, and requests before watchers.
+//! Waking the tasks of a worker (a thread that serves clients) together, and requests before watchers.
 //!
 //! To wake a task of a single-threaded runtime costs another thread a system call each time, and a commit answers many
-//! requests at once. So wakes from other threads are collected, and one task of the lane passes all of them on. An event may
-//! have thousands of watchers: they are woken in slices, between which the lane serves requests.
+//! requests at once. So wakes from other threads are collected, and one task of the worker passes all of them on. An event may
+//! have thousands of watchers: they are woken in slices, between which the worker serves requests.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// How many watchers of each kind are woken in a turn of a lane, for each millisecond that the last turn took: requests must not starve
+/// Number of watchers of each kind that are woken in a turn of a worker, for each millisecond that the last turn took: requests must not starve
 /// them.
 const SLICE: usize = 16;
 
-/// How many of each kind are woken in a turn at most.
+/// Maximum number of each kind woken in a turn.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
-    /// The wakes for the tasks of this thread, if it is a lane.
-    static HERE: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
-    /// During [`wake_together`]: the kind of the tasks, and the lanes to wake at its end.
-    static TOGETHER: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
+    /// The wakes for the tasks of this thread, if it is a worker.
+    static LOCAL: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
+    /// During [`batch_wakeups`]: the kind of the tasks, and the workers to wake at its end.
+    static BATCH: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
 }
 
 /// The kind of a task that waits.
@@ -38,7 +38,7 @@ pub(crate) enum Waiter {
     Stream,
 }
 
-/// The wakes for the tasks of one lane that are not passed on yet: at most one for each time that a task waits.
+/// The wakes for the tasks of one worker that are not passed on yet: at most one for each time that a task waits.
 #[derive(Default)]
 pub struct Wakes {
     collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,
@@ -51,20 +51,20 @@ struct Collected {
     wakes: Arc<Wakes>,
 }
 
-/// Call `send`, and wake the lanes of the tasks that it wakes only when it has returned. A lane that is woken by the first
+/// Call `send`, and wake the workers of the tasks that it wakes only when it has returned. A worker that is woken by the first
 /// answer often takes the processor from the thread that has the other answers. Calls must not be nested.
-pub(crate) fn wake_together(waiter: Waiter, send: impl FnOnce()) {
-    TOGETHER.set(Some((waiter, Vec::new())));
+pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
+    BATCH.set(Some((waiter, Vec::new())));
     send();
-    for lane in TOGETHER.take().into_iter().flat_map(|(_, lanes)| lanes) {
-        lane.first.notify_one();
+    for worker in BATCH.take().into_iter().flat_map(|(_, workers)| workers) {
+        worker.first.notify_one();
     }
 }
 
 impl Wakes {
     /// Pass on the wakes for the tasks of this thread. Does not end.
     pub async fn pass_on(self: Arc<Self>) {
-        HERE.with(|here| {
+        LOCAL.with(|here| {
             here.get_or_init(|| self.clone());
         });
         let (mut new, mut streams, mut long_polls) = (Vec::new(), VecDeque::new(), VecDeque::new());
@@ -73,7 +73,7 @@ impl Wakes {
             if streams.is_empty() && long_polls.is_empty() {
                 self.first.notified().await;
             } else {
-                // The driver has the next turn of this processor, and other lanes.
+                // The driver has the next turn of this processor, and other workers.
                 std::thread::yield_now();
                 let started = Instant::now();
                 tokio::task::yield_now().await;
@@ -94,7 +94,7 @@ impl Wakes {
         }
     }
 
-    /// Run a task of the lane, woken together with others.
+    /// Run a task of the worker, woken together with others.
     pub async fn collect<F: Future + ?Sized>(self: Arc<Self>, mut task: Pin<&mut F>) -> F::Output {
         let mut waker: Option<(Waker, Waker)> = None;
         std::future::poll_fn(|context| {
@@ -115,9 +115,9 @@ impl Wakes {
         .await
     }
 
-    /// Collect a wake. Returns whether it is the first one, for which the lane has to be woken.
+    /// Collect a wake. Returns whether it is the first one, for which the worker has to be woken.
     ///
-    /// The task itself is left alone here: another thread would take its memory away from the processor that runs it.
+    /// The task itself is not touched here, which avoids cache-line bouncing.
     fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
         let mut collected = self.lock();
         collected.push((waiter, task.clone()));
@@ -131,7 +131,7 @@ impl Wakes {
     }
 }
 
-/// How many watchers are woken after a turn of this length.
+/// Number of watchers that are woken after a turn of this length.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)
@@ -150,15 +150,15 @@ impl Wake for Collected {
                 .is_some_and(|here| Arc::ptr_eq(here, &self.wakes))
         };
         // While a thread ends it has no such variables any more.
-        if HERE.try_with(is_here).unwrap_or(false) {
+        if LOCAL.try_with(is_here).unwrap_or(false) {
             return self.pass_on();
         }
-        let is_added = TOGETHER.try_with(|together| {
+        let is_added = BATCH.try_with(|together| {
             let mut together = together.borrow_mut();
-            if let Some((waiter, lanes)) = &mut *together
+            if let Some((waiter, workers)) = &mut *together
                 && self.wakes.add(*waiter, &self)
             {
-                lanes.push(self.wakes.clone());
+                workers.push(self.wakes.clone());
             }
             together.is_some()
         });
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    /// Wake this many tasks of a lane, which are counted together.
+    /// Wake this many tasks of a worker, which are counted together.
     fn wake(wakes: &Arc<Wakes>, counter: &Arc<Counter>, count: usize) {
         for _ in 0..count {
             let (task, wakes) = (Waker::from(counter.clone()), wakes.clone());
@@ -203,20 +203,20 @@ mod tests {
 
     #[test]
     fn a_lane_is_woken_once_after_the_last_answer() {
-        let (wakes, lane, tasks): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) = Default::default();
-        let waker = Waker::from(lane.clone());
+        let (wakes, worker, tasks): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) = Default::default();
+        let waker = Waker::from(worker.clone());
         let mut passing = pin!(wakes.clone().pass_on());
         let mut turn = || passing.as_mut().poll(&mut Context::from_waker(&waker));
         assert!(turn().is_pending());
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                wake_together(Waiter::Request, || {
+                batch_wakeups(Waiter::Request, || {
                     wake(&wakes, &tasks, 3);
-                    assert_eq!(lane.get(), 0);
+                    assert_eq!(worker.get(), 0);
                 });
             });
         });
-        assert_eq!((lane.get(), tasks.get()), (1, 0));
+        assert_eq!((worker.get(), tasks.get()), (1, 0));
         assert!(turn().is_pending());
         assert_eq!(tasks.get(), 3);
     }
@@ -225,11 +225,11 @@ mod tests {
     fn requests_and_streams_do_not_wait_for_thousands_of_long_polls() {
         let (wakes, watchers, requests): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) =
             Default::default();
-        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
+        batch_wakeups(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
         wake(&wakes, &requests, 500);
-        wake_together(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
+        batch_wakeups(Waiter::LongPoll, || wake(&wakes, &watchers, 1_000));
         let stream = Arc::default();
-        wake_together(Waiter::Stream, || wake(&wakes, &stream, 1));
+        batch_wakeups(Waiter::Stream, || wake(&wakes, &stream, 1));
         let mut passing = pin!(wakes.pass_on());
         let mut context = Context::from_waker(Waker::noop());
         assert!(passing.as_mut().poll(&mut context).is_pending());
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_task_continues_when_another_thread_answers() {
-        let thread = RuntimeThread::start("lane").expect("a thread");
+        let thread = RuntimeThread::start("worker").expect("a thread");
         let wakes = Arc::new(Wakes::default());
         thread.runtime().spawn(wakes.clone().pass_on());
         let (answers, tasks): (Vec<_>, Vec<_>) = (0..100)

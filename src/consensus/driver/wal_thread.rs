@@ -16,7 +16,7 @@ use crate::consensus::input::{Input, Inputs};
 use crate::consensus::metrics::{LineLimit, Metrics, SLOW_WRITE};
 use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
 
-/// How many bytes of entries are gathered into one record.
+/// Number of bytes of entries that are gathered into one record.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// The time between two looks for space on a full disk.

@@ -14,13 +14,13 @@ use crate::consensus::settings::scale_timeout;
 use crate::store::{Command, CommandId, Store};
 use crate::wal::Configuration;
 
-/// How many changes may wait at the leader; one more is refused with [`Refusal::Busy`].
+/// Number of changes that may wait at the leader; one more is refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// How long a member that may stop keeps others from it: it is replaced within seconds, or not at all.
+/// Time for which one member's permission to stop excludes others: it is replaced within seconds, or not at all.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
-/// Where the answer to a change goes.
+/// The response channel of a change.
 pub(crate) type Answer = oneshot::Sender<Result<(), Refusal>>;
 
 /// The changes that wait at the leader.
@@ -57,7 +57,7 @@ pub(crate) struct Proposal {
     answer: Option<Answer>,
 }
 
-/// What the leader does next about its changes.
+/// The leader's next step for its changes.
 pub(crate) enum Next {
     /// Nothing at present.
     Wait,

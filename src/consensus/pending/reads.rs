@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::round_trip::RoundTrip;
 use crate::cluster::MemberId;
 use crate::consensus::answer::Refused;
-use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::settings::Settings;
 
 /// Heartbeat intervals after which an unanswered query is followed by another: queries are dropped silently.
@@ -162,7 +162,7 @@ impl PendingReads {
         let released = self
             .confirmed
             .extract_if(.., |(needed, _)| *needed <= index);
-        wake_together(Waiter::Request, || {
+        batch_wakeups(Waiter::Request, || {
             for read in released.flat_map(|(_, reads)| reads) {
                 // The client may have disconnected.
                 let _ = read.answer.send(Ok(()));

@@ -10,20 +10,20 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use crate::consensus::answer::Position;
-use crate::consensus::driver::wakes::{Waiter, wake_together};
+use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{
     Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchNotice, WatchRest, WatcherId,
 };
 use crate::consensus::metrics::Metrics;
 use crate::store::{Event, Interest, Store, WatcherIndex};
 
-/// How many events of the history one answer carries at most; a stream asks again for more.
+/// Number of events of the history that one answer carries at most; a stream asks again for more.
 const PAST_EVENTS_MAX: usize = 1_000;
 
-/// How many events a live watch may lag behind before it is ended; its client resumes at the next index.
+/// Number of events that a live watch may lag behind before it is ended; its client resumes at the next index.
 const LIVE_EVENTS_MAX: usize = 1024;
 
-/// How many long polls receive an event at a time.
+/// Number of long polls that receive an event at a time.
 const SLICE: usize = 128;
 
 /// The live watches.
@@ -76,10 +76,10 @@ impl Subscriptions {
     /// Deliver events to the watches that they match.
     pub(crate) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
         let mut deliveries = Vec::new();
-        wake_together(Waiter::Stream, || {
+        batch_wakeups(Waiter::Stream, || {
             deliveries.extend(events.filter_map(|event| self.send_to_streams(event)))
         });
-        wake_together(Waiter::LongPoll, || {
+        batch_wakeups(Waiter::LongPoll, || {
             deliveries
                 .into_iter()
                 .for_each(|delivery| self.send_slice(delivery))
@@ -89,12 +89,12 @@ impl Subscriptions {
 
     /// Send an event to the next slice of its watchers.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
-        wake_together(Waiter::LongPoll, || self.send_slice(delivery));
+        batch_wakeups(Waiter::LongPoll, || self.send_slice(delivery));
     }
 
     /// Wakes the idle watches so that they check their caller's rights. The others do so with their next event.
     pub(crate) fn notify_rules_changed(&self) {
-        wake_together(Waiter::Stream, || {
+        batch_wakeups(Waiter::Stream, || {
             for Subscriber { events, .. } in self.index.subscribers() {
                 if events.capacity() == events.max_capacity() {
                     // The client may have disconnected.

@@ -10,7 +10,7 @@ use crate::cluster::Address;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, Stream, connect};
 
-/// How a connection is opened.
+/// Options for connecting.
 const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(5),
     keepalive: None,

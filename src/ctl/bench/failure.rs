@@ -1,8 +1,8 @@
-//! Why a request failed.
+//! Reasons why a request failed.
 
 use std::io::ErrorKind;
 
-/// Why a request failed. Displayed in a word or two: failures are counted by this text.
+/// The reason why a request failed. Displayed in a word or two: failures are counted by this text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// No response within the timeout.

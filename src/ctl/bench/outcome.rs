@@ -17,7 +17,7 @@ const DIGITS: u8 = 2;
 pub(super) struct Outcome {
     /// The latencies of successful responses, in nanoseconds.
     latency: Histogram<u64>,
-    /// How many requests failed, by failure.
+    /// Number of requests that failed, by failure.
     pub(super) failures: BTreeMap<String, u64>,
     /// The duration of the run.
     pub(super) elapsed: Duration,

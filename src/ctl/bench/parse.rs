@@ -21,7 +21,7 @@ pub(super) struct Head {
     pub(super) status: u16,
     /// The length of the head: the body starts here.
     pub(super) length: usize,
-    /// How the body's length is determined.
+    /// The framing of the body.
     pub(super) body: Body,
     /// Whether another request may follow on this connection.
     pub(super) keep_alive: bool,
@@ -31,7 +31,7 @@ pub(super) struct Head {
     pub(super) index: Option<u64>,
 }
 
-/// How the length of a body is determined.
+/// The framing of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Body {
     /// This number of bytes.

@@ -12,7 +12,7 @@ use super::load;
 use super::{Limit, Plan, Workload};
 use crate::cluster::Address;
 
-/// How the test server responds.
+/// The behaviour of the test server.
 #[derive(Clone, Copy)]
 enum Behavior {
     /// With 200.

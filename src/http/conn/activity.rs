@@ -1,4 +1,4 @@
-//! What a connection is doing, and the timeouts of its phases.
+//! The activity of a connection, and the timeouts of its phases.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,7 +32,7 @@ pub(crate) const SKIPPED_BYTES_MAX: u64 = 4 << 10;
 /// A request up to this length is not counted in the budget of bytes.
 const FREE_BYTES_MAX: usize = 64 << 10;
 
-/// What is taken from that budget at once.
+/// The amount taken from that budget at once.
 const CHARGE_BYTES: usize = 256 << 10;
 
 /// The length of the body of a request.
@@ -49,7 +49,7 @@ const NOT_PARSED: u64 = u64::MAX;
 /// No length: the body is chunked.
 const CHUNKED: u64 = u64::MAX - 1;
 
-/// What a connection is doing: shared by the socket, the requests on it, and the task that checks the
+/// The activity of a connection: shared by the socket, the requests on it, and the task that checks the
 /// timeouts.
 pub(crate) struct Activity {
     opened: Instant,
@@ -60,7 +60,7 @@ pub(crate) struct Activity {
     blocked: AtomicU64,
     /// The length of the body of the request, or [`NOT_PARSED`] or [`CHUNKED`].
     body: AtomicU64,
-    /// How many bytes had been received behind the head.
+    /// Number of bytes that had been received behind the head.
     behind_head: AtomicUsize,
     /// Whether the whole body was received.
     has_body: AtomicBool,
@@ -69,16 +69,16 @@ pub(crate) struct Activity {
     /// The query string of the request, if it is too long for its URI.
     long_query: Mutex<Option<Bytes>>,
     client: Client,
-    /// What the request takes from the budget of bytes.
+    /// The request's share of the budget of bytes.
     charged: Mutex<Option<Share>>,
 }
 
-/// What a connection can do without: see [`Activity::wait_for_quiet`].
+/// The result of inactivity on a connection: see [`Activity::next_idle_event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Quiet {
-    /// The memory that only requests need.
+pub(crate) enum IdleEvent {
+    /// The connection is idle: its request buffers can be freed.
     Idle,
-    /// Everything: it must be closed.
+    /// The connection timed out, and must be closed.
     TimedOut,
 }
 
@@ -94,7 +94,7 @@ const WATCH: u8 = 3;
 /// Held while a request is answered; dropped when the response is sent.
 pub(crate) struct RequestGuard {
     activity: Arc<Activity>,
-    /// What the response takes from the budget.
+    /// The response's share of the budget.
     share: Option<Share>,
 }
 
@@ -134,7 +134,7 @@ impl Activity {
     }
 
     /// Wait until one of the timeouts has expired, or no request has come since the last check.
-    pub(crate) async fn wait_for_quiet(&self, limits: &Limits) -> Quiet {
+    pub(crate) async fn next_idle_event(&self, limits: &Limits) -> IdleEvent {
         let shortest = [limits.read, limits.write, HEAD_TIME_MAX, STREAM_STALL_MAX]
             .into_iter()
             .filter(|limit| !limit.is_zero())
@@ -142,10 +142,10 @@ impl Activity {
         loop {
             tokio::time::sleep(shortest).await;
             if self.is_timed_out(limits) {
-                return Quiet::TimedOut;
+                return IdleEvent::TimedOut;
             }
             if self.is_idle_for(shortest) {
-                return Quiet::Idle;
+                return IdleEvent::Idle;
             }
         }
     }

@@ -19,10 +19,10 @@ const LOAD_MAX: u64 = 700;
 /// The load that two threads may have together for one to do the work of both.
 const SHARED_LOAD_MAX: u64 = 500;
 
-/// How many looks in a row must find it so.
-const SHARED_LOOKS: u32 = 10;
+/// Consecutive low-load samples before workers are merged.
+const MERGE_SAMPLES: u32 = 10;
 
-/// How many requests a thread answers between two looks at its load.
+/// Requests between two load samples.
 const REQUESTS: u32 = 64;
 
 /// The shortest time over which a load is measured.
@@ -32,8 +32,8 @@ const MEASURED_MIN: Duration = Duration::from_millis(10);
 const MEASURED_MAX: Duration = Duration::from_millis(200);
 
 thread_local! {
-    /// What this thread knows, if it serves a port.
-    static HERE: OnceCell<Here> = const { OnceCell::new() };
+    /// The state of this thread, if it serves a port.
+    static WORKER: OnceCell<WorkerState> = const { OnceCell::new() };
 }
 
 /// The loads of all threads of a port.
@@ -43,17 +43,17 @@ pub(crate) struct Loads {
     threads: Vec<(AtomicU64, AtomicU64)>,
 }
 
-struct Here {
+struct WorkerState {
     loads: Arc<Loads>,
     number: usize,
     requests: Cell<u32>,
-    /// The time, and the processor time of this thread, when it was measured last.
+    /// The time, and the CPU time of this thread, when it was measured last.
     measured: Cell<(Instant, Duration)>,
-    /// Where the next connections go, and how many of them.
+    /// The target and the number of the next migrations.
     leaving: Cell<(usize, u32)>,
-    /// How many looks in a row found that another thread could do this work as well.
-    shared_looks: Cell<u32>,
-    /// Where the connection goes that runs at the moment.
+    /// Consecutive samples at which another worker could take this load too.
+    low_samples: Cell<u32>,
+    /// The migration target of the running connection.
     destination: Cell<Option<usize>>,
 }
 
@@ -68,14 +68,14 @@ impl Loads {
 
     /// Take part with the thread that calls this.
     pub(crate) fn join(self: Arc<Self>, number: usize) {
-        HERE.with(|here| {
-            here.get_or_init(|| Here {
+        WORKER.with(|here| {
+            here.get_or_init(|| WorkerState {
                 loads: self,
                 number,
                 requests: Cell::new(0),
-                measured: Cell::new((Instant::now(), processor_time())),
+                measured: Cell::new((Instant::now(), cpu_time())),
                 leaving: Cell::new((0, 0)),
-                shared_looks: Cell::new(0),
+                low_samples: Cell::new(0),
                 destination: Cell::new(None),
             });
         });
@@ -90,16 +90,17 @@ impl Loads {
         }
         let current = self.threads.iter().map(|(load, at)| {
             let age = Duration::from_millis(now.saturating_sub(at.load(Ordering::Relaxed)));
-            match age < MEASURED_MAX {
-                true => load.load(Ordering::Relaxed),
-                false => 0,
+            if age < MEASURED_MAX {
+                load.load(Ordering::Relaxed)
+            } else {
+                0
             }
         });
         current.collect()
     }
 }
 
-/// What becomes of the connections of a thread.
+/// The migration plan for the connections of a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     Stay,
@@ -109,34 +110,35 @@ enum Plan {
     PassAll(usize),
 }
 
-impl Here {
-    /// Look at the load of this thread, and decide who leaves until the next look.
-    fn look(&self) {
+impl WorkerState {
+    /// Samples the load of this thread, and plans migrations until the next sample.
+    fn sample_load(&self) {
         let (before, used_before) = self.measured.get();
         let now = Instant::now();
         let time = now.saturating_duration_since(before);
         if time < MEASURED_MIN {
             return;
         }
-        let used = processor_time();
+        let used = cpu_time();
         self.measured.set((now, used));
         let load = 1000 * used.saturating_sub(used_before).as_nanos() / time.as_nanos();
         let loads = self
             .loads
             .exchange(self.number, u64::try_from(load).unwrap_or(LOAD_MAX));
-        let plan = match time < MEASURED_MAX {
-            true => plan(&loads, self.number),
+        let plan = if time < MEASURED_MAX {
+            plan(&loads, self.number)
+        } else {
             // It had nothing to do for a while, which says nothing about now.
-            false => Plan::Stay,
+            Plan::Stay
         };
-        let looks = match plan {
-            Plan::PassAll(_) => self.shared_looks.get() + 1,
+        let samples = match plan {
+            Plan::PassAll(_) => self.low_samples.get() + 1,
             Plan::Stay | Plan::PassOne(_) => 0,
         };
-        self.shared_looks.set(looks.min(SHARED_LOOKS));
+        self.low_samples.set(samples.min(MERGE_SAMPLES));
         self.leaving.set(match plan {
             Plan::PassOne(to) => (to, 1),
-            Plan::PassAll(to) if looks >= SHARED_LOOKS => (to, u32::MAX),
+            Plan::PassAll(to) if samples >= MERGE_SAMPLES => (to, u32::MAX),
             Plan::PassAll(_) | Plan::Stay => (0, 0),
         });
     }
@@ -159,14 +161,14 @@ fn plan(loads: &[u64], number: usize) -> Plan {
 
 /// Whether the connection that runs, and has just been answered, should [leave](leave).
 pub(crate) fn should_leave() -> bool {
-    HERE.with(|here| {
+    WORKER.with(|here| {
         here.get().is_some_and(|here| {
             let requests = here.requests.get() + 1;
             here.requests.set(requests % REQUESTS);
             if requests == REQUESTS {
-                here.look();
+                here.sample_load();
             }
-            here.is_left()
+            here.is_shedding()
         })
     })
 }
@@ -176,33 +178,36 @@ pub(crate) async fn leave() -> bool {
     let mut has_left = false;
     poll_fn(|_| {
         // The thread sees where the connection goes, and does not poll it again.
-        let leaves = !has_left && HERE.with(|here| here.get().is_some_and(Here::let_leave));
+        let leaves =
+            !has_left && WORKER.with(|here| here.get().is_some_and(WorkerState::try_migrate));
         has_left |= leaves;
-        match leaves {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
+        if leaves {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
         }
     })
     .await;
     if has_left {
         // Where a connection comes from there is more work than here: it does not go back at once.
-        HERE.with(|here| here.get().map(|here| here.leaving.set((0, 0))));
+        WORKER.with(|here| here.get().map(|here| here.leaving.set((0, 0))));
     }
     has_left
 }
 
-impl Here {
-    /// Whether connections leave this thread. A plan is void when nobody has looked for a while.
-    fn is_left(&self) -> bool {
-        let is_left = self.leaving.get().1 > 0 && self.measured.get().0.elapsed() < MEASURED_MAX;
-        if !is_left {
+impl WorkerState {
+    /// Whether connections leave this thread. A plan is void once its sample is stale.
+    fn is_shedding(&self) -> bool {
+        let is_shedding =
+            self.leaving.get().1 > 0 && self.measured.get().0.elapsed() < MEASURED_MAX;
+        if !is_shedding {
             self.leaving.set((0, 0));
         }
-        is_left
+        is_shedding
     }
 
-    fn let_leave(&self) -> bool {
-        let leaves = self.is_left();
+    fn try_migrate(&self) -> bool {
+        let leaves = self.is_shedding();
         let (to, count) = self.leaving.get();
         if leaves {
             self.leaving.set((to, count - 1));
@@ -212,13 +217,13 @@ impl Here {
     }
 }
 
-/// Where the connection goes that ran until now, if it [left](leave).
+/// Takes the migration target of the connection that just ran, if it [left](leave).
 pub(crate) fn take_destination() -> Option<usize> {
-    HERE.with(|here| here.get()?.destination.take())
+    WORKER.with(|here| here.get()?.destination.take())
 }
 
-/// The processor time of this thread.
-fn processor_time() -> Duration {
+/// The CPU time of this thread.
+fn cpu_time() -> Duration {
     // It fails only for a clock that does not exist.
     let time = ClockId::CLOCK_THREAD_CPUTIME_ID.now();
     time.map_or(Duration::ZERO, Duration::from)
@@ -230,7 +235,7 @@ pub(crate) mod tests {
 
     /// Let the next connection of this thread go to another one.
     pub(in crate::http) fn let_next_leave(to: usize) {
-        HERE.with(|here| {
+        WORKER.with(|here| {
             let here = here.get().expect("a thread that serves a port");
             here.measured.set((Instant::now(), Duration::ZERO));
             here.leaving.set((to, 1));

@@ -17,14 +17,14 @@ pub struct PeerNames {
     pub own: String,
 }
 
-/// What applies to all requests and connections at a port.
+/// The policy for all requests and connections at a port.
 #[derive(Clone)]
 pub struct ConnectionPolicy {
-    /// Which web pages may send requests.
+    /// The origins that may send requests.
     pub cors: Cors,
     /// By which names the server may be addressed from its own host.
     pub hosts: AllowedHosts,
-    /// Whose certificates give rights at the peer port.
+    /// The certificate names that give rights at the peer port.
     pub peer_names: PeerNames,
     /// Whether the console may send changes.
     pub console_edits: bool,
@@ -32,6 +32,6 @@ pub struct ConnectionPolicy {
     pub limits: Limits,
     /// When it becomes true, or its sender is dropped, watches and idle connections end.
     pub stop: watch::Receiver<bool>,
-    /// What the server measures.
+    /// The metrics of the server.
     pub metrics: Arc<ServerMetrics>,
 }

@@ -1,5 +1,5 @@
-//! What is spoken at a port: HTTP, with or without TLS, and at the peer port also the peer protocol. A link begins with a
-//! TLS handshake for that protocol, whether the pages use TLS or not.
+//! The protocols of a port: HTTP, with or without TLS, and at the peer port also the peer protocol. A link begins with a
+//! TLS handshake for that protocol, whether HTTP uses TLS or not.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,49 +12,49 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
-use super::workers::Lanes;
+use super::workers::Workers;
 use crate::net::Guarded;
 use crate::net::links::{HANDSHAKE_BYTE, Incoming, is_link, read_client_hello};
 use crate::net::tls::{Acceptor, HANDSHAKE_TIMEOUT};
 use crate::transport::PeerPort;
 
-/// What is spoken at a port.
+/// The protocols of a port.
 #[derive(Clone, Default)]
 pub struct Protocols {
-    /// The TLS of the pages; none for plain HTTP.
+    /// The TLS of HTTP connections; none for plain HTTP.
     pub tls: Option<Acceptor>,
     /// Takes the links; none at other ports than the peer port.
     pub links: Option<Arc<PeerPort>>,
     /// The threads for the connections; none for those of the runtime that accepts them.
-    pub lanes: Option<Arc<Lanes>>,
+    pub lanes: Option<Arc<Workers>>,
 }
 
 /// A TLS connection that ends when its certificate is no longer trusted.
-pub(crate) type PageTls<S> = Box<Guarded<TlsStream<S>>>;
+pub(crate) type HttpTls<S> = Box<Guarded<TlsStream<S>>>;
 
-/// What an accepted connection speaks.
+/// An accepted connection, by protocol.
 pub(crate) enum Opened {
     /// HTTP.
-    Pages(PageStream),
+    Pages(HttpStream),
     /// The peer protocol, between these addresses, the caller's first.
     Link(Box<Incoming>, [SocketAddr; 2]),
 }
 
 /// An accepted connection that speaks HTTP.
-pub(crate) enum PageStream {
+pub(crate) enum HttpStream {
     /// Without TLS.
     Plain(TcpStream),
     /// With TLS, and the certificate of the client if it has one.
-    Tls(PageTls<TcpStream>, Option<CertificateDer<'static>>),
+    Tls(HttpTls<TcpStream>, Option<CertificateDer<'static>>),
     /// The same at the peer port.
     Peer(
-        PageTls<BufReader<TcpStream>>,
+        HttpTls<BufReader<TcpStream>>,
         Option<CertificateDer<'static>>,
     ),
 }
 
 impl Protocols {
-    /// Find out what an accepted connection speaks, and perform the TLS handshake for pages. The
+    /// Find out what an accepted connection speaks, and perform the TLS handshake for HTTP. The
     /// client may wait for `idle_max` before it begins; zero for no limit.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl Protocols {
     pub(crate) async fn open(&self, stream: TcpStream, idle_max: Duration) -> io::Result<Opened> {
         if self.links.is_none() {
             return Ok(Opened::Pages(match &self.tls {
-                None => PageStream::Plain(stream),
+                None => HttpStream::Plain(stream),
                 Some(tls) => {
                     let acceptor = tls.clone();
                     let handshake = async move { acceptor.accept(stream).await };
@@ -72,21 +72,22 @@ impl Protocols {
                         None => handshake.await?,
                     };
                     let certificate = certificate_of(&stream);
-                    PageStream::Tls(Box::new(tls.guard(stream)), certificate)
+                    HttpStream::Tls(Box::new(tls.guard(stream)), certificate)
                 }
             }));
         }
         let mut first = [0];
         let peeked = stream.peek(&mut first);
-        let length = match idle_max.is_zero() {
-            true => peeked.await?,
-            false => timeout(idle_max, peeked).await??,
+        let length = if idle_max.is_zero() {
+            peeked.await?
+        } else {
+            timeout(idle_max, peeked).await??
         };
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first != [HANDSHAKE_BYTE] && self.tls.is_none() {
-            return Ok(Opened::Pages(PageStream::Plain(stream)));
+            return Ok(Opened::Pages(HttpStream::Plain(stream)));
         }
         let ends = [stream.peer_addr()?, stream.local_addr()?];
         let incoming = timeout(HANDSHAKE_TIMEOUT, read_client_hello(stream)).await??;
@@ -97,7 +98,7 @@ impl Protocols {
             Some(tls) => {
                 let stream = tls.continue_handshake(incoming).await?;
                 let certificate = certificate_of(&stream);
-                Ok(Opened::Pages(PageStream::Peer(
+                Ok(Opened::Pages(HttpStream::Peer(
                     Box::new(tls.guard(stream)),
                     certificate,
                 )))

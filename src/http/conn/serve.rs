@@ -25,9 +25,9 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::accept::accept_all;
-use super::activity::{Activity, Quiet, RequestGuard};
+use super::activity::{Activity, IdleEvent, RequestGuard};
 use super::balance;
-use super::protocols::{Opened, PageStream, Protocols};
+use super::protocols::{HttpStream, Opened, Protocols};
 use crate::host::log_limit::{LogLimit, network};
 use crate::http::auth::browser::{self, Invalid};
 use crate::http::auth::{caller, cors};
@@ -39,9 +39,9 @@ use crate::http::ops::observed::Observed;
 use crate::http::reply::Reply;
 use crate::http::{Endpoint, Limits, Source, reply};
 use crate::limits::{Budget, Client, Resource};
-use crate::transport::{Ticket, Unproved};
+use crate::transport::{Ticket, UnauthenticatedConnections};
 
-/// How long requests may still take when the server stops; then their connections are closed.
+/// Time for which requests may still take when the server stops; then their connections are closed.
 pub const GRACE: Duration = Duration::from_secs(1);
 
 /// Time without traffic before TCP keepalive probes a client, and between its three probes. Watchers on hosts
@@ -65,7 +65,7 @@ pub async fn serve(
     let unproved = protocols
         .links
         .is_some()
-        .then(|| Unproved::new(budget.clone()));
+        .then(|| UnauthenticatedConnections::new(budget.clone()));
     let accepted = AtomicUsize::new(0);
     let accept = async move || {
         // Each has its turn to be the first.
@@ -138,7 +138,7 @@ async fn serve_stream(
     };
     match opened {
         Ok(Opened::Pages(stream)) => {
-            let pages = serve_pages(stream, source, endpoint, client);
+            let pages = serve_http(stream, source, endpoint, client);
             match &ticket {
                 Some(ticket) => tokio::select! {
                     () = ticket.closed() => {}
@@ -164,13 +164,13 @@ async fn closed(ticket: Option<&Ticket>) {
     }
 }
 
-async fn serve_pages(stream: PageStream, source: Source, endpoint: Endpoint, client: Client) {
+async fn serve_http(stream: HttpStream, source: Source, endpoint: Endpoint, client: Client) {
     match stream {
-        PageStream::Plain(stream) => serve_connection(stream, source, endpoint, client).await,
-        PageStream::Tls(stream, names) => {
+        HttpStream::Plain(stream) => serve_connection(stream, source, endpoint, client).await,
+        HttpStream::Tls(stream, names) => {
             serve_connection(stream, source.with_certificate(names), endpoint, client).await;
         }
-        PageStream::Peer(stream, names) => {
+        HttpStream::Peer(stream, names) => {
             serve_connection(stream, source.with_certificate(names), endpoint, client).await;
         }
     }
@@ -189,7 +189,7 @@ fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
     }
 }
 
-/// What all requests of a connection have in common.
+/// State shared by the requests of a connection.
 struct Connection {
     endpoint: Endpoint,
     source: Source,
@@ -273,14 +273,14 @@ impl Connection {
     }
 }
 
-/// What interrupts a connection that its client keeps open.
+/// An interruption of a connection that its client keeps open.
 #[derive(Clone, Copy)]
 enum Interrupt {
-    Quiet(Quiet),
+    IdleEvent(IdleEvent),
     Stopping,
 }
 
-/// What interrupts a connection. Unlike the branches of a `select`, each is polled only when it is woken itself, not for
+/// Returns the interruptions of a connection. Unlike the branches of a `select`, each is polled only when it is woken itself, not for
 /// every request.
 fn interrupts(
     activity: Arc<Activity>,
@@ -288,8 +288,8 @@ fn interrupts(
     mut stop: watch::Receiver<bool>,
 ) -> SelectAll<BoxStream<'static, Interrupt>> {
     let quiet = stream::unfold((activity, limits), async |(activity, limits)| {
-        let quiet = activity.wait_for_quiet(&limits).await;
-        Some((Interrupt::Quiet(quiet), (activity, limits)))
+        let quiet = activity.next_idle_event(&limits).await;
+        Some((Interrupt::IdleEvent(quiet), (activity, limits)))
     });
     let stopping = stream::once(async move {
         let _ = stop.wait_for(|&stop| stop).await;
@@ -332,15 +332,18 @@ where
     let mut interrupts = interrupts(activity.clone(), limits, stop);
     loop {
         if balance::leave().await {
-            socket.stay_here();
+            socket.reregister();
         }
         if !wait_for_request(&mut socket, &mut interrupts).await {
             return;
         }
         // While the client does not take the head of a response, the rest of it is with hyper.
-        let events = || match activity.is_watch() && !activity.is_blocked() {
-            true => connection.handover.take(),
-            false => None,
+        let events = || {
+            if activity.is_watch() && !activity.is_blocked() {
+                connection.handover.take()
+            } else {
+                None
+            }
         };
         // In boxes: an idle connection needs room for neither.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
@@ -371,8 +374,8 @@ where
             biased;
             begun = socket.wait_for_request() => return begun.is_ok(),
             interrupt = interrupts.next() => match interrupt {
-                Some(Interrupt::Quiet(Quiet::Idle)) => {}
-                Some(Interrupt::Quiet(Quiet::TimedOut)) => return false,
+                Some(Interrupt::IdleEvent(IdleEvent::Idle)) => {}
+                Some(Interrupt::IdleEvent(IdleEvent::TimedOut)) => return false,
                 Some(Interrupt::Stopping) | None => {
                     // The client is told, also by TLS.
                     let _ = tokio::time::timeout(GRACE, socket.shutdown()).await;
@@ -425,10 +428,10 @@ where
         Served::Head(events) => {
             return Some((connection.into_parts().io.into_inner(), Some(events)));
         }
-        Served::Leaving | Served::Interrupted(Some(Interrupt::Quiet(Quiet::Idle))) => {
+        Served::Leaving | Served::Interrupted(Some(Interrupt::IdleEvent(IdleEvent::Idle))) => {
             return Some((connection.into_parts().io.into_inner(), None));
         }
-        Served::Interrupted(Some(Interrupt::Quiet(Quiet::TimedOut))) => {
+        Served::Interrupted(Some(Interrupt::IdleEvent(IdleEvent::TimedOut))) => {
             debug!("connection closed: timeout");
         }
         Served::Interrupted(Some(Interrupt::Stopping) | None) => {
@@ -441,7 +444,7 @@ where
     None
 }
 
-/// What ends the service of hyper for a connection.
+/// The reason that hyper stops serving a connection.
 enum Served {
     /// The connection itself.
     Connection(hyper::Result<()>),
@@ -467,7 +470,7 @@ where
             biased;
             sent = &mut sending => sent.map(|()| true),
             interrupt = interrupts.next() => match interrupt {
-                Some(Interrupt::Quiet(_)) => Err(io::ErrorKind::TimedOut.into()),
+                Some(Interrupt::IdleEvent(_)) => Err(io::ErrorKind::TimedOut.into()),
                 Some(Interrupt::Stopping) | None => {
                     let last = tokio::time::timeout(GRACE, sending).await;
                     last.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map(|()| false)

@@ -1,4 +1,4 @@
-//! Where a request comes from.
+//! The source of a request.
 
 use std::fmt;
 use std::io;

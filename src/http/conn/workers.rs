@@ -13,19 +13,21 @@ use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::balance::{self, Loads};
-use crate::consensus::{Wakes, submit_together};
+use crate::consensus::{Wakes, run_batcher};
 use crate::net::RuntimeThread;
 
 /// A thread for each processor, on which connections are served. A connection stays on its thread while that has the right
 /// [load](balance), so that its requests wake no other one: with a pool of threads that take over each other's tasks, a read
-/// takes a fifth more processor time.
-pub struct Lanes {
-    workers: Vec<Lane>,
+/// takes a fifth more CPU time.
+pub struct Workers {
+    workers: Vec<Worker>,
     /// The runtime that started the workers, if any.
     pool: Option<Handle>,
 }
 
-struct Lane {
+pub use self::Workers as Lanes;
+
+struct Worker {
     thread: RuntimeThread,
     wakes: Arc<Wakes>,
 }
@@ -33,29 +35,29 @@ struct Lane {
 /// The task of a connection.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-impl Lanes {
+impl Workers {
     /// Start the threads.
     ///
     /// # Errors
     ///
-    /// Those of [`RuntimeThread::start`].
+    /// The errors of [`RuntimeThread::start`].
     pub fn start() -> io::Result<Self> {
         Self::with_threads(available_parallelism().map_or(1, usize::from))
     }
 
     fn with_threads(count: usize) -> io::Result<Self> {
         let loads = Loads::new(count);
-        let lanes = (0..count).map(|number| {
+        let workers = (0..count).map(|number| {
             let thread = RuntimeThread::start("clients")?;
             let wakes = Arc::new(Wakes::default());
             let loads = loads.clone();
             thread.runtime().spawn(async move { loads.join(number) });
             thread.runtime().spawn(wakes.clone().pass_on());
-            thread.runtime().spawn(submit_together());
-            Ok(Lane { thread, wakes })
+            thread.runtime().spawn(run_batcher());
+            Ok(Worker { thread, wakes })
         });
         Ok(Self {
-            workers: lanes.collect::<io::Result<_>>()?,
+            workers: workers.collect::<io::Result<_>>()?,
             pool: Handle::try_current().ok(),
         })
     }
@@ -108,11 +110,11 @@ impl Lanes {
 
     /// Run a task on the thread with this number, until it ends or leaves for another one.
     fn run(self: &Arc<Self>, number: usize, mut task: Task) {
-        let Some(lane) = self.workers.get(number) else {
+        let Some(worker) = self.workers.get(number) else {
             return;
         };
-        let (lanes, wakes) = (self.clone(), lane.wakes.clone());
-        lane.thread.runtime().spawn(async move {
+        let (workers, wakes) = (self.clone(), worker.wakes.clone());
+        worker.thread.runtime().spawn(async move {
             let destination = {
                 let mut running = pin!(wakes.collect(task.as_mut()));
                 poll_fn(|context| match running.as_mut().poll(context) {
@@ -125,7 +127,7 @@ impl Lanes {
                 .await
             };
             if let Some(destination) = destination {
-                lanes.run(destination, task);
+                workers.run(destination, task);
             }
         });
     }
@@ -141,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_connection_continues_on_another_thread() {
-        let lanes = Arc::new(Lanes::with_threads(2).expect("threads"));
+        let workers = Arc::new(Workers::with_threads(2).expect("threads"));
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let task = async move {
             assert!(!balance::leave().await);
@@ -154,7 +156,7 @@ mod tests {
                 sender.send(moved).expect("it is received");
             }
         };
-        lanes.run(0, Box::pin(task));
+        workers.run(0, Box::pin(task));
         let moves: Vec<_> = std::iter::from_fn(|| receiver.blocking_recv()).collect();
         assert_eq!(moves, [true, true]);
     }

@@ -98,7 +98,7 @@ impl Body {
         }
     }
 
-    /// What is limited of it.
+    /// The limit that applies to it.
     pub(crate) fn resource(&self) -> Option<Resource> {
         match self.content {
             Content::Long(..) => Some(Resource::LongResponses),
@@ -203,7 +203,7 @@ pub(crate) fn query<B>(request: &hyper::Request<B>) -> Option<Bytes> {
 ///
 /// # Errors
 ///
-/// Those of [`whole`]; a value is too long; the form has an unsupported content type; form or query string are not
+/// The errors of [`whole`]; a value is too long; the form has an unsupported content type; form or query string are not
 /// valid.
 pub(crate) async fn params(
     request: &mut hyper::Request<Incoming>,

@@ -2,7 +2,7 @@
 
 use memchr::memchr;
 
-/// What follows next.
+/// The expected syntax element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     /// The line with the length of a chunk; the length so far.
@@ -25,7 +25,7 @@ enum Part {
     Malformed,
 }
 
-/// How far a chunked body was read.
+/// The position in a chunked body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chunks(Part);
 

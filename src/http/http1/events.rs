@@ -20,7 +20,7 @@ use super::socket::Socket;
 use crate::http::conn::activity::RequestGuard;
 use crate::http::reply::Reply;
 
-/// How many bytes are sent together if a client did not take earlier ones in time; the last piece may make it more.
+/// Number of bytes that are sent together if a client did not take earlier ones in time; the last piece may make it more.
 const TOGETHER_BYTES: usize = 4 << 10;
 
 /// The events that are sent on a connection when hyper has sent the head of the response.
@@ -30,7 +30,7 @@ pub(crate) struct Events {
     _guard: RequestGuard,
 }
 
-/// Where a request leaves its events for the task of its connection.
+/// The slot in which a request leaves its events for the task of its connection.
 pub(crate) struct Handover {
     events: Mutex<Option<Events>>,
     stop: watch::Receiver<bool>,

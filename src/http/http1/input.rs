@@ -1,4 +1,4 @@
-//! What a client sends, given to hyper one request at a time.
+//! The input of a client, given to hyper one request at a time.
 //!
 //! hyper gets the head of a request, with an escaped target ([`head`]), then its body (a short one with the head), and asks for more when the request
 //! is answered. So the place of each request line is known. The end of the connection ends a watch, whatever was sent
@@ -15,27 +15,27 @@ use super::chunks::Chunks;
 use super::head::{self, HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
 use crate::http::conn::activity::{Activity, BodyLength, SKIPPED_BYTES_MAX};
 
-/// How much is received during a watch. If a client sends more, the connection is closed.
+/// Maximum number of bytes received during a watch. If a client sends more, the connection is closed.
 const EARLY_BYTES_MAX: usize = 16 << 10;
 
-/// What a client sent and hyper has not read.
+/// Bytes that a client sent and hyper has not read.
 pub(crate) struct Input {
     next: Next,
     /// Received, and not yet given to hyper.
     waiting: BytesMut,
     /// Whether the client will send nothing more.
     has_ended: bool,
-    /// How much of the body was received.
+    /// Bytes of the body that were received.
     body: usize,
 }
 
-/// What hyper gets next.
+/// The next input for hyper.
 enum Next {
     /// The head of a request, once it is complete. It does not end before this position.
     Head(usize),
     /// The rest of a head, of this length.
     RestOfHead(usize),
-    /// What follows a head: decided when hyper has parsed it.
+    /// The input after a head: decided when hyper has parsed it.
     AfterHead,
     /// The rest of a body, of this length.
     Body(u64),

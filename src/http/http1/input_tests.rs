@@ -126,7 +126,7 @@ proptest! {
     }
 }
 
-/// hyper gets a short body together with its head. What follows a head must never be taken for its body by mistake: the
+/// hyper gets a short body together with its head. The input after a head must never be taken for its body by mistake: the
 /// target of the next request would not be escaped.
 #[tokio::test]
 async fn only_an_announced_body_is_read_with_its_head() {

@@ -17,7 +17,7 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum time in which nothing arrives.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// How much is discarded before other tasks run.
+/// Bytes discarded before other tasks run.
 const READS_MAX: usize = 16;
 
 /// Discards what a client sends.

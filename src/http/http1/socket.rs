@@ -19,7 +19,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use super::input::Input;
 use super::linger::Linger;
 use crate::http::conn::activity::Activity;
-use crate::http::conn::protocols::PageTls;
+use crate::http::conn::protocols::HttpTls;
 use crate::http::{Endpoint, reply};
 
 /// A stream that notes what happens on it.
@@ -30,7 +30,7 @@ pub(crate) struct Socket<S> {
     input: Input,
     /// After the last answer, to a client that is still sending.
     linger: Option<Linger>,
-    /// What is left to write of the answer that replaces hyper's.
+    /// The unwritten rest of the response that replaces hyper's.
     replacement: Option<Bytes>,
     /// Whether it may [defer writes](Socket::defer_write). In a pool of threads that would wake another thread.
     may_defer: bool,
@@ -67,9 +67,9 @@ impl<S> Socket<S> {
 
 impl<S: 'static> Socket<S> {
     /// Let the runtime of this thread watch the stream, after the connection came here from another one.
-    pub(crate) fn stay_here(&mut self) {
+    pub(crate) fn reregister(&mut self) {
         let stream: &mut dyn Any = &mut self.stream;
-        let stream = match stream.downcast_mut::<PageTls<TcpStream>>() {
+        let stream = match stream.downcast_mut::<HttpTls<TcpStream>>() {
             Some(tls) => Some(tls.get_mut().get_mut().0),
             None => stream.downcast_mut::<TcpStream>(),
         };
@@ -119,7 +119,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     ///
     /// # Errors
     ///
-    /// Those of the stream.
+    /// The errors of the stream.
     pub(crate) async fn wait_for_request(&mut self) -> io::Result<()> {
         poll_fn(|context| self.input.poll_begin(&mut self.stream, context)).await
     }
@@ -128,7 +128,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     ///
     /// # Errors
     ///
-    /// Those of [`Input::receive_early`].
+    /// The errors of [`Input::receive_early`].
     pub(crate) fn check_watch(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.activity.is_watch() {
             self.input.receive_early(&mut self.stream, context)?;
@@ -139,9 +139,10 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     /// Note a write, and whether it would block.
     fn note_write(&mut self, context: &mut Context<'_>, is_blocked: bool) -> io::Result<()> {
         self.activity.note_write(is_blocked);
-        match is_blocked {
-            true => self.check_watch(context),
-            false => Ok(()),
+        if is_blocked {
+            self.check_watch(context)
+        } else {
+            Ok(())
         }
     }
 }

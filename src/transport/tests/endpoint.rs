@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::super::{
     Answer, Handlers, Inbox, KnownMembers, Listener, Local, OpenSnapshot, PeerPort, Peers,
-    ReceiveSnapshot, Received, Report, Stats, Unproved,
+    ReceiveSnapshot, Received, Report, Stats, UnauthenticatedConnections,
 };
 use crate::cluster::{AdmissionChain, ClusterId, Member, MemberId, MemberKey};
 use crate::consensus::message::{Body, Message};
@@ -232,7 +232,7 @@ impl Endpoint {
 pub(crate) async fn serve(peer_port: Arc<PeerPort>) -> u16 {
     let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = socket.local_addr().expect("bound").port();
-    let unproved = Unproved::new(crate::limits::peer_port(1024));
+    let unproved = UnauthenticatedConnections::new(crate::limits::peer_port(1024));
     tokio::spawn(async move {
         while let Ok((stream, source)) = socket.accept().await {
             let (peer_port, own) = (peer_port.clone(), stream.local_addr());

@@ -27,7 +27,7 @@ async fn call(caller: &Local, to: &Endpoint, purpose: Purpose) -> Result<Link, D
     dial(caller, expected, &address, purpose).await
 }
 
-/// Why a call is refused.
+/// The reason why a call is refused.
 async fn refusal(caller: &Local, to: &Endpoint, purpose: Purpose) -> String {
     match call(caller, to, purpose).await {
         Ok(_) => panic!("let in"),

@@ -1,4 +1,4 @@
-//! What the leader has told its followers of the commit index.
+//! Commit notifications from the leader to its followers.
 //!
 //! Each message with entries carries it. The leader waits a moment for the next one: to tell at once costs two messages for
 //! each write and follower. Only a follower whose own clients wait for an answer is told at once.
@@ -10,28 +10,28 @@ use raft::eraftpb::MessageType;
 
 use super::Core;
 
-/// How much later than the leader a follower applies a write, if no client of it waits for that and no further write
+/// Maximum delay before a follower is notified of a commit, if no client of it waits for that and no further write
 /// follows.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// What the followers know, at the leader.
+/// The commit index sent to each follower.
 #[derive(Default)]
-pub(super) struct ToldCommits {
+pub(super) struct CommitNotifier {
     /// By the member's id.
-    followers: BTreeMap<u64, Told>,
+    followers: BTreeMap<u64, SentCommit>,
     /// When those that do not know the commit index are told.
     due: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Told {
+struct SentCommit {
     /// The commit index in the last message to it.
     committed: u64,
     /// The last entry that one of its clients waits for.
     awaited: u64,
 }
 
-impl ToldCommits {
+impl CommitNotifier {
     /// Note that a client of this follower waits until the entry `index` is applied there.
     pub(super) fn awaits(&mut self, follower: u64, index: u64) {
         let told = self.followers.entry(follower).or_default();
@@ -49,7 +49,7 @@ impl ToldCommits {
         told.committed = told.committed.max(committed);
     }
 
-    /// Those of `followers` that have to be told this commit index now.
+    /// Returns the followers that must be sent this commit index now.
     fn take_due(
         &mut self,
         followers: impl Iterator<Item = u64>,
@@ -71,9 +71,10 @@ impl ToldCommits {
                 knows_all = false;
             }
         }
-        self.due = match knows_all {
-            true => None,
-            false => self.due.or(Some(now + DELAY_MAX)),
+        self.due = if knows_all {
+            None
+        } else {
+            self.due.or(Some(now + DELAY_MAX))
         };
         due
     }
@@ -82,20 +83,20 @@ impl ToldCommits {
 impl Core {
     /// Tell the followers what is committed, as far as they have to know it now. A follower that cannot be sent entries at the
     /// moment learns it with the next heartbeat.
-    pub(super) fn tell_commit(&mut self, now: Duration) {
+    pub(super) fn notify_commit(&mut self, now: Duration) {
         if !self.leads() {
-            self.told_commits = ToldCommits::default();
+            self.commit_notifier = CommitNotifier::default();
             return;
         }
         let raft = &mut self.raft.raft;
         for message in &raft.msgs {
             if message.get_msg_type() == MessageType::MsgAppend {
-                self.told_commits.sent(message.to, message.commit);
+                self.commit_notifier.sent(message.to, message.commit);
             }
         }
         let (me, committed) = (raft.id, raft.raft_log.committed);
         let followers = raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != me);
-        for follower in self.told_commits.take_due(followers, committed, now) {
+        for follower in self.commit_notifier.take_due(followers, committed, now) {
             raft.send_append(follower);
         }
     }
@@ -107,13 +108,13 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn take_due(told: &mut ToldCommits, committed: u64, now: Duration) -> Vec<u64> {
+    fn take_due(told: &mut CommitNotifier, committed: u64, now: Duration) -> Vec<u64> {
         told.take_due([2, 3].into_iter(), committed, now)
     }
 
     #[test]
     fn a_follower_is_told_at_once_if_its_client_waits() {
-        let mut told = ToldCommits::default();
+        let mut told = CommitNotifier::default();
         told.awaits(2, 10);
         assert_eq!(take_due(&mut told, 10, MS), [2]);
         assert_eq!(told.due(), Some(MS + DELAY_MAX));
@@ -124,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_others_learn_it_from_the_next_entries_or_a_little_later() {
-        let mut told = ToldCommits::default();
+        let mut told = CommitNotifier::default();
         assert!(take_due(&mut told, 10, MS).is_empty());
         told.sent(2, 10);
         assert!(take_due(&mut told, 10, MS + DELAY_MAX / 2).is_empty());

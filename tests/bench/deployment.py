@@ -11,9 +11,10 @@ import time
 import urllib.request
 from pathlib import Path
 
-from cluster import OURS, Cluster, fetch
 from relay import relays
 from usage import run
+
+from cluster import OURS, Cluster, fetch
 
 LEADER, FOLLOWER = 0, 1
 USER = "bench:secret"
@@ -81,7 +82,9 @@ class Deployment(Cluster):
             member.wait()
             self.members[number] = self.start(number)
             write = [*self.etcdctl, "-C", self.url(number), "set", "/ready", "1"]
-            self.until(number, lambda write=write: not subprocess.run(write, capture_output=True, check=False).returncode)
+            self.until(
+                number, lambda write=write: not subprocess.run(write, capture_output=True, check=False).returncode
+            )
 
     def bench(self, workload, role, clients, seconds):
         """Return the rate and the median latency of one turn."""
@@ -95,7 +98,16 @@ class Deployment(Cluster):
         """Return the milliseconds from each PUT at the leader to the command of a hook at a follower."""
         Path(self.dir, "bench.yaml").write_text("key: /hooked\ncommand: echo $ETCD_WATCH_VALUE\n", encoding="utf-8")
         url = f"{self.urls()[LEADER]}/v2/keys/hooked"
-        command = [*self.command(FOLLOWER), "hook", "run", "bench", "--dir", self.dir, "--state-dir", f"{self.dir}/state"]
+        command = [
+            *self.command(FOLLOWER),
+            "hook",
+            "run",
+            "bench",
+            "--dir",
+            self.dir,
+            "--state-dir",
+            f"{self.dir}/state",
+        ]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as hook:
 
             def sample(timeout):

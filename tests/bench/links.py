@@ -11,12 +11,13 @@ import signal
 import statistics
 from pathlib import Path
 
-import host
 import page
 import plots
 from deployment import FOLLOWER, LEADER, Deployment
 from results import Results
 from tables import median, median_with_spread, table
+
+import host
 
 ROOT = Path(__file__).resolve().parents[2]
 ROUND_TRIPS = (0, 2, 10, 50)
@@ -118,7 +119,9 @@ def format_report(args, results):
 
 def write_plot(results, name, round_trip, quantity, unit):
     lines = {
-        side: [(load[2], statistics.median(results.get(work(load, round_trip, "etcd"), quantity, side))) for load in PUTS]
+        side: [
+            (load[2], statistics.median(results.get(work(load, round_trip, "etcd"), quantity, side))) for load in PUTS
+        ]
         for side in plots.SIDES
     }
     title, file = f"PUT at the leader, round trip of {round_trip} ms", f"performance-{name}-connections.svg"

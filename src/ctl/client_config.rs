@@ -10,12 +10,15 @@ use clap::parser::ValueSource;
 use serde::Deserialize;
 
 use super::terminal::password;
-use super::{Exit, PORT, args};
+use super::{Exit, args};
 use crate::cluster::Address;
 use crate::config::TlsFiles;
 use crate::host::stderr;
 use crate::net::tls::Connector;
 use crate::user_file;
+
+/// The port of a member URL without one.
+pub const PORT: u16 = 4001;
 
 /// The default of `--config`.
 const FILE: &str = "/etc/etcd/client.conf";

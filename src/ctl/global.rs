@@ -12,9 +12,6 @@ use super::{Exit, Output, args};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 
-/// The port of a member URL without one.
-pub const PORT: u16 = 4001;
-
 /// The longest `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 

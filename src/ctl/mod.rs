@@ -33,8 +33,9 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
+pub use client_config::PORT;
 pub use exit_code::Exit;
-pub use global::{Global, PORT};
+pub use global::Global;
 pub use terminal::output::Output;
 
 use crate::config::{API_VERSION, argv, help};

@@ -1,6 +1,7 @@
 //! Metrics and health of any member through this one, for clients that reach only one member: at the unix socket,
 //! through a tunnel, or behind NAT.
 
+use std::error::Error;
 use std::time::Duration;
 
 use http_body_util::Full;
@@ -86,8 +87,8 @@ async fn fetch(
     api: &ApiState,
     member: &Member,
     endpoint: MonitoringPage,
-) -> Result<Answer, String> {
-    let address = peer_address(&member.peer_url).map_err(|error| error.to_string())?;
+) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+    let address = peer_address(&member.peer_url)?;
     let name = if endpoint == MonitoringPage::Metrics {
         "metrics"
     } else {
@@ -95,10 +96,9 @@ async fn fetch(
     };
     let path = format!("/v2/members/{}/{name}", member.id);
     let mut request = Request::new(Full::default());
-    *request.uri_mut() = Uri::try_from(path).map_err(|error| error.to_string())?;
+    *request.uri_mut() = Uri::try_from(path)?;
     let limit = TIMEOUT + api.policy.metrics.election_timeout;
     let permit = timeout(limit, IN_PROGRESS.acquire()).await;
     let _permit = permit.map_err(|_| "too many requests for other members are in progress")?;
-    let response = http::request(&api.member.tls, &address, request, limit).await;
-    response.map_err(|error| error.to_string())
+    Ok(http::request(&api.member.tls, &address, request, limit).await?)
 }

@@ -286,7 +286,7 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     }
     let older = members
         .iter()
-        .filter(|(_, report)| of(report, supported) < available);
+        .filter(|(_, report)| report.route != Route::Summary && of(report, supported) < available);
     let older: Vec<&str> = older.map(|(name, _)| *name).collect();
     let first = if older.is_empty() {
         "once no member has to go back to the old release".to_owned()

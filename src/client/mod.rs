@@ -8,7 +8,7 @@ mod api_error;
 mod connection;
 mod download;
 mod error;
-mod local;
+mod failover;
 mod redirect;
 mod request;
 mod response;
@@ -354,9 +354,19 @@ impl Client {
     /// Sends a request to one member, and follows its redirects.
     async fn send_to(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
         self.check_same_rights(member).await?;
+        let is_learned = self.is_learned(member);
+        if is_learned && request.method != Method::GET {
+            let probed = self.pool.probe(member, "/v2/machines").await;
+            probed
+                .and_then(|response| self.check_same_cluster(&response))
+                .map_err(Failure::unsent)?;
+        }
         let mut request = request.clone();
         request.timeout = request.timeout.map(|limit| self.timeout.unwrap_or(limit));
         let (responder, response) = self.follow_redirects(member, &request).await?;
+        if is_learned {
+            self.check_same_cluster(&response).map_err(Failure::sent)?;
+        }
         if member.is_socket() && response.status.is_success() {
             self.is_local
                 .store(responder.is_socket(), Ordering::Relaxed);

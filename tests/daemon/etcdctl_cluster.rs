@@ -1,5 +1,8 @@
 //! Commands that ask several members, or change the cluster.
 
+use oxetcd::client::{Client, Get, Put};
+use oxetcd::cluster::Address;
+
 use crate::authority::Authority;
 use crate::cluster::{Cluster, Member, free_ports};
 use crate::etcdctl::{at, run};
@@ -23,8 +26,8 @@ fn wait_until_healthy(peers: &str, size: usize) {
     );
 }
 
-#[test]
-fn another_cluster_at_the_address_of_a_member_is_reported() {
+#[tokio::test]
+async fn another_cluster_at_the_address_of_a_member_is_reported_and_not_used() {
     let mut cluster = Cluster::start(3);
     cluster.members[2].kill();
     let mut other = Cluster::prepare(1, &["-name=m2"]);
@@ -43,6 +46,18 @@ fn another_cluster_at_the_address_of_a_member_is_reported() {
             &format!("cluster {foreign}, not to {own}"),
         );
     }
+    let first = Address::parse(&cluster.members[0].client.to_string());
+    let client = Client::new(vec![first.expect("an address")]);
+    client.sync().await.expect("the members");
+    cluster.members.iter_mut().for_each(Member::kill);
+    for outcome in [
+        client.get("/", &Get::default()).await,
+        client.put("/a", &Put::default()).await,
+    ] {
+        let error = outcome.expect_err("no member is left").to_string();
+        assert!(error.contains(&foreign), "{error}");
+    }
+    at(other.members[0].client, "get /a", 4, "Key not found");
 }
 
 #[test]

@@ -200,6 +200,7 @@ fn a_hook_leaves_the_socket_only_while_access_control_is_off() {
     );
     hooks.wait_for_status("up to date");
     cluster.members[2].kill();
+    cluster.wait_for_size(0, 3);
     at(other, "set /o/1 a", 0, "");
     wait_for_lines(&hooks.scene.out(), &["set /o/1 a"]);
     lock_down(other);

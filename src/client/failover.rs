@@ -1,4 +1,4 @@
-//! Failover between the unix socket of this host's member and the other members.
+//! The limits of failover: it leads neither to another cluster nor to fewer rights.
 //!
 //! At the socket root needs no password. Over the network the same caller is a guest, who may see fewer keys without
 //! any error. So the client leaves the socket only for a member that gives it the same rights.
@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::Client;
 use super::error::{Cause, Failure};
+use super::response::Response;
 use super::sync::lock;
 use crate::cluster::Address;
 
@@ -22,6 +23,22 @@ impl Client {
     pub(super) fn unused_socket(&self) -> Option<usize> {
         let socket = lock(&self.members).iter().position(Address::is_socket);
         socket.filter(|_| !self.is_local())
+    }
+
+    /// Returns whether `member` is only known from the list of a cluster that has an id.
+    pub(super) fn is_learned(&self, member: &Address) -> bool {
+        !self.configured.contains(member) && self.cluster_id().is_some()
+    }
+
+    /// Fails if another cluster has taken the address of a member. A new cluster id, as after a restore, is accepted
+    /// from the configured endpoints only.
+    pub(super) fn check_same_cluster(&self, response: &Response) -> Result<(), Cause> {
+        match (response.cluster_id(), self.cluster_id()) {
+            (Some(other), Some(own)) if other != own => Err(Cause::Connection(format!(
+                "it belongs to cluster {other}, not to {own}"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if `member` would give this caller other rights than the unix socket did.

@@ -1,7 +1,6 @@
 //! A member whose data is damaged: it comes back as a new identity under its name and receives everything from the
 //! others, if they keep the quorum without it. Otherwise it stops, and says what is intact.
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -24,43 +23,35 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Why a member with damaged data cannot be replaced.
+#[derive(Debug, thiserror::Error)]
 enum Obstacle {
     /// It is the only member.
+    #[error(
+        "It is the only member of its cluster. Either restore a backup (etcdctl snapshot restore) to an empty data \
+         directory, or start once with -force-new-cluster to go on with what is intact"
+    )]
     Alone,
     /// Neither its data nor the options name another member.
+    #[error(
+        "It is not known whether its cluster has other members. If it does, start with -peers set to one of them: this \
+         member then receives the data from them. If it does not, either restore a backup (etcdctl snapshot \
+         restore) to an empty data directory, or start once with -force-new-cluster to go on with what is intact"
+    )]
     Unknown,
     /// There is one other member, with this name.
+    #[error(
+        "{0} is the only other member, and cannot replace this one alone. If {0} is intact, start it once \
+         with -force-new-cluster, and then this one with an empty data directory and -peers set to the peer \
+         address of {0}. Otherwise start this one once with -force-new-cluster to go on with what is intact"
+    )]
     OneOther(String),
     /// The others have no quorum without it, or none of them answers; the last reasons.
+    #[error(
+        "The other members cannot replace it now ({0}). Either start the others and then this member \
+         again, which then receives the data from them, or, if they are lost, start it once with \
+         -force-new-cluster to go on with what is intact"
+    )]
     NotReplaced(String),
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Alone => f.write_str(
-                "It is the only member of its cluster. Either restore a backup (etcdctl snapshot restore) to an empty data \
-                 directory, or start once with -force-new-cluster to go on with what is intact",
-            ),
-            Self::Unknown => f.write_str(
-                "It is not known whether its cluster has other members. If it does, start with -peers set to one of them: this \
-                 member then receives the data from them. If it does not, either restore a backup (etcdctl snapshot \
-                 restore) to an empty data directory, or start once with -force-new-cluster to go on with what is intact",
-            ),
-            Self::OneOther(other) => write!(
-                f,
-                "{other} is the only other member, and cannot replace this one alone. If {other} is intact, start it once \
-                 with -force-new-cluster, and then this one with an empty data directory and -peers set to the peer \
-                 address of {other}. Otherwise start this one once with -force-new-cluster to go on with what is intact"
-            ),
-            Self::NotReplaced(reasons) => write!(
-                f,
-                "The other members cannot replace it now ({reasons}). Either start the others and then this member \
-                 again, which then receives the data from them, or, if they are lost, start it once with \
-                 -force-new-cluster to go on with what is intact"
-            ),
-        }
-    }
 }
 
 /// Replace the member of `directory` by a new identity, because of this damage. Try for this time; a member that was

@@ -1,7 +1,5 @@
 //! What to do at startup, decided from what the data directory holds and what the options say. Pure.
 
-use std::fmt;
-
 use crate::cluster::Address;
 use crate::host::Failure;
 use crate::wal::Founding;
@@ -92,37 +90,23 @@ pub enum Start {
 }
 
 /// Why there is no plan.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// All peers are this member itself.
+    #[error(
+        "-peers names only this member itself ({0}): to found a cluster, start one member \
+         without -peers; to join a cluster, name another member"
+    )]
     OnlySelf(Address),
     /// The data directory holds a cluster of one member with clients' keys, and there are a token or peers.
+    #[error("the data directory holds a cluster of one member, started without -discovery and -peers, \
+         with {}: start without both to keep using it, or with -force to set it aside and join \
+         with an empty directory", count_keys(*.client_keys))]
     WouldLoseKeys {
         /// The number of these keys.
         client_keys: usize,
     },
 }
-
-impl fmt::Display for PlanError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OnlySelf(address) => write!(
-                f,
-                "-peers names only this member itself ({address}): to found a cluster, start one member \
-                 without -peers; to join a cluster, name another member"
-            ),
-            Self::WouldLoseKeys { client_keys } => write!(
-                f,
-                "the data directory holds a cluster of one member, started without -discovery and -peers, \
-                 with {}: start without both to keep using it, or with -force to set it aside and join \
-                 with an empty directory",
-                count_keys(*client_keys)
-            ),
-        }
-    }
-}
-
-impl std::error::Error for PlanError {}
 
 impl From<PlanError> for Failure {
     fn from(error: PlanError) -> Self {

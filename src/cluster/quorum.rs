@@ -1,7 +1,6 @@
 //! What a change of the membership would cost: which members are alive, and who can leave without loss of the quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use super::{MemberId, Settings};
@@ -32,11 +31,13 @@ pub struct Liveness {
 
 /// Why the removal of a member would cost the quorum: the members cannot commit it, or the remaining members could
 /// not commit anything after it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumLoss {
     /// It is the only voter.
+    #[error("it is the only voter")]
     LastVoter,
     /// Too few voters are alive now.
+    #[error("only {living} of the {voters} voters can be reached, and {} are needed", majority(*.voters))]
     NoQuorumNow {
         /// The number of voters now.
         voters: usize,
@@ -44,30 +45,13 @@ pub enum QuorumLoss {
         living: usize,
     },
     /// Too few of the remaining voters are alive.
+    #[error("only {living} of the {voters} remaining voters can be reached, and {} are needed", majority(*.voters))]
     NoQuorum {
         /// The number of remaining voters.
         voters: usize,
         /// How many of them are alive.
         living: usize,
     },
-}
-
-impl fmt::Display for QuorumLoss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            Self::LastVoter => f.write_str("it is the only voter"),
-            Self::NoQuorumNow { voters, living } => write!(
-                f,
-                "only {living} of the {voters} voters can be reached, and {} are needed",
-                majority(voters)
-            ),
-            Self::NoQuorum { voters, living } => write!(
-                f,
-                "only {living} of the {voters} remaining voters can be reached, and {} are needed",
-                majority(voters)
-            ),
-        }
-    }
 }
 
 impl Liveness {

@@ -1,7 +1,5 @@
 //! A request to join a cluster, its answer, and why a change of the membership was refused.
 
-use std::fmt;
-
 use super::{AdmissionChain, ClusterId, Member, MemberId, MemberList, QuorumLoss};
 
 /// What to do for a host that has not proved that it may join.
@@ -35,9 +33,10 @@ pub struct JoinAnswer {
 
 /// Why a change of the membership was refused: the only type for that, from the rule that refuses to the
 /// client that asked. The text is for an operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Another member has that name, and is alive or may be.
+    #[error("the name {name} belongs to a living member (id {holder}): choose another with -name")]
     NameTaken {
         /// The name.
         name: String,
@@ -45,6 +44,10 @@ pub enum Refusal {
         holder: MemberId,
     },
     /// Another member has that peer address.
+    #[error(
+        "{name} cannot use the peer address {peer_url}: it belongs to the member {holder} (if this host replaces \
+         it, run etcdctl member remove {holder} on another member, or start with -name {holder})"
+    )]
     AddressTaken {
         /// The name of the member that asks.
         name: String,
@@ -54,6 +57,7 @@ pub enum Refusal {
         holder: String,
     },
     /// The data directory of the member that asks belongs to another cluster.
+    #[error("this is cluster {ours}, but the data directory belongs to cluster {theirs}")]
     ForeignCluster {
         /// This cluster.
         ours: ClusterId,
@@ -61,15 +65,22 @@ pub enum Refusal {
         theirs: ClusterId,
     },
     /// The host that asks has not proved that it may join.
+    #[error("{}: {HOW_TO_PROVE}", describe_unproved(*.has_secret))]
     Unproved {
         /// Whether it showed a secret, though not one of this cluster.
         has_secret: bool,
     },
     /// The host needs no secret to join, but has one that the cluster does not have.
+    #[error("{OTHER_SECRET}")]
     OtherSecret,
     /// The member with the id of the one that asks has another key.
+    #[error("the member {0} has another key: start with an empty data directory")]
     OtherKey(MemberId),
     /// The leader does not find the host that asks at its peer URL.
+    #[error(
+        "the leader does not reach this host at its peer address {peer_url}: {reason} (set -peer-addr to an \
+         address that the other members can reach)"
+    )]
     NotReached {
         /// The URL.
         peer_url: String,
@@ -77,10 +88,16 @@ pub enum Refusal {
         reason: String,
     },
     /// The member with this id was removed: it can only join again with a new id.
+    #[error(
+        "the member of this data directory was removed from the cluster: start with an empty \
+         data directory, or with -force"
+    )]
     Removed,
     /// The cluster has as many members as it is set to have; these are its members.
+    #[error("the cluster is full: it has {} members, and its activeSize is {}", .0.members.len(), .0.settings.active_size())]
     Full(Box<MemberList>),
     /// The dead member that has the same name cannot be removed without loss of the quorum.
+    #[error("the dead member {name} cannot be replaced now: {loss}")]
     CannotReplace {
         /// The name.
         name: String,
@@ -88,12 +105,18 @@ pub enum Refusal {
         loss: QuorumLoss,
     },
     /// The member cannot be removed without loss of the quorum.
+    #[error("the member cannot be removed: {0}")]
     CannotRemove(QuorumLoss),
     /// The leader is to be removed, and no other voter could take over leadership.
+    #[error("the leader cannot be removed: no other voter took over leadership in time")]
     NoSuccessor,
     /// No member has that name or id.
+    #[error("there is no such member")]
     UnknownMember,
     /// The member that asks speaks another version of the peer protocol.
+    #[error(
+        "the cluster speaks version {ours} of the peer protocol, this member speaks version {theirs}"
+    )]
     Version {
         /// The version of this cluster.
         ours: u64,
@@ -101,19 +124,25 @@ pub enum Refusal {
         theirs: u64,
     },
     /// The request itself is not valid, and why.
+    #[error("the request is not valid: {0}")]
     Invalid(String),
     /// The member that was asked is not the leader.
+    #[error("{}", describe_leader(.leader.as_deref()))]
     NotLeader {
         /// The leader's peer URL, if that is known.
         leader: Option<String>,
     },
     /// Too many changes wait at the leader.
+    #[error("too many membership changes are pending")]
     Busy,
     /// Leadership was lost before the change was committed; it may still be committed.
+    #[error("leadership changed before the change was committed; it may still be committed")]
     LeadershipLost,
     /// The change cannot be made at present, and why.
+    #[error("{0}")]
     Unavailable(String),
     /// Another member refused, and this is all that its answer says.
+    #[error("{message}")]
     Reported {
         /// The kind of refusal.
         kind: RefusalKind,
@@ -180,76 +209,16 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NameTaken { name, holder } => write!(
-                f,
-                "the name {name} belongs to a living member (id {holder}): choose another with -name"
-            ),
-            Self::AddressTaken {
-                name,
-                peer_url,
-                holder,
-            } => write!(
-                f,
-                "{name} cannot use the peer address {peer_url}: it belongs to the member {holder} (if this host replaces \
-                 it, run etcdctl member remove {holder} on another member, or start with -name {holder})"
-            ),
-            Self::ForeignCluster { ours, theirs } => write!(
-                f,
-                "this is cluster {ours}, but the data directory belongs to cluster {theirs}"
-            ),
-            Self::Unproved { has_secret } => {
-                f.write_str(match has_secret {
-                    true => "the secret of this host is not one of the cluster's: ",
-                    false => "this host has not proved that it may join the cluster: ",
-                })?;
-                f.write_str(HOW_TO_PROVE)
-            }
-            Self::OtherSecret => f.write_str(OTHER_SECRET),
-            Self::OtherKey(id) => write!(
-                f,
-                "the member {id} has another key: start with an empty data directory"
-            ),
-            Self::NotReached { peer_url, reason } => write!(
-                f,
-                "the leader does not reach this host at its peer address {peer_url}: {reason} (set -peer-addr to an \
-                 address that the other members can reach)"
-            ),
-            Self::Removed => f.write_str(
-                "the member of this data directory was removed from the cluster: start with an empty \
-                 data directory, or with -force",
-            ),
-            Self::Full(list) => write!(
-                f,
-                "the cluster is full: it has {} members, and its activeSize is {}",
-                list.members.len(),
-                list.settings.active_size()
-            ),
-            Self::CannotReplace { name, loss } => {
-                write!(f, "the dead member {name} cannot be replaced now: {loss}")
-            }
-            Self::CannotRemove(loss) => write!(f, "the member cannot be removed: {loss}"),
-            Self::NoSuccessor => f.write_str(
-                "the leader cannot be removed: no other voter took over leadership in time",
-            ),
-            Self::UnknownMember => f.write_str("there is no such member"),
-            Self::Version { ours, theirs } => write!(
-                f,
-                "the cluster speaks version {ours} of the peer protocol, this member speaks version {theirs}"
-            ),
-            Self::Invalid(why) => write!(f, "the request is not valid: {why}"),
-            Self::NotLeader { leader: Some(url) } => write!(f, "not the leader, which is at {url}"),
-            Self::NotLeader { leader: None } => f.write_str("no leader is known"),
-            Self::Busy => f.write_str("too many membership changes are pending"),
-            Self::LeadershipLost => f.write_str(
-                "leadership changed before the change was committed; it may still be committed",
-            ),
-            Self::Unavailable(why) => f.write_str(why),
-            Self::Reported { message, .. } => f.write_str(message),
-        }
+fn describe_unproved(has_secret: bool) -> &'static str {
+    if has_secret {
+        "the secret of this host is not one of the cluster's"
+    } else {
+        "this host has not proved that it may join the cluster"
     }
 }
 
-impl std::error::Error for Refusal {}
+fn describe_leader(url: Option<&str>) -> String {
+    url.map_or("no leader is known".to_owned(), |url| {
+        format!("not the leader, which is at {url}")
+    })
+}

@@ -45,30 +45,18 @@ pub struct Transcript<'a> {
 }
 
 /// Why a text is not a list of secrets. The text itself is not shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSecrets {
     /// This line, counted from 1, is not a secret.
+    #[error("line {0} is not a secret of 64 hex digits (etcdctl secret new makes one)")]
     Line(usize),
     /// There is none.
+    #[error("it contains no secret (etcdctl secret new makes one)")]
     Empty,
     /// There are more than [`SECRETS_MAX`].
+    #[error("it contains more than {SECRETS_MAX} secrets")]
     TooMany,
 }
-
-impl fmt::Display for InvalidSecrets {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Line(line) => write!(
-                f,
-                "line {line} is not a secret of 64 hex digits (etcdctl secret new makes one)"
-            ),
-            Self::Empty => f.write_str("it contains no secret (etcdctl secret new makes one)"),
-            Self::TooMany => write!(f, "it contains more than {SECRETS_MAX} secrets"),
-        }
-    }
-}
-
-impl std::error::Error for InvalidSecrets {}
 
 impl Secret {
     /// Its number of bytes.

@@ -42,13 +42,16 @@ impl Default for Settings {
 }
 
 /// Why a change of the settings is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSettings {
     /// The text is not JSON, and why.
+    #[error("the settings are not valid JSON: {0}")]
     NotJson(String),
     /// It is another JSON value than an object.
+    #[error("the settings must be a JSON object")]
     NotAnObject,
     /// A field is not a finite number.
+    #[error("{field} must be a number, not {value}")]
     NotANumber {
         /// The field.
         field: &'static str,
@@ -56,18 +59,6 @@ pub enum InvalidSettings {
         value: String,
     },
 }
-
-impl fmt::Display for InvalidSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotJson(error) => write!(f, "the settings are not valid JSON: {error}"),
-            Self::NotAnObject => f.write_str("the settings must be a JSON object"),
-            Self::NotANumber { field, value } => write!(f, "{field} must be a number, not {value}"),
-        }
-    }
-}
-
-impl std::error::Error for InvalidSettings {}
 
 impl Settings {
     /// Settings from these values, each raised to its minimum.

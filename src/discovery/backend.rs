@@ -1,6 +1,5 @@
 //! The backend: tokens are stored in a member inside this process, or in an etcd cluster.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,39 +52,30 @@ pub(super) enum BackendHandle {
 }
 
 /// Why tokens cannot be read or written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum BackendError {
     /// The embedded member has no leader, or too many requests. Nothing was written.
+    #[error("writing is not possible at present")]
     NotWritable,
     /// The embedded member did not answer in time, or is stopping. The write may still be applied.
+    #[error("timeout; the write may still be applied")]
     Unanswered,
     /// The store of the embedded member rejected the operation.
+    #[error("{0}")]
     Store(store::Error),
     /// The path of a token is not a valid key.
+    #[error("{0}")]
     Path(PathError),
     /// The path of a request is not a valid URI.
+    #[error("the path of the request is not valid: {0}")]
     Uri(InvalidUri),
     /// The cluster cannot be reached, or rejected the operation.
+    #[error("{0}")]
     Cluster(client::Error),
     /// No random token can be generated.
+    #[error("{0}")]
     Random(StorageError),
 }
-
-impl fmt::Display for BackendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotWritable => f.write_str("writing is not possible at present"),
-            Self::Unanswered => f.write_str("timeout; the write may still be applied"),
-            Self::Store(error) => error.fmt(f),
-            Self::Path(error) => error.fmt(f),
-            Self::Uri(error) => write!(f, "the path of the request is not valid: {error}"),
-            Self::Cluster(error) => error.fmt(f),
-            Self::Random(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for BackendError {}
 
 impl From<store::Error> for BackendError {
     fn from(error: store::Error) -> Self {

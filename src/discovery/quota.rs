@@ -1,7 +1,6 @@
 //! What clients may store: tokens from one address, and keys and bytes of a token.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -50,44 +49,24 @@ pub(super) struct Pending<'a> {
 }
 
 /// A limit is reached.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exceeded {
     /// Too many tokens were created from an address.
+    #[error("{limit} tokens were created from {address} within an hour (-max-tokens-per-address); retry in {} min", .retry_after.as_secs().div_ceil(60))]
     Tokens {
         address: IpAddr,
         limit: usize,
         retry_after: Duration,
     },
     /// The token has this number of keys.
+    #[error("the token has {0} keys (-max-token-keys)")]
     Keys(usize),
     /// The token would have more than this number of bytes.
+    #[error("the token would be larger than {0} bytes (-max-token-bytes)")]
     Bytes(usize),
     /// The key begins with an underscore: listings would not show it.
+    #[error("the only keys that begin with _ are _state and _config/size")]
     Hidden,
-}
-
-impl fmt::Display for Exceeded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tokens {
-                address,
-                limit,
-                retry_after,
-            } => write!(
-                f,
-                "{limit} tokens were created from {address} within an hour (-max-tokens-per-address); retry in {} min",
-                retry_after.as_secs().div_ceil(60)
-            ),
-            Self::Keys(limit) => write!(f, "the token has {limit} keys (-max-token-keys)"),
-            Self::Bytes(limit) => write!(
-                f,
-                "the token would be larger than {limit} bytes (-max-token-bytes)"
-            ),
-            Self::Hidden => {
-                f.write_str("the only keys that begin with _ are _state and _config/size")
-            }
-        }
-    }
 }
 
 impl Quota {

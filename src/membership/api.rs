@@ -1,8 +1,6 @@
 //! The pages of the peer port: every path, the JSON of the member list, and the status of each refusal. Answers on links
 //! have the same JSON and statuses. Both the server and the client use what is here.
 
-use std::fmt;
-
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -130,48 +128,39 @@ pub fn from_status(status: u16) -> Option<RefusalKind> {
 }
 
 /// Why what another member sent is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It is not the JSON that belongs there, and why.
+    #[error("{0}")]
     Json(String),
     /// It is of another version of the peer protocol.
+    #[error("version {0} of the peer protocol")]
     Version(u64),
     /// The name of a member.
+    #[error("{0:?} is not a valid member name")]
     Name(String),
     /// The id of a member.
+    #[error("{0:?} is not a valid member id")]
     MemberId(String),
     /// The key of a member, or the signature of an admission.
+    #[error("{0:?} is not a valid key or signature")]
     Key(String),
     /// The id of a cluster.
+    #[error("{0:?} is not a valid cluster id")]
     ClusterId(String),
     /// The client URL of a member.
+    #[error("{0:?} is not a valid client URL")]
     ClientUrl(String),
     /// The peer URL of a member, and why.
+    #[error("the peer URL {0}")]
     PeerUrl(InvalidAddress),
     /// The cluster's settings, and why.
+    #[error("{0}")]
     Settings(InvalidSettings),
     /// The answer to a request to join does not list the member that joins.
+    #[error("this member is not in the member list")]
     NotListed,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Json(error) => f.write_str(error),
-            Self::Version(version) => write!(f, "version {version} of the peer protocol"),
-            Self::Name(name) => write!(f, "{name:?} is not a valid member name"),
-            Self::MemberId(id) => write!(f, "{id:?} is not a valid member id"),
-            Self::Key(key) => write!(f, "{key:?} is not a valid key or signature"),
-            Self::ClusterId(id) => write!(f, "{id:?} is not a valid cluster id"),
-            Self::ClientUrl(url) => write!(f, "{url:?} is not a valid client URL"),
-            Self::PeerUrl(error) => write!(f, "the peer URL {error}"),
-            Self::Settings(error) => error.fmt(f),
-            Self::NotListed => f.write_str("this member is not in the member list"),
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 impl From<serde_json::Error> for Malformed {
     fn from(error: serde_json::Error) -> Self {

@@ -34,6 +34,10 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(7);
 /// How many redirects are followed; a member that knows the leader sends one.
 const REDIRECTS_MAX: usize = 4;
 
+/// The advice for a host none of whose peers has a cluster.
+const HOW_TO_FOUND: &str =
+    ": -peers only joins a cluster that exists; to found one, start one member without -peers";
+
 /// How often to ask the peers.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryPolicy {
@@ -58,9 +62,10 @@ impl RetryPolicy {
 }
 
 /// Why a member could not join.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinFailure {
     /// The cluster refused, and asking again would not help.
+    #[error("the cluster at {by} refused the member: {refusal}")]
     Refused {
         /// The peer whose cluster that is.
         by: Address,
@@ -68,6 +73,7 @@ pub enum JoinFailure {
         refusal: Refusal,
     },
     /// A peer is not a member of a cluster that can be joined.
+    #[error("cannot join a cluster at {at}: {answer}")]
     NotAMember {
         /// The peer.
         at: Address,
@@ -75,6 +81,7 @@ pub enum JoinFailure {
         answer: String,
     },
     /// No peer admitted the member in any round.
+    #[error("no peer admitted the member ({}){}", list_reasons(.reasons), if *.has_cluster { "" } else { HOW_TO_FOUND })]
     Unavailable {
         /// For each peer the last reason.
         reasons: Vec<(Address, String)>,
@@ -93,70 +100,27 @@ impl JoinFailure {
     }
 }
 
-impl fmt::Display for JoinFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { by, refusal } => {
-                write!(f, "the cluster at {by} refused the member: {refusal}")
-            }
-            Self::NotAMember { at, answer } => {
-                write!(f, "cannot join a cluster at {at}: {answer}")
-            }
-            Self::Unavailable {
-                reasons,
-                has_cluster,
-            } => {
-                write!(f, "no peer admitted the member ({})", list_reasons(reasons))?;
-                f.write_str(match has_cluster {
-                    true => "",
-                    false => {
-                        ": -peers only joins a cluster that exists; to found one, start one member without -peers"
-                    }
-                })
-            }
-        }
-    }
-}
-
-impl std::error::Error for JoinFailure {}
-
 /// Why no member list was received.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MemberListError {
     /// The member could not be reached, or sent no HTTP answer.
+    #[error("{0}")]
     Request(Failure),
     /// It answered with this status.
+    #[error("unexpected answer with status {0}")]
     Status(u16),
     /// Its answer is not a member list.
+    #[error("not a valid member list: {0}")]
     Malformed(Malformed),
     /// It belongs to another cluster.
+    #[error("it belongs to cluster {0}")]
     ForeignCluster(ClusterId),
 }
 
-impl fmt::Display for MemberListError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Request(failure) => failure.fmt(f),
-            Self::Status(status) => write!(f, "unexpected answer with status {status}"),
-            Self::Malformed(error) => write!(f, "not a valid member list: {error}"),
-            Self::ForeignCluster(cluster) => write!(f, "it belongs to cluster {cluster}"),
-        }
-    }
-}
-
-impl std::error::Error for MemberListError {}
-
 /// No contact knows the members of the cluster; for each the reason.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}", list_reasons(.0))]
 pub struct NoMemberList(Vec<(Address, MemberListError)>);
-
-impl fmt::Display for NoMemberList {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&list_reasons(&self.0))
-    }
-}
-
-impl std::error::Error for NoMemberList {}
 
 /// The reason for each address, in a line.
 pub fn list_reasons(reasons: &[(Address, impl fmt::Display)]) -> String {

@@ -1,6 +1,5 @@
 //! The file with the secrets of the cluster (`-peer-secret-file`).
 
-use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -24,33 +23,18 @@ pub struct Secrets {
 }
 
 /// Why the file cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
     /// It cannot be read.
+    #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, io::Error),
     /// Every user of the host can read it.
+    #[error("{0} is open to all users (to fix this: chmod 600 {0})")]
     OpenToAll(PathBuf),
     /// Its content is not valid.
+    #[error("{0}: {1}")]
     Content(PathBuf, InvalidSecrets),
 }
-
-impl fmt::Display for SecretsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(path, error) => write!(f, "cannot read {}: {error}", path.display()),
-            Self::OpenToAll(path) => {
-                let path = path.display();
-                write!(
-                    f,
-                    "{path} is open to all users (to fix this: chmod 600 {path})"
-                )
-            }
-            Self::Content(path, error) => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for SecretsError {}
 
 impl Secrets {
     /// Read the secrets in `file`; without one there are none.

@@ -1,6 +1,5 @@
 //! The status of one member, and how another member requests it.
 
-use std::fmt;
 use std::time::Duration;
 
 use http_body_util::Full;
@@ -44,30 +43,21 @@ pub struct MemberStatus {
 }
 
 /// Why the status of a member is not known.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StatusError {
     /// Its peer URL is not valid.
+    #[error("the peer URL {0}")]
     Address(InvalidAddress),
     /// It could not be reached, or sent no HTTP answer.
+    #[error("{0}")]
     Request(Failure),
     /// It answered with this HTTP status.
+    #[error("unexpected answer with status {0}")]
     Refused(u16),
     /// Its answer is not a status.
+    #[error("not a valid status: {0}")]
     Malformed(serde_json::Error),
 }
-
-impl fmt::Display for StatusError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Address(error) => write!(f, "the peer URL {error}"),
-            Self::Request(failure) => failure.fmt(f),
-            Self::Refused(status) => write!(f, "unexpected answer with status {status}"),
-            Self::Malformed(error) => write!(f, "not a valid status: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for StatusError {}
 
 /// Request the status of the member at `peer_url`.
 ///

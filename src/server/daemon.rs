@@ -1,6 +1,5 @@
 //! A server as a daemon: signals, readiness, status, watchdog, and reloading the configuration.
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -177,28 +176,14 @@ async fn wait_for_leader(condition: &watch::Receiver<Condition>) {
 }
 
 /// Why a member is not alive.
+#[derive(Debug, thiserror::Error)]
 enum Stalled {
     /// The oldest write to disk has not been synced for this time.
+    #[error("a write to disk has not completed for {:.1} s", .0.as_secs_f32())]
     Disk(Duration),
     /// The driver thread has not answered for this time.
+    #[error("the driver thread has not responded for {:.1} s", .0.as_secs_f32())]
     Driver(Duration),
-}
-
-impl fmt::Display for Stalled {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(time) => write!(
-                f,
-                "a write to disk has not completed for {:.1} s",
-                time.as_secs_f32()
-            ),
-            Self::Driver(time) => write!(
-                f,
-                "the driver thread has not responded for {:.1} s",
-                time.as_secs_f32()
-            ),
-        }
-    }
 }
 
 /// Check that the driver thread of a member and its disk respond within `limit`. A standby has neither: it is

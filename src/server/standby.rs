@@ -34,21 +34,14 @@ pub struct Standby {
 }
 
 /// Why a standby has no current member list.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum SyncError {
     /// No contact has one.
+    #[error("{0}")]
     NoMemberList(NoMemberList),
     /// It cannot be written to the data directory.
+    #[error("{0}")]
     Disk(Failure),
-}
-
-impl std::fmt::Display for SyncError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NoMemberList(error) => error.fmt(f),
-            Self::Disk(error) => error.fmt(f),
-        }
-    }
 }
 
 impl Standby {

@@ -1,7 +1,6 @@
 //! The directory of a discovery token at the discovery service, as 0.4 uses it: members register there, the one that
 //! creates `_state` founds the cluster, and the others find its members.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -62,17 +61,27 @@ pub struct TokenDirectory {
 }
 
 /// Why the discovery service did not do what was requested.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// It cannot be reached, or has an error of its own: a retry may help.
+    #[error("{0}")]
     Unavailable(Error),
     /// It does not know the token at this URL.
+    #[error(
+        "{0} is not a token known to the discovery service: it may have expired (request a new one)"
+    )]
     UnknownToken(String),
     /// It refuses the request.
+    #[error("the discovery service refused {0}: {1}")]
     Refused(String, ApiError),
     /// What is at this URL is not the directory of a token.
+    #[error("{0} is not a discovery token: {1}")]
     NotAToken(String, Error),
     /// Another member that is running has registered this name with this peer URL.
+    #[error(
+        "the name {0} belongs to a living member, which registered with the discovery token as {1}: choose \
+         another -name"
+    )]
     NameTaken(String, String),
 }
 
@@ -82,27 +91,6 @@ impl TokenError {
         matches!(self, Self::Unavailable(_))
     }
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unavailable(error) => error.fmt(f),
-            Self::UnknownToken(url) => write!(
-                f,
-                "{url} is not a token known to the discovery service: it may have expired (request a new one)"
-            ),
-            Self::Refused(url, error) => write!(f, "the discovery service refused {url}: {error}"),
-            Self::NameTaken(name, url) => write!(
-                f,
-                "the name {name} belongs to a living member, which registered with the discovery token as {url}: choose \
-                 another -name"
-            ),
-            Self::NotAToken(url, error) => write!(f, "{url} is not a discovery token: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for TokenError {}
 
 /// Whether this member created `_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::wal::{
     read_intact, write_snapshot,
 };
 
-/// What [`Note::Forced`] says while damaged data is set aside and the new cluster does not exist yet: each start then goes on
+/// The content of [`Note::Forced`] while damaged data is set aside and the new cluster does not exist yet: each start then goes on
 /// with that.
 pub(super) const PENDING: &[u8] = b"pending";
 

@@ -16,7 +16,7 @@ use crate::membership::client::RetryPolicy;
 use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
 use crate::wal::{DataDir, Founding, SnapshotMeta, random_number, write_snapshot};
 
-/// How a cluster is founded, and its first settings.
+/// The origin and the initial settings of a new cluster.
 pub(super) struct Foundation {
     pub(super) founding: Founding,
     pub(super) settings: Settings,

@@ -16,15 +16,15 @@ use crate::store::HistoryLimits;
 use crate::transport::Local;
 use crate::wal::DataDir;
 
-/// How long a member that starts tries while no leader admits its successor: other members may be starting as well.
+/// The time limit for admitting a successor at startup: other members may be starting as well.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time between two rounds through the members.
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// Why a member with damaged data cannot be replaced.
+/// A failure to replace a damaged member.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum ReplaceError {
     /// It is the only member.
     #[error(
         "It is the only member of its cluster. Either restore a backup (etcdctl snapshot restore) to an empty data \
@@ -77,10 +77,10 @@ pub async fn heal(
     let successor = directory.successor().map(|successor| successor.cluster);
     let cluster = directory.identity().and_then(|identity| identity.cluster);
     let obstacle = match others.as_deref() {
-        _ if successor.or(cluster).is_none() => Some(Obstacle::Alone),
-        Some([]) => Some(Obstacle::Alone),
-        Some([other]) => Some(Obstacle::OneOther(other.name.clone())),
-        _ if peers.is_empty() => Some(Obstacle::Unknown),
+        _ if successor.or(cluster).is_none() => Some(ReplaceError::Alone),
+        Some([]) => Some(ReplaceError::Alone),
+        Some([other]) => Some(ReplaceError::OneOther(other.name.clone())),
+        _ if peers.is_empty() => Some(ReplaceError::Unknown),
         Some(_) | None => None,
     };
     if let Some(obstacle) = obstacle {
@@ -106,7 +106,7 @@ pub async fn heal(
                 return Err(Failure::Directory(format!("{damage}. {failure}")));
             }
             _ => {
-                let obstacle = Obstacle::NotReplaced(failure.to_string());
+                let obstacle = ReplaceError::NotReplaced(failure.to_string());
                 return Err(explain(&directory, damage, &obstacle, limits));
             }
         },
@@ -191,11 +191,11 @@ fn stand_by(
     Ok(Started::Standby(Box::new(standby)))
 }
 
-/// Why the member stops: the damage, what is intact, and what to do.
+/// Builds the exit message: the damage, what is intact, and what to do.
 fn explain(
     directory: &DataDir,
     damage: &str,
-    obstacle: &Obstacle,
+    obstacle: &ReplaceError,
     limits: HistoryLimits,
 ) -> Failure {
     let intact = match read_intact_store(&directory.disk(), limits) {

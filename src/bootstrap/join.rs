@@ -1,4 +1,4 @@
-//! Joining a cluster: asking peers for a seat, and becoming a member or a standby.
+//! Joining a cluster: asking peers for a slot, and becoming a member or a standby.
 
 use tracing::info;
 
@@ -13,7 +13,7 @@ use crate::store::HistoryLimits;
 use crate::transport::Local;
 use crate::wal::{DataDir, Founding};
 
-/// What a request for a seat in a cluster led to.
+/// The outcome of a request to join a cluster.
 pub enum SeatRequest {
     /// The member was admitted.
     Admitted(Box<PreparedMember>),
@@ -21,7 +21,7 @@ pub enum SeatRequest {
     Failed(Box<DataDir>, JoinFailure),
 }
 
-/// Ask peers for a seat in a cluster, which is `cluster` if that is known.
+/// Ask peers for a slot in a cluster, which is `cluster` if that is known.
 ///
 /// # Errors
 ///
@@ -57,14 +57,14 @@ pub async fn request_seat(
     )
 }
 
-/// What an attempt to join a cluster led to.
+/// The outcome of an attempt to join.
 pub(super) enum JoinAttempt {
     Started(Started),
     /// Neither a member nor a standby; its data directory comes back.
     Failed(Box<DataDir>, JoinFailure),
 }
 
-/// Ask peers for a seat in their cluster. Where the cluster is full, become a standby; where the id was removed, ask
+/// Ask peers for a slot in their cluster. Where the cluster is full, become a standby; where the id was removed, ask
 /// again with a new one.
 ///
 /// # Errors

@@ -41,7 +41,7 @@ pub struct PreparedMember {
     pub directory: DataDir,
     /// The log.
     pub wal: Wal<RealDisk>,
-    /// What the log holds.
+    /// The contents of the log.
     pub recovered: Recovered,
     /// The store as of the recovered snapshot.
     pub store: Store,
@@ -49,7 +49,7 @@ pub struct PreparedMember {
     pub member: Member,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// How often the directory was opened.
+    /// The number of starts with this directory.
     pub boot: u32,
     /// The members that the cluster named when it admitted this one; its store does not have them yet.
     pub named_members: Vec<Member>,
@@ -69,10 +69,10 @@ pub struct PreparedStandby {
     pub limits: HistoryLimits,
 }
 
-/// The peers to ask for a seat, and how to reach them.
+/// The peers to ask for a slot, and how to reach them.
 #[derive(Clone)]
 pub struct Contacts {
-    /// How to reach them.
+    /// The TLS settings and proofs for them.
     pub access: PeerAccess,
     /// The peers.
     pub peers: Vec<Address>,
@@ -157,7 +157,7 @@ impl PreparedMember {
     ///
     /// # Errors
     ///
-    /// Those of [`PreparedMember::new`].
+    /// The errors of [`PreparedMember::new`].
     pub(super) fn restart(
         directory: DataDir,
         state: RecoveredState,
@@ -260,7 +260,7 @@ pub fn history_limits(config: &Config) -> HistoryLimits {
 ///
 /// # Errors
 ///
-/// Those of [`Wal::open`].
+/// The errors of [`Wal::open`].
 pub(super) fn open_log(
     directory: &DataDir,
 ) -> Result<(Wal<RealDisk>, crate::wal::Recovered), StorageError> {

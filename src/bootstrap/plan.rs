@@ -1,10 +1,10 @@
-//! What to do at startup, decided from what the data directory holds and what the options say. Pure.
+//! The startup plan, derived from the data directory and the options. Pure.
 
 use crate::cluster::Address;
 use crate::host::Failure;
 use crate::wal::Founding;
 
-/// What the data directory holds.
+/// The state of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalState {
     /// Nothing yet.
@@ -13,7 +13,7 @@ pub enum LocalState {
     Standby,
     /// A member's data.
     Member {
-        /// How the member came to its cluster.
+        /// The way in which it founded or joined its cluster.
         founding: Founding,
         /// The number of members of its cluster, itself included, as far as its log says.
         members: usize,
@@ -22,7 +22,7 @@ pub enum LocalState {
     },
 }
 
-/// What the options say.
+/// The options that affect the plan.
 #[derive(Clone, Copy, Debug)]
 pub struct StartInputs<'a> {
     /// This member's own peer address.
@@ -51,16 +51,16 @@ impl LocalState {
     }
 }
 
-/// What to do at startup.
+/// The startup plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What to do with the data directory first.
+    /// The preparation of the data directory.
     pub data_dir: DataDirAction,
-    /// How to start then.
+    /// The kind of start that follows.
     pub start: Start,
 }
 
-/// What to do with the data directory before the start.
+/// The preparation of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataDirAction {
     /// Use it as it is, or make it.
@@ -74,14 +74,14 @@ pub enum DataDirAction {
     },
 }
 
-/// How to start.
+/// The kind of start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
     /// As the first member of a new cluster.
     Found,
     /// By the discovery token: as the first member with it, or by asking the others.
     Discover,
-    /// By asking these peers for a seat, in this order.
+    /// By asking these peers for a slot, in this order.
     Join(Vec<Address>),
     /// As the member in the data directory.
     Restart,
@@ -89,7 +89,7 @@ pub enum Start {
     Standby,
 }
 
-/// Why there is no plan.
+/// A conflict between the options and the data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// All peers are this member itself.

@@ -1,4 +1,4 @@
-//! Who may join a cluster: the only place with that rule. Pure; run by the leader.
+//! The admission rule. Pure; run by the leader.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,13 @@ pub struct ClusterState<'a> {
     pub members: &'a [Member],
     /// The ids of all members that were removed.
     pub removed_ids: &'a BTreeSet<MemberId>,
-    /// What the cluster is set to.
+    /// The cluster's settings.
     pub settings: Settings,
     /// Raft's voters and learners, and which of them are alive.
     pub liveness: &'a Liveness,
 }
 
-/// What an admitted member is to the cluster.
+/// The kind of an admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Not in Raft's configuration yet: it is added as a learner.
@@ -83,11 +83,12 @@ pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admissio
     if !is_known && !state.liveness.has_free_seat(&state.settings) {
         return Err(Refusal::Full(Box::new(state.to_member_list())));
     }
-    Ok(match is_configured {
-        true => Admission::Known {
+    Ok(if is_configured {
+        Admission::Known {
             changed: on_record != Some(asking),
-        },
-        false => Admission::New,
+        }
+    } else {
+        Admission::New
     })
 }
 

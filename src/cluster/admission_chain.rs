@@ -1,4 +1,4 @@
-//! How a member that joined later proves its membership to one that lags behind.
+//! Signed admissions, which prove a new member to one that lags behind.
 //!
 //! The leader that admits a member signs the new member's id and key. The new member keeps that signature together
 //! with the leader's own chain. A member that has not applied the admission yet accepts a chain that ends at a
@@ -10,7 +10,7 @@ use super::{ClusterId, MemberId, hex};
 /// The most admissions in a chain; the oldest are dropped. A member that lags further behind joins again.
 pub const ADMISSIONS_MAX: usize = 32;
 
-/// What separates these signatures from others by the same key.
+/// The domain separation label of these signatures.
 const LABEL: &[u8] = b"oxetcd admission 1";
 
 /// The signature of the member that admitted another one.
@@ -96,7 +96,7 @@ impl AdmissionChain {
     }
 }
 
-/// What the admitting member signs.
+/// Returns the bytes that the admitting member signs.
 fn statement(cluster: ClusterId, (id, key): (MemberId, PublicKey)) -> Vec<u8> {
     key::statement(LABEL, cluster, &[id], &key)
 }

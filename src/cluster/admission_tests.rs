@@ -1,4 +1,4 @@
-//! Who may join, case by case.
+//! Tests of the admission rule.
 
 use std::time::Duration;
 
@@ -40,9 +40,12 @@ impl Scene {
             member(2, "two", "http://two.example:7001"),
             member(3, "three", "http://three.example:7001"),
         ];
-        let last_heard = |number: u64| match dead.contains(&number) {
-            true => Duration::from_secs(3_600),
-            false => Duration::ZERO,
+        let last_heard = |number: u64| {
+            if dead.contains(&number) {
+                Duration::from_secs(3_600)
+            } else {
+                Duration::ZERO
+            }
         };
         Self {
             removed_ids: [id(8)].into(),
@@ -220,7 +223,7 @@ fn a_dead_namesake_is_replaced_if_the_quorum_allows() {
     let rebuilt = || member(4, "three", "http://Three.example:7001");
     let replaces = Ok(Admission::Replaces(id(3)));
     assert_eq!(Scene::new(&[3]).admit(rebuilt()), replaces);
-    // It needs no free seat.
+    // It needs no free slot.
     let mut full = Scene::new(&[3]);
     full.settings = full.settings.with_active_size(3);
     assert_eq!(full.admit(rebuilt()), replaces);

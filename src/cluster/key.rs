@@ -57,7 +57,7 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// What a member signs to vouch for a `key` in its cluster: the label of the purpose, the cluster, the members that it
+/// Returns the bytes signed to vouch for a `key` in its cluster: the label of the purpose, the cluster, the members that it
 /// concerns, and the key.
 pub(super) fn statement(
     label: &[u8],

@@ -1,4 +1,4 @@
-//! Who the members are, and the rules about who may join or leave. Pure: no IO, no clock.
+//! Members, and the rules for joining and leaving. Pure: no IO, no clock.
 
 pub mod address;
 pub mod admission;

@@ -1,11 +1,11 @@
-//! What a change of the membership would cost: which members are alive, and who can leave without loss of the quorum.
+//! Quorum checks for membership changes: which members are alive, and who can leave without loss of the quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{MemberId, Settings};
 
-/// How long a member that joined may take to answer the leader; then its seat is free again. A shorter `removeDelay`
+/// The time in which a new member must respond to the leader; then its slot is free again. A shorter `removeDelay`
 /// applies instead.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -20,7 +20,7 @@ pub struct Liveness {
     pub learners: BTreeSet<MemberId>,
     /// The time since the leader last heard from each other member; without those it never heard from.
     pub last_heard: BTreeMap<MemberId, Duration>,
-    /// How long it has led without a pause of its process: nothing was sent to it before.
+    /// The time it has led without a pause of its process: nothing was sent to it before.
     pub led_for: Duration,
     /// The longest silence of a living member: two election timeouts.
     pub silence_max: Duration,
@@ -29,7 +29,7 @@ pub struct Liveness {
     pub confirmed_within: Duration,
 }
 
-/// Why the removal of a member would cost the quorum: the members cannot commit it, or the remaining members could
+/// The loss of quorum that a removal would cause: the members cannot commit it, or the remaining members could
 /// not commit anything after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumLoss {
@@ -41,7 +41,7 @@ pub enum QuorumLoss {
     NoQuorumNow {
         /// The number of voters now.
         voters: usize,
-        /// How many of them are alive.
+        /// The number of those that are reachable.
         living: usize,
     },
     /// Too few of the remaining voters are alive.
@@ -49,7 +49,7 @@ pub enum QuorumLoss {
     NoQuorum {
         /// The number of remaining voters.
         voters: usize,
-        /// How many of them are alive.
+        /// The number of those that are reachable.
         living: usize,
     },
 }
@@ -166,15 +166,16 @@ impl Liveness {
         self.count() < settings.active_size()
     }
 
-    /// How long the member may be silent. One that never became a voter has no seat to keep.
+    /// Returns how long the member may be silent. One that never became a voter has no slot to keep.
     fn silence_allowed(&self, id: MemberId, settings: &Settings) -> Duration {
-        match self.learners.contains(&id) {
-            true => settings.remove_delay().min(JOIN_TIMEOUT),
-            false => settings.remove_delay(),
+        if self.learners.contains(&id) {
+            settings.remove_delay().min(JOIN_TIMEOUT)
+        } else {
+            settings.remove_delay()
         }
     }
 
-    /// How long the member has been silent while this leader led.
+    /// Returns how long the member has been silent while this leader led.
     fn silence(&self, id: MemberId) -> Duration {
         let last_heard = self.last_heard.get(&id).copied();
         last_heard.map_or(self.led_for, |ago| ago.min(self.led_for))

@@ -2,12 +2,12 @@
 
 use super::{AdmissionChain, ClusterId, Member, MemberId, MemberList, QuorumLoss};
 
-/// What to do for a host that has not proved that it may join.
+/// The advice for a host that has not proved that it may join.
 const HOW_TO_PROVE: &str = "give all members and this host the same secret (etcdctl secret new makes one; set \
      -peer-secret-file, or with the package, copy it to /etc/credstore/etcd.peer-secret), or start this host with the \
      discovery token of the cluster. Members with -peer-open-join admit any host";
 
-/// What to do for a host that needs no secret and has another one.
+/// The advice for a host that needs no secret and has another one.
 const OTHER_SECRET: &str = "the cluster does not have the secret of this host: give all members the same \
      -peer-secret-file, or start this host without it (a token of -discovery is such a secret, too)";
 
@@ -31,7 +31,7 @@ pub struct JoinAnswer {
     pub admissions: AdmissionChain,
 }
 
-/// Why a change of the membership was refused: the only type for that, from the rule that refuses to the
+/// A refused membership change: the only type for that, from the rule that refuses to the
 /// client that asked. The text is for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -84,7 +84,7 @@ pub enum Refusal {
     NotReached {
         /// The URL.
         peer_url: String,
-        /// What the leader finds there.
+        /// The leader's dial error.
         reason: String,
     },
     /// The member with this id was removed: it can only join again with a new id.
@@ -101,7 +101,7 @@ pub enum Refusal {
     CannotReplace {
         /// The name.
         name: String,
-        /// What its removal would cost.
+        /// The loss that its removal would cause.
         loss: QuorumLoss,
     },
     /// The member cannot be removed without loss of the quorum.
@@ -151,7 +151,7 @@ pub enum Refusal {
     },
 }
 
-/// What a refusal means to the client: all that an HTTP status can carry.
+/// The category of a refusal: all that an HTTP status can carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
     /// The request is not valid.
@@ -175,7 +175,7 @@ pub enum RefusalKind {
 }
 
 impl Refusal {
-    /// What it means to the client.
+    /// Returns its category.
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::NameTaken { .. }

@@ -9,7 +9,7 @@ use ring::{hkdf, hmac};
 
 use super::{ClusterId, MemberId, PublicKey, hex};
 
-/// What separates the keys made of discovery tokens from other keys made of the same text.
+/// The domain separation label of keys derived from discovery tokens.
 const TOKEN_LABEL: &[u8] = b"oxetcd discovery token 1";
 
 /// The most secrets in a file: the current one, and those it replaced.
@@ -22,7 +22,7 @@ pub struct Secret([u8; Secret::BYTES]);
 /// A code that proves the possession of a [`Secret`].
 pub type Proof = [u8; 32];
 
-/// Which side proves. The proof of one side is not valid as that of the other.
+/// The side that gives a proof. The proof of one side is not valid as that of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Prover {
     /// The host that asks to join.
@@ -44,7 +44,7 @@ pub struct Transcript<'a> {
     pub member: (MemberId, PublicKey),
 }
 
-/// Why a text is not a list of secrets. The text itself is not shown.
+/// An invalid list of secrets. The text itself is not shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSecrets {
     /// This line, counted from 1, is not a secret.

@@ -41,7 +41,7 @@ impl Default for Settings {
     }
 }
 
-/// Why a change of the settings is not valid.
+/// An invalid change of the settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSettings {
     /// The text is not JSON, and why.

@@ -1,10 +1,10 @@
-//! How a member whose data is damaged hands its place to a new identity: it signs the new id and key with its old key,
+//! Succession of a damaged member by a new identity: it signs the new id and key with its old key,
 //! which is all that the new one needs to be admitted.
 
 use super::key::{self, MemberKey, PublicKey, Signature};
 use super::{ClusterId, MemberId, hex};
 
-/// What separates these signatures from others by the same key.
+/// The domain separation label of these signatures.
 const LABEL: &[u8] = b"oxetcd succession 1";
 
 /// The signature by which a member hands its place to another one.

@@ -28,7 +28,7 @@ use crate::wal::StorageError;
 /// Timeout for the response of a cluster, except to a watch.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where tokens are stored. Owned by the service.
+/// The token store. Owned by the service.
 pub(super) enum Backend {
     /// In a member inside this process.
     Embedded(Box<EmbeddedBackend>),
@@ -51,7 +51,7 @@ pub(super) enum BackendHandle {
     Cluster(Arc<Client>),
 }
 
-/// Why tokens cannot be read or written.
+/// A failure of the token store.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackendError {
     /// The embedded member has no leader, or too many requests. Nothing was written.
@@ -106,7 +106,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// Those of [`Embedded::start`]; [`Failure::Options`]: a TLS file for the cluster cannot be used.
+    /// The errors of [`Embedded::start`]; [`Failure::Options`]: a TLS file for the cluster cannot be used.
     pub(super) async fn open(store: &TokenStore) -> Result<Self, Failure> {
         Ok(match store {
             TokenStore::Embedded(config) => {

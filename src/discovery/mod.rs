@@ -32,7 +32,7 @@ use crate::server::Port;
 use backend::Backend;
 pub use run::run;
 
-/// How long a token exists without a registration.
+/// The lifetime of a token without a registration.
 pub const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The running service.

@@ -26,7 +26,7 @@ const WELCOME: &str = include_str!("welcome.html");
 /// The rules for web crawlers: none is allowed.
 const ROBOTS: &str = "User-agent: *\nDisallow: /\n";
 
-/// What the pages need.
+/// The state shared by the endpoints.
 struct Pages {
     base_url: String,
     backend: BackendHandle,

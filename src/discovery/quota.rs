@@ -1,4 +1,4 @@
-//! What clients may store: tokens from one address, and keys and bytes of a token.
+//! Quotas: tokens from one address, and keys and bytes of a token.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};

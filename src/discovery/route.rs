@@ -14,7 +14,7 @@ pub(super) const TOKEN_DIGITS: usize = 32;
 /// A page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Page<'a> {
-    /// What the service is, and how to create a token.
+    /// The usage text.
     Welcome,
     /// Create a token.
     New,

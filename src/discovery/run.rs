@@ -11,7 +11,7 @@ use crate::net::tls::{self, Acceptor, Connector};
 ///
 /// # Errors
 ///
-/// Those of [`Service::bind`] and [`Service::run`], and [`Failure::Other`]: the runtime or the signal handlers
+/// The errors of [`Service::bind`] and [`Service::run`], and [`Failure::Other`]: the runtime or the signal handlers
 /// cannot be set up.
 pub fn run(config: ServiceConfig) -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()

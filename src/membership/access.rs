@@ -1,4 +1,4 @@
-//! How this host reaches the members of a cluster, and what it shows them.
+//! The TLS settings and proofs of this host for links to members.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::net::tls::{Connector, Error};
 use crate::transport::{Local, PeerPort};
 use crate::wal::{Credentials, DataDir, Identity, StorageError};
 
-/// How this host reaches the members of a cluster, and what it shows them. Clones share their state.
+/// The TLS settings and proofs of this host for links to members. Clones share their state.
 #[derive(Clone)]
 pub struct PeerAccess {
     /// Its own peer port, and the TLS of its links.

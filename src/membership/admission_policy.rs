@@ -1,4 +1,4 @@
-//! Who may ask this cluster for a seat: the proofs that a member accepts. Whether there is a seat is the rule of
+//! The proofs that a member accepts from joining hosts. Names, addresses and free slots are checked by
 //! [`admit`](crate::cluster::admit).
 
 use super::secrets::Secrets;
@@ -7,7 +7,7 @@ use crate::cluster::{Address, Member, Refusal, peer_address};
 use crate::net::is_for_name;
 use crate::transport::Request;
 
-/// What a host may show to join.
+/// The proofs accepted from a joining host.
 #[derive(Clone, Default)]
 pub struct AdmissionPolicy {
     /// One of these secrets.
@@ -20,7 +20,7 @@ pub struct AdmissionPolicy {
     pub is_open: bool,
 }
 
-/// What decides whether a host of the same machine needs a proof.
+/// The state that decides whether a joiner on loopback needs a proof.
 pub(super) struct Conditions<'a> {
     /// The peer URL of this member.
     pub(super) own_url: &'a str,

@@ -18,7 +18,7 @@ use crate::cluster::{Address, JoinAnswer, Member, Refusal, RefusalKind};
 use crate::host::log_limit::{LogLimit, network};
 use crate::transport::{Answer, Local, Purpose, Request};
 
-/// What answers requests at a member.
+/// A member's handler for requests on links.
 #[derive(Clone)]
 pub struct Answers {
     local: Arc<Local>,

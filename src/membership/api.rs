@@ -127,7 +127,7 @@ pub fn from_status(status: u16) -> Option<RefusalKind> {
     KINDS.into_iter().find(|kind| to_status(*kind) == status)
 }
 
-/// Why what another member sent is not valid.
+/// Invalid data from another member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It is not the JSON that belongs there, and why.
@@ -240,9 +240,10 @@ pub fn decode_join_answer(body: &[u8], asking: MemberId) -> Result<JoinAnswer, M
         members: from_members_json(answer.members)?,
         admissions: from_admissions_json(answer.admissions)?,
     };
-    match answer.members.iter().any(|member| member.id == asking) {
-        true => Ok(answer),
-        false => Err(Malformed::NotListed),
+    if answer.members.iter().any(|member| member.id == asking) {
+        Ok(answer)
+    } else {
+        Err(Malformed::NotListed)
     }
 }
 

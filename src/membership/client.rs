@@ -1,4 +1,4 @@
-//! What a host asks the members of a cluster: to join, to change the membership, and for the member list.
+//! Requests to the members of a cluster: to join, to change the membership, and for the member list.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,14 +31,14 @@ const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the leader's answer to a forwarded request: a little longer than the leader's own.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How many redirects are followed; a member that knows the leader sends one.
+/// The maximum number of redirects; a member that knows the leader sends one.
 const REDIRECTS_MAX: usize = 4;
 
 /// The advice for a host none of whose peers has a cluster.
 const HOW_TO_FOUND: &str =
     ": -peers only joins a cluster that exists; to found one, start one member without -peers";
 
-/// How often to ask the peers.
+/// The retry policy for joining.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryPolicy {
     /// The number of rounds through all peers (`-max-retry-attempts`); 0 for no limit, as in 0.4.
@@ -61,7 +61,7 @@ impl RetryPolicy {
     };
 }
 
-/// Why a member could not join.
+/// A failure to join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinFailure {
     /// The cluster refused, and asking again would not help.
@@ -69,7 +69,7 @@ pub enum JoinFailure {
     Refused {
         /// The peer whose cluster that is.
         by: Address,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// A peer is not a member of a cluster that can be joined.
@@ -77,7 +77,7 @@ pub enum JoinFailure {
     NotAMember {
         /// The peer.
         at: Address,
-        /// What it answered.
+        /// Its response.
         answer: String,
     },
     /// No peer admitted the member in any round.
@@ -100,7 +100,7 @@ impl JoinFailure {
     }
 }
 
-/// Why no member list was received.
+/// A failed request for the member list.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberListError {
     /// The member could not be reached, or sent no HTTP answer.
@@ -211,7 +211,7 @@ pub(super) async fn request_admission(
     }
 }
 
-/// Why the next peer is asked, and which member the reason is about: one that redirects is not at fault.
+/// An inconclusive response, with the member that gave it: one that redirects is not at fault.
 enum Undecided {
     NotAMember(Address, String),
     /// It cannot be reached, or has no cluster yet.
@@ -267,7 +267,7 @@ async fn ask_for_decision(
     Err(Undecided::Later(to, "too many redirects".to_owned()))
 }
 
-/// Why a peer does not admit the host.
+/// A failed request to one peer.
 enum Unanswered {
     Refused(Refusal),
     NotAMember(String),

@@ -24,9 +24,10 @@ pub fn keep_members(
         settings: Settings::default(),
     };
     let json = api::encode_member_list(&list);
-    match Note::Members.load(disk)? == Some(json.clone()) {
-        true => Ok(()),
-        false => Note::Members.save(disk, &json),
+    if Note::Members.load(disk)? == Some(json.clone()) {
+        Ok(())
+    } else {
+        Note::Members.save(disk, &json)
     }
 }
 

@@ -22,7 +22,7 @@ pub struct Secrets {
     current: Arc<RwLock<Vec<Secret>>>,
 }
 
-/// Why the file cannot be used.
+/// An unusable secrets file.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
     /// It cannot be read.

@@ -42,7 +42,7 @@ pub struct MemberStatus {
     pub uptime: u64,
 }
 
-/// Why the status of a member is not known.
+/// A failed request for a member's status.
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
     /// Its peer URL is not valid.

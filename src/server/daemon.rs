@@ -32,7 +32,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 ///
 /// # Errors
 ///
-/// Those of [`Server::bind`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
+/// The errors of [`Server::bind`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
 /// the runtime or the signal handlers cannot be set up.
 pub fn run(
     config: Config,
@@ -175,7 +175,7 @@ async fn wait_for_leader(condition: &watch::Receiver<Condition>) {
     }
 }
 
-/// Why a member is not alive.
+/// A failed liveness check.
 #[derive(Debug, thiserror::Error)]
 enum Stalled {
     /// The oldest write to disk has not been synced for this time.

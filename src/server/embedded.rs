@@ -25,7 +25,7 @@ impl Embedded {
     ///
     /// # Errors
     ///
-    /// Those of [`bootstrap::start`]; [`Failure::Directory`]: the directory is a standby's.
+    /// The errors of [`bootstrap::start`]; [`Failure::Directory`]: the directory is a standby's.
     pub(crate) async fn start(config: &Config) -> Result<Self, Failure> {
         let thread = RuntimeThread::start("peers")
             .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -55,7 +55,7 @@ impl Embedded {
         self.member.handle()
     }
 
-    /// What a client port would serve.
+    /// Returns the handler of the client API.
     pub(crate) fn endpoint(&self) -> Endpoint {
         self.member.client_endpoint()
     }

@@ -19,7 +19,7 @@ use crate::transport::{Inbox, Local, Purpose, Report, dial};
 /// The time between two searches. Elections usually need less, so that a search is rare.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a member looks for the others.
+/// The sources of other members' addresses.
 pub(super) struct Search {
     local: Local,
     spec: MemberSpec,

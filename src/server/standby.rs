@@ -1,5 +1,5 @@
-//! A standby: a host for which the cluster has no seat. It holds no data, redirects clients to the leader, requests
-//! the member list at intervals, and joins the cluster once it has a free seat.
+//! A standby: a host for which the cluster has no free slot. It holds no data, redirects clients to the leader, requests
+//! the member list at intervals, and joins the cluster once it has a free slot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub struct Standby {
     stop: watch::Sender<bool>,
 }
 
-/// Why a standby has no current member list.
+/// A failure to refresh the member list.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
     /// No contact has one.
@@ -66,8 +66,8 @@ impl Standby {
         }
     }
 
-    /// What serves the ports of a member that is being replaced: it redirects to the leader of `members`, and does not ask
-    /// for a seat itself. `stop` is the signal in `policy`.
+    /// Creates the standby for a member that is being replaced: it redirects to the leader of `members`, and does not ask
+    /// for a slot itself. `stop` is the signal in `policy`.
     pub fn of_damaged(
         name: String,
         members: &MemberList,
@@ -91,22 +91,22 @@ impl Standby {
         self.leader.subscribe()
     }
 
-    /// What its client port serves.
+    /// Returns the handler of its client port.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
 
-    /// What a port for monitoring serves.
+    /// Returns the handler of its monitoring port.
     pub fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
 
-    /// What its peer port serves.
+    /// Returns the handler of its peer port.
     pub fn peer_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }
 
-    /// Wait for a seat in the cluster; returns the member that can start. The first attempt to join comes after one
+    /// Wait for a slot in the cluster; returns the member that can start. The first attempt to join comes after one
     /// sync interval, so that a member that was removed stays away for at least that long.
     ///
     /// # Errors
@@ -188,7 +188,7 @@ fn save(standby: &mut PreparedStandby, list: MemberList) -> Result<(), SyncError
     Ok(())
 }
 
-/// What an attempt to join led to.
+/// The outcome of an attempt to join.
 enum Attempt {
     Admitted(Box<PreparedMember>),
     /// The standby, and the reason.

@@ -28,7 +28,7 @@ pub(in crate::bootstrap) struct Search<'a> {
     pub(in crate::bootstrap) tokens: &'a TokenDirectory,
     pub(in crate::bootstrap) config: &'a Config,
     pub(in crate::bootstrap) spec: MemberSpec,
-    /// How to reach the members.
+    /// The TLS settings and proofs for the members.
     pub(in crate::bootstrap) access: PeerAccess,
 }
 
@@ -186,7 +186,7 @@ impl Search<'_> {
             // The first member may be starting at the same time: the first reasons say no more than that.
             let reason = describe(&failure);
             if reason != last_reason {
-                info!(name = %self.spec.name, reason, "waiting for a seat");
+                info!(name = %self.spec.name, reason, "waiting to be admitted");
                 last_reason = reason;
             }
             sleep(pause).await;
@@ -221,7 +221,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// How long to try to join.
+    /// Returns the time limit for joining.
     fn timeout(&self, may_be_starting: bool) -> Duration {
         let Config {
             retry_attempts_max,
@@ -272,7 +272,7 @@ impl Search<'_> {
     }
 }
 
-/// Why the member has no seat yet.
+/// Describes why the host is not admitted yet.
 fn describe(failure: &JoinFailure) -> String {
     match failure {
         JoinFailure::Unavailable { reasons, .. } if reasons.is_empty() => {

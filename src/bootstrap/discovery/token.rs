@@ -46,7 +46,7 @@ const NODE_EXISTS: u64 = 105;
 /// The error code for a key with another value than the expected one.
 const VALUE_DIFFERS: u64 = 101;
 
-/// How long a member that has registered may take to start.
+/// The time that a registered member may take to start.
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(60);
 
 /// The error code for a key that does not exist.
@@ -60,7 +60,7 @@ pub struct TokenDirectory {
     registered: AtomicBool,
 }
 
-/// Why the discovery service did not do what was requested.
+/// A failed request to the discovery service.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// It cannot be reached, or has an error of its own: a retry may help.
@@ -74,7 +74,7 @@ pub enum TokenError {
     /// It refuses the request.
     #[error("the discovery service refused {0}: {1}")]
     Refused(String, ApiError),
-    /// What is at this URL is not the directory of a token.
+    /// This URL is not the directory of a token.
     #[error("{0} is not a discovery token: {1}")]
     NotAToken(String, Error),
     /// Another member that is running has registered this name with this peer URL.

@@ -116,6 +116,37 @@ pub async fn start(
     Ok(started)
 }
 
+/// Opens the data directory for a proxy, and sets aside the unused cluster that the package may have started.
+///
+/// # Errors
+///
+/// [`Failure::Directory`] if it holds any other member and `-force` is not set.
+pub(crate) fn open_for_proxy(config: &Config) -> Result<DataDir, Failure> {
+    let mut directory = open_directory(&config.data_dir)?;
+    let is_unused = match recover(&mut directory, history_limits(config), config.force)? {
+        LogCondition::Whole(None) => true,
+        LogCondition::Whole(Some(state)) => {
+            describe(&directory, Some(&state), false)?.is_untouched()
+        }
+        LogCondition::Damaged(_) => false,
+    };
+    if !is_unused && !config.force {
+        return Err(Failure::Directory(format!(
+            "{} holds the data of a member: remove it from its cluster (etcdctl member remove), then start the proxy once \
+             with -force, which sets the data aside",
+            config.data_dir.display()
+        )));
+    }
+    directory.forget_successor()?;
+    if directory.identity().is_some()
+        && let Some(aside) = directory.retire_member()?
+    {
+        info!(path = %aside.display(), "data set aside");
+    }
+    Note::Standby.remove(&directory.disk())?;
+    Ok(directory)
+}
+
 fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
     // It is locked while it is open.
     drop(directory);

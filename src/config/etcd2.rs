@@ -82,10 +82,6 @@ const OPTIONS: &[Etcd2Option] = &[
         "listen_peer_urls",
         Setting("peer_bind_addr", " with HOST:PORT"),
     ),
-    decisive(
-        "proxy",
-        Advice("remove it: a host that finds its cluster full redirects clients"),
-    ),
     other(
         "client_cert_auth",
         Setting("ca_file", ", which requires client certificates"),

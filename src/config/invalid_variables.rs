@@ -20,6 +20,13 @@ pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(S
     let Ok(mut layer) = env::read(|variable| lookup(variable).map(OsString::from)) else {
         return found;
     };
+    if layer.find(Key::PeersFile).is_some() && layer.find(Key::Peers).is_none() {
+        layer.set(
+            Key::Peers,
+            Source::Default(Key::Peers),
+            format!("{HOSTNAME}:7001"),
+        );
+    }
     layer.remove(Key::PeersFile);
     // Validation stops at the first error: remove its cause and validate the rest.
     while let Err(error) = validate(&layer) {

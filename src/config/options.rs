@@ -5,9 +5,14 @@ pub use super::option::{FileKey, Form, Key, Kind, Opt, Section};
 use super::option::{switch, value};
 
 impl Key {
+    /// The key of `-proxy`. A new variant would break programs that match on this enum, so the table of `etcd` reuses one
+    /// that otherwise only `etcd-discovery` has.
+    pub(crate) const PROXY: Self = Self::BaseUrl;
+
     /// The row of this option.
     pub fn option(self) -> &'static Opt {
-        let mut rows = OPTIONS.iter().chain(DISCOVERY_OPTIONS);
+        let own = OPTIONS.iter().filter(|option| option.key != Self::PROXY);
+        let mut rows = own.chain(DISCOVERY_OPTIONS);
         // A test checks that every key has a row.
         rows.find(|option| option.key == self)
             .unwrap_or(&OPTIONS[0])
@@ -156,6 +161,8 @@ pub static OPTIONS: &[Opt] = &[
         "Ignored: there is no trace page."),
     value(Key::GraphiteHost, &["graphite-host"], &["ETCD_GRAPHITE_HOST"], "HOST:PORT", None, Section::Ignored,
         "Ignored: metrics are not sent to Graphite."),
+    value(Key::PROXY, &["proxy"], &["ETCD_PROXY"], "MODE", Some("off"), Section::Cluster,
+        "Forward client requests to the cluster of -peers or -discovery instead of joining it: on, readonly or off."),
 ];
 
 /// The options of `etcd-discovery`.

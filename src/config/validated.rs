@@ -11,6 +11,7 @@ use super::limits::ClientLimits;
 use super::merged::Merged;
 use super::options::{Key, OPTIONS};
 use super::placeholder;
+use super::proxy::{self, ProxyMode};
 use super::tls::TlsFiles;
 use super::value::{self, Console, Ready, invalid};
 use crate::cluster::{Address, Settings};
@@ -95,13 +96,18 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the mode of a proxy; `None` for a member.
+    pub(crate) fn proxy(&self) -> Option<ProxyMode> {
+        proxy::parse_mode(self.values.get(&Key::PROXY)?).ok()?
+    }
+
     /// The options whose values differ in `new`, one description each.
     pub fn describe_changes(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&Key> = self.values.keys().chain(new.values.keys()).collect();
         let show = |value: Option<&String>| value.map_or("unset", String::as_str).to_owned();
         let changed = keys.into_iter().filter_map(|key| {
             let (old, new) = (self.values.get(key), new.values.get(key));
-            let flag = key.option().flag();
+            let flag = OPTIONS.iter().find(|option| option.key == *key)?.flag();
             (old != new).then(|| format!("{flag} ({} to {})", show(old), show(new)))
         });
         changed.collect()
@@ -110,7 +116,7 @@ impl Config {
     /// A warning if members of other hosts are to connect to this one, and clients of other hosts cannot.
     pub(super) fn client_address_warning(&self) -> Option<String> {
         let (client, peer) = (&self.client.advertised, &self.peer.advertised);
-        (client.is_loopback() && !peer.is_loopback()).then(|| {
+        (client.is_loopback() && !peer.is_loopback() && self.proxy().is_none()).then(|| {
             format!(
                 "the address advertised to clients is {client}, which other hosts cannot use: set -addr to an address of \
                  this host"
@@ -150,6 +156,7 @@ impl Merged {
     /// - [`Error::NameMissing`]: no name is configured and there is no usable host name.
     pub fn validate(&self, hostname: Option<&str>) -> Result<Config, Error> {
         placeholder::check(self, OPTIONS.iter().map(|option| option.key))?;
+        self.check_proxy()?;
         let configured = self.get(Key::Name, value::parse_name)?;
         let name_chosen = configured.is_some();
         let name = match configured {

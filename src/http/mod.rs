@@ -11,6 +11,7 @@ mod endpoint;
 mod http1;
 mod ops;
 pub mod port;
+pub(crate) mod proxy;
 mod reply;
 mod route;
 mod standby;

@@ -509,6 +509,27 @@ pub(super) fn redirect(url: &str) -> Option<Reply> {
     Some(reply)
 }
 
+/// Returns the response of a proxy that has none from a member.
+pub(super) fn not_forwarded(cause: String) -> Reply {
+    let code = Code::RaftInternal;
+    unavailable(&store::Error {
+        code,
+        cause,
+        index: 0,
+    })
+}
+
+/// Returns the response of a read-only proxy to a write, with the status that etcd 2 uses.
+pub(super) fn read_only() -> Reply {
+    let error = store::Error {
+        code: Code::Forbidden,
+        cause: "this proxy is read-only (-proxy readonly); the request was not carried out"
+            .to_owned(),
+        index: 0,
+    };
+    failed(StatusCode::NOT_IMPLEMENTED, &error)
+}
+
 fn indexed(status: StatusCode, position: Position, body: Body) -> Reply {
     let mut reply = Response::new(body);
     *reply.status_mut() = status;

@@ -12,6 +12,8 @@ use crate::host::logging::Logging;
 use crate::host::owner::switch_to_owner;
 use crate::host::systemd::{self, Sockets};
 use crate::host::{Failure, signals};
+use crate::http::proxy::Route;
+use crate::server::proxy::{self, Proxy};
 use crate::server::{Condition, Server, Tls};
 
 /// The extension of the start timeout, and how often it is sent: replaying a large log, and waiting for other
@@ -74,7 +76,7 @@ async fn serve(
     logging.set_starting(true);
     let extending = tokio::spawn(extend_start());
     let server = tokio::select! {
-        server = Server::bind(config, sockets) => server,
+        server = Service::bind(config, sockets) => server,
         signal = &mut shutdown => {
             info!(signal, "stopped before serving");
             extending.abort();
@@ -84,21 +86,66 @@ async fn serve(
     extending.abort();
     logging.set_starting(false);
     let server = server?;
-    warn_of_expiry(&server.tls());
+    let (tls, observed) = match &server {
+        Service::Server(server) => (server.tls(), Observed::Server(server.condition())),
+        Service::Proxy(proxy) => (proxy.tls.clone(), Observed::Proxy(proxy.route.clone())),
+    };
+    warn_of_expiry(&tls);
     let reload = Reload {
         current,
         logging,
-        tls: server.tls(),
+        tls,
         read,
     };
-    let supervising = tokio::spawn(supervise(server.condition(), hangups, reload));
+    let supervising = tokio::spawn(supervise(observed, hangups, reload));
     let stopping = async {
         let signal = shutdown.await;
         supervising.abort();
         systemd::stopping(&format!("stopping after {signal}"));
         signal
     };
-    server.run(stopping).await
+    match server {
+        Service::Server(server) => server.run(stopping).await?,
+        Service::Proxy(proxy) => proxy.run(stopping).await,
+    }
+    Ok(())
+}
+
+/// The service that the options select.
+enum Service {
+    Server(Box<Server>),
+    Proxy(Box<Proxy>),
+}
+
+impl Service {
+    async fn bind(config: Config, sockets: Sockets) -> Result<Self, Failure> {
+        Ok(if config.proxy().is_some() {
+            Self::Proxy(Box::new(Proxy::bind(config, sockets).await?))
+        } else {
+            Self::Server(Box::new(Server::bind(config, sockets).await?))
+        })
+    }
+}
+
+/// The changing state of a [`Service`].
+enum Observed {
+    Server(watch::Receiver<Condition>),
+    Proxy(watch::Receiver<Route>),
+}
+
+impl Observed {
+    fn status(&self) -> Status {
+        match self {
+            Self::Server(condition) => describe(&condition.borrow()),
+            Self::Proxy(route) => {
+                let route = route.borrow();
+                Status {
+                    text: proxy::describe(&route),
+                    has_leader: route.fault.is_none(),
+                }
+            }
+        }
+    }
 }
 
 fn warn_of_expiry(tls: &Tls) {
@@ -118,14 +165,14 @@ async fn extend_start() {
 /// Report readiness, status and watchdog keep-alives to the service manager, and reload at SIGHUP, until the task
 /// is aborted.
 async fn supervise(
-    condition: watch::Receiver<Condition>,
+    condition: Observed,
     mut hangups: signals::Hangups,
     reload: Reload<impl Fn() -> Result<Invocation, Error>>,
 ) {
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition).await;
     }
-    let mut reported = describe(&condition.borrow()).text;
+    let mut reported = condition.status().text;
     let mut expiry_checked = Instant::now();
     systemd::ready(&reported);
     let watchdog = systemd::watchdog();
@@ -142,7 +189,7 @@ async fn supervise(
             warn_of_expiry(&reload.tls);
             expiry_checked = Instant::now();
         }
-        let current = describe(&condition.borrow()).text;
+        let current = condition.status().text;
         if current != reported {
             systemd::status(&current);
             reported = current;
@@ -159,10 +206,10 @@ async fn supervise(
 }
 
 /// Wait until there is a leader, and report the status meanwhile.
-async fn wait_for_leader(condition: &watch::Receiver<Condition>) {
+async fn wait_for_leader(condition: &Observed) {
     let mut reported = String::new();
     loop {
-        let current = describe(&condition.borrow());
+        let current = condition.status();
         if current.has_leader {
             return;
         }
@@ -186,12 +233,12 @@ enum Stalled {
     Driver(Duration),
 }
 
-/// Check that the driver thread of a member and its disk respond within `limit`. A standby has neither: it is
+/// Check that the driver thread of a member and its disk respond within `limit`. A standby or proxy has neither: it is
 /// alive if this task runs.
-async fn check_liveness(
-    condition: &watch::Receiver<Condition>,
-    limit: Duration,
-) -> Result<(), Stalled> {
+async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Stalled> {
+    let Observed::Server(condition) = condition else {
+        return Ok(());
+    };
     let handle = match &*condition.borrow() {
         Condition::Member(handle) => handle.clone(),
         Condition::Starting | Condition::Standby(_) => return Ok(()),

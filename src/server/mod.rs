@@ -13,6 +13,7 @@ mod monitoring;
 mod moved_members;
 mod other_clusters;
 mod ports;
+mod proxy;
 pub mod standby;
 mod tls;
 mod unix_socket;
@@ -94,6 +95,11 @@ impl Server {
     /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start`].
     pub async fn bind(config: Config, sockets: Sockets) -> Result<Self, Failure> {
         timeouts::configure(config.election_timeout);
+        if config.proxy().is_some() {
+            return Err(Failure::Options(
+                "-proxy is set, and a proxy never becomes a member".to_owned(),
+            ));
+        }
         let tls = Tls::open(&config)?;
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
@@ -104,7 +110,7 @@ impl Server {
         let urls = (client.url(&config.client)?, peer.url(&config.peer)?);
         log_addresses(&config, &urls);
         warn_if_closed(&config, &tls);
-        let metrics = monitoring::measure(&config, &tls, &client, &peer);
+        let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
         // Its connections end when there is a member or a standby to ask.
         let (_starting, stopped) = watch::channel(false);
         let policy = connection_policy(&config, &metrics, stopped);

@@ -48,13 +48,15 @@ pub(super) fn show(port: &mut Option<Port>, endpoint: Endpoint) -> Result<(), Fa
 pub(super) fn measure(
     config: &Config,
     tls: &Tls,
-    client: &Port,
-    peer: &Port,
+    ports: &[(&'static str, &Port)],
 ) -> Arc<ServerMetrics> {
     let certificates = [("client", &tls.client), ("peer", &tls.peer)];
     let certificates = certificates.into_iter();
     Arc::new(ServerMetrics {
-        budgets: vec![("client", client.budget()), ("peer", peer.budget())],
+        budgets: ports
+            .iter()
+            .map(|(name, port)| (*name, port.budget()))
+            .collect(),
         certificates: certificates
             .filter_map(|(port, tls)| Some((port, tls.clone()?)))
             .collect(),

@@ -142,6 +142,8 @@ fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
     let peer = config
         .peer_tls
         .as_ref()
+        // A proxy has no peer port; its certificate is only that of a client.
+        .filter(|_| config.proxy().is_none())
         .map(|files| roles::check_peer(files, &config.peer.advertised.host));
     [("clients", client), ("peers", peer)].map(|(port, outcome)| {
         match outcome.unwrap_or(Ok(None)) {

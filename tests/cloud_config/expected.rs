@@ -22,9 +22,8 @@ pub const NOT_OURS: [&str; 1] = ["update-"];
 const VENDORS: [&str; 2] = ["digitalocean-metadata", "ec2-metadata"];
 
 /// Cases that are refused here although a recorded version applied them, with the reason.
-const REFUSED: [(&str, &str); 9] = [
+const REFUSED: [(&str, &str); 8] = [
     ("etcd-unknown-key", "adrr is probably addr"),
-    ("etcd2-section", "a proxy is asked for"),
     ("form-ignition", "etcd would start without its options"),
     ("form-unknown-keys", "etcdd is probably etcd"),
     ("form-script", "scripts are not run"),
@@ -77,7 +76,15 @@ pub fn expected(case: &Case, environment: bool) -> Expected {
         line.replace("f 0755 root:root /p/setuid", "f 4755 root:root /p/setuid")
             .replace("f 0777 root:root /p/sticky", "f 1777 root:root /p/sticky")
     };
-    let changes: BTreeSet<String> = changes.map(kept).collect();
+    let mut changes: BTreeSet<String> = changes.map(kept).collect();
+    if case.name == "etcd2-section" {
+        // `etcd2.service` is an alias here.
+        changes.extend(
+            new.manifest
+                .iter()
+                .map(|line| line.replace("etcd2.", "etcd.")),
+        );
+    }
     let update = case.name == "locksmith-bad-window";
     let of_update = |call: &Value| {
         let unit = call["args"][0].as_str().unwrap_or_default();
@@ -157,6 +164,26 @@ fn keys(calls: &[Value]) -> BTreeMap<String, Vec<String>> {
 
 /// The environment that systemd has to read from a drop-in.
 pub fn environment(case: &Case, service: &str) -> Option<BTreeMap<String, String>> {
+    if case.name == "etcd2-section" {
+        let variables = [
+            ("ADDR", "10.132.7.21:2379"),
+            ("BIND_ADDR", "0.0.0.0:2379,0.0.0.0:4001"),
+            (
+                "DISCOVERY",
+                "https://discovery.example.test/7f3c0d9be4a24d0e8f5ad4c6fd5a1b90",
+            ),
+            ("PEER_ADDR", "10.132.7.21:2380"),
+            ("PEER_BIND_ADDR", "10.132.7.21:2380"),
+            ("NAME", "0123456789abcdef0123456789abcdef"),
+            ("PROXY", "on"),
+            ("SNAPSHOTCOUNT", "5000"),
+        ];
+        return Some(
+            variables
+                .map(|(name, value)| (format!("ETCD_{name}"), value.to_owned()))
+                .into(),
+        );
+    }
     if let Some(intended) = &case.intended {
         return intended.get(service).cloned();
     }

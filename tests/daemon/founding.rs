@@ -146,7 +146,11 @@ fn an_unused_cluster_of_one_counts_as_no_data() {
             cluster.members[0].kill();
         }
         let member = &mut cluster.members[0];
-        for variable in ["ETCD_INITIAL_CLUSTER=a=b", "ETCD_PEER=a"] {
+        for variable in [
+            "ETCD_INITIAL_CLUSTER=a=b",
+            "ETCD_PEER=a",
+            "ETCD_INITIAL_CLUSTER_STATE=existing",
+        ] {
             member.start_under(&["env", variable]);
             let status = member.end(TIMEOUT);
             assert!(

@@ -43,6 +43,7 @@ mod notify;
 mod outages;
 mod peer_flood;
 mod peer_pages;
+mod proxy;
 mod quota;
 mod recovery;
 mod resize;

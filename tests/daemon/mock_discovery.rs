@@ -49,7 +49,9 @@ fn serve(mut stream: TcpStream, noted: &Mutex<Vec<Recorded>>, answer: &dyn Fn(&R
         match answer(&asked) {
             Some((status, body)) => {
                 let length = body.len();
-                let head = format!("HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n");
+                let head = format!(
+                    "HTTP/1.1 {status} X\r\nX-Etcd-Cluster-Id: 1\r\nContent-Length: {length}\r\n\r\n"
+                );
                 if write!(stream, "{head}{body}").is_err() {
                     return;
                 }

@@ -34,9 +34,29 @@ const NEEDS: [(&str, &str); 3] = [
 
 #[test]
 fn recorded_cases_are_met() {
+    let steps = play(files(&[]), Via::Member);
+    assert!(steps >= 1646, "only {steps} steps were found");
+}
+
+#[test]
+fn recorded_key_and_watch_cases_are_met_through_a_proxy() {
+    // These two are about the member itself and its peer port.
+    let steps = play(files(&["admin.json", "info.json"]), Via::Proxy);
+    assert!(steps >= 1300, "only {steps} steps were found");
+}
+
+/// The server to which requests are sent.
+#[derive(Clone, Copy, PartialEq)]
+enum Via {
+    Member,
+    Proxy,
+}
+
+/// Plays the files, and returns the number of their steps.
+fn play(files: Vec<File>, via: Via) -> usize {
     let mut queues: Vec<(&str, Mutex<Vec<Scenario>>)> = Vec::new();
     let (mut plain, mut steps) = (Vec::new(), 0);
-    for file in files() {
+    for file in files {
         steps += file.scenarios.iter().map(Scenario::steps).sum::<usize>();
         match file.needs.as_deref() {
             Some(need) => queues.push((option(need), Mutex::new(file.scenarios))),
@@ -49,31 +69,38 @@ fn recorded_cases_are_met() {
     let failures = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..SERVERS {
-            scope.spawn(|| work(&[], &plain, &failures));
+            scope.spawn(|| work(via, &[], &plain, &failures));
         }
         for (option, queue) in &queues {
             let failures = &failures;
-            scope.spawn(move || work(&[option], queue, failures));
+            scope.spawn(move || work(via, &[option], queue, failures));
         }
     });
     let failures = failures.into_inner().expect("no worker died");
-    assert!(steps >= 1646, "only {steps} steps were found");
     assert!(
         failures.is_empty(),
         "{} of {steps} steps failed:\n{}",
         failures.len(),
         failures.join("\n")
     );
+    steps
 }
 
 /// Play the scenarios in `queue` against a server with `options`.
-fn work(options: &[&str], queue: &Mutex<Vec<Scenario>>, failures: &Mutex<Vec<String>>) {
+fn work(via: Via, options: &[&str], queue: &Mutex<Vec<Scenario>>, failures: &Mutex<Vec<String>>) {
     let server = Server::start(options);
+    let peers = format!("-peers={}", server.peer);
+    let proxy = (via == Via::Proxy).then(|| {
+        let mut proxy = Server::start(&[options, &["-proxy=on", &peers]].concat());
+        // It has no peer port.
+        proxy.peer.clone_from(&server.peer);
+        proxy
+    });
     loop {
         let Some(scenario) = queue.lock().expect("no worker died").pop() else {
             break;
         };
-        let found = scenario.play(&server);
+        let found = scenario.play(proxy.as_ref().unwrap_or(&server));
         failures.lock().expect("no worker died").extend(found);
     }
 }
@@ -86,12 +113,13 @@ fn option(need: &str) -> &'static str {
         .1
 }
 
-fn files() -> Vec<File> {
+fn files(except: &[&str]) -> Vec<File> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/compat");
     let entries = std::fs::read_dir(&folder).expect("the recorded cases");
     let mut paths: Vec<_> = entries
         .map(|entry| entry.expect("an entry").path())
         .collect();
+    paths.retain(|path| !except.iter().any(|name| path.ends_with(name)));
     paths.sort();
     paths.iter().map(|path| File::read(path)).collect()
 }

@@ -31,6 +31,7 @@ const SAME: &[(&str, &str, Kind)] = &[
     ("peer_cert_file", "ETCD_PEER_CERT_FILE", Kind::Text),
     ("peer_key_file", "ETCD_PEER_KEY_FILE", Kind::Text),
     ("peer_trusted_ca_file", "ETCD_PEER_CA_FILE", Kind::Text),
+    ("proxy", "ETCD_PROXY", Kind::Text),
     ("snapshot_count", "ETCD_SNAPSHOTCOUNT", Kind::Integer),
     ("trusted_ca_file", "ETCD_CA_FILE", Kind::Text),
 ];
@@ -54,11 +55,16 @@ const WITHOUT_EFFECT: &[&str] = &[
     "max_snapshots",
     "max_wals",
     "peer_client_cert_auth",
+    "proxy_dial_timeout",
+    "proxy_failure_wait",
+    "proxy_read_timeout",
+    "proxy_refresh_interval",
+    "proxy_write_timeout",
     "strict_reconfig_check",
 ];
 
 /// Options that this etcd cannot honour.
-const REFUSED: &[&str] = &["discovery_srv", "force_new_cluster", "proxy"];
+const REFUSED: &[&str] = &["discovery_srv", "force_new_cluster"];
 
 /// The port of clients in etcd 0.4, and that of peers.
 const CLIENT_PORT: &str = ":4001";
@@ -96,7 +102,15 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
     report_without_effect(&values, variables, report);
     set_addresses(&values, variables);
     set_peers(&values, variables, report);
-    set_state(&values, variables, report);
+    if !is_proxy(&values) {
+        set_state(&values, variables, report);
+    }
+}
+
+fn is_proxy(values: &Values) -> bool {
+    values
+        .get("proxy")
+        .is_some_and(|(mode, _)| !matches!(mode.as_str(), "" | "off" | "false"))
 }
 
 fn report_refused(values: &Values, report: &mut Report) {
@@ -104,11 +118,6 @@ fn report_refused(values: &Values, report: &mut Report) {
         let (value, position) = values.get(name)?;
         (!value.is_empty() && value != unset).then_some(*position)
     };
-    if let Some(position) = given("proxy", "off") {
-        let message = "proxy is not supported: etcd has no proxies; a host that finds its cluster full becomes a \
-                       standby, which redirects clients";
-        report.error(position, message);
-    }
     if let Some(position) = given("discovery_srv", "") {
         let message = "discovery-srv is not supported; use discovery or initial-cluster";
         report.error(position, message);
@@ -252,6 +261,10 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
             .or_insert_with(|| to_address(url));
         *address = choose(&format!("{address},{url}"), PEER_PORT);
     }
+    if is_proxy(values) {
+        let peers: Vec<String> = members.into_values().collect();
+        return variables.set("ETCD_PEERS", Some(peers.join(",")), *position);
+    }
     let value = |name: &str| variables.values.get(name).map(|one| one.value.as_str());
     let by_address = || {
         let own = value("ETCD_PEER_ADDR")?;
@@ -365,7 +378,6 @@ mod tests {
     #[test]
     fn what_has_no_equivalent_is_refused() {
         for (lines, expected) in [
-            ("    proxy: on\n", "f:3: error: proxy is not supported"),
             (
                 "    discovery-srv: example.com\n",
                 "f:3: error: discovery-srv is not supported",
@@ -388,7 +400,7 @@ mod tests {
         }
         assert_eq!(
             variables("    proxy: off\n    initial-cluster-token: t\n"),
-            [""; 0]
+            ["PROXY=off"]
         );
     }
 

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, VIA, WWW_AUTHENTICATE};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
@@ -11,6 +11,9 @@ use crate::access::{Caller, Rules};
 use crate::http::{PeerNames, Port, Source};
 use crate::net;
 use crate::service::passwords::{Busy, Passwords};
+
+/// The `Via` header of `-proxy`. The certificate of such a connection is the proxy's, and gives its callers no rights.
+pub(crate) const VIA_PROXY: HeaderValue = HeaderValue::from_static("1.1 oxetcd");
 
 /// The starts of header names that proxies add: the request comes from another client than the connection.
 const PROXY_PREFIXES: &[&str] = &[
@@ -73,7 +76,8 @@ pub(crate) async fn identify(
     rules: &Rules,
     passwords: &Passwords,
 ) -> Result<Caller, Unidentified> {
-    let peer_certificate = peer_certificate(port, source);
+    let is_direct = headers.get_all(VIA).iter().all(|via| via != VIA_PROXY);
+    let peer_certificate = peer_certificate(port, source).filter(|_| is_direct);
     let is_for = |name: &String| peer_certificate.is_some_and(|own| net::is_for_name(own, name));
     if names.allowed.iter().any(is_for) || *source == Source::Internal {
         return Ok(Caller::Root);
@@ -106,7 +110,7 @@ pub(crate) async fn identify(
         (Port::Client, Source::Tcp { certificate, .. }) => certificate.as_ref(),
         (Port::Client | Port::Peer(_) | Port::Monitoring, _) => None,
     };
-    let name = certificate.and_then(net::common_name);
+    let name = certificate.filter(|_| is_direct).and_then(net::common_name);
     let caller = name.and_then(|name| to_caller(rules, name));
     Ok(caller.unwrap_or(Caller::Anonymous))
 }

@@ -1,0 +1,194 @@
+//! Forwarding of one request. A read is retried at every member; a write only while it is certain that none received it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, VIA};
+use hyper::{HeaderMap, Method, Request, Response, Uri};
+use tokio::time::timeout;
+
+use super::upstream::{Connection, SendError, Upstream, describe};
+use crate::cluster::Address;
+use crate::http::auth::caller::VIA_PROXY;
+use crate::http::http1::body::{self, Body};
+use crate::http::reply::{self, Reply};
+use crate::http::v2::about::with_target;
+use crate::http::v2::params::Rejection;
+use crate::membership::client::list_reasons;
+
+const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
+
+/// The timeout for the head of a response, in connect timeouts: longer than a member waits for its cluster.
+const HEAD_TIMEOUTS: u32 = 8;
+
+/// Headers that concern one hop. `Origin` is among them because the proxy applies its own `-cors`.
+const HOP_HEADERS: [&str; 9] = [
+    "connection",
+    "expect",
+    "keep-alive",
+    "origin",
+    "proxy-authorization",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+pub(super) fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}
+
+/// Builds the request for a member from that of a client and its body.
+pub(super) fn rewrite<B>(
+    request: &Request<B>,
+    content: Bytes,
+) -> Result<Request<Full<Bytes>>, Rejection> {
+    let mut headers = request.headers().clone();
+    remove_hop_headers(&mut headers);
+    headers.remove(CONTENT_LENGTH);
+    // After the removal, which the client controls through `Connection`.
+    headers.append(VIA, VIA_PROXY);
+    let too_long = || Rejection::Form("the query string is too long for a proxy".to_owned());
+    let takes_form = matches!(*request.method(), Method::PUT | Method::POST)
+        && (content.is_empty() || headers.get(CONTENT_TYPE) == Some(&FORM));
+    let (uri, content) = match Uri::try_from(with_target("", request)) {
+        Ok(uri) => (uri, content),
+        // hyper sends at most 64 KiB of a target. Members read the form first and the query string after it.
+        Err(_) if takes_form => {
+            headers.insert(CONTENT_TYPE, FORM);
+            let query = body::query(request).unwrap_or_default();
+            let uri = Uri::try_from(request.uri().path()).map_err(|_| too_long())?;
+            (uri, [content, query].join(&b'&').into())
+        }
+        Err(_) => return Err(too_long()),
+    };
+    let mut rewritten = Request::new(Full::new(content));
+    *rewritten.method_mut() = request.method().clone();
+    *rewritten.uri_mut() = uri;
+    *rewritten.headers_mut() = headers;
+    Ok(rewritten)
+}
+
+fn remove_hop_headers(headers: &mut HeaderMap) {
+    let named: Vec<HeaderValue> = headers.get_all(CONNECTION).iter().cloned().collect();
+    let named = named.iter().filter_map(|value| value.to_str().ok());
+    for name in named.flat_map(|list| list.split(',')).chain(HOP_HEADERS) {
+        headers.remove(name.trim());
+    }
+}
+
+/// Sends the request to the first member that takes it.
+pub(super) async fn forward(upstream: &Arc<Upstream>, request: &Request<Full<Bytes>>) -> Reply {
+    let route = upstream.route.borrow().clone();
+    let mut reasons = Vec::new();
+    for member in route.members {
+        match attempt(upstream, &route.cluster, &member, request).await {
+            Ok(reply) => return reply,
+            Err(SendError::Unknown(reason)) if !is_read(request.method()) => {
+                return reply::not_forwarded(format!(
+                    "the proxy has no response from {member} ({reason}); a write may still be applied"
+                ));
+            }
+            Err(error) => reasons.push((member, error)),
+        }
+    }
+    let reasons = route
+        .fault
+        .filter(|_| reasons.is_empty())
+        .unwrap_or_else(|| list_reasons(&reasons));
+    reply::not_forwarded(format!(
+        "the proxy reaches no member ({reasons}); the request was not carried out"
+    ))
+}
+
+async fn attempt(
+    upstream: &Arc<Upstream>,
+    cluster: &str,
+    member: &Address,
+    request: &Request<Full<Bytes>>,
+) -> Result<Reply, SendError> {
+    let connection = upstream
+        .connect(member)
+        .await
+        .map_err(|error| SendError::Unsent(error.to_string()))?;
+    if connection.cluster != cluster {
+        return Err(SendError::Unsent(format!(
+            "it belongs to cluster {}",
+            connection.cluster
+        )));
+    }
+    upstream.prefer(member);
+    let given_up = async {
+        upstream.abandoned(member).await;
+        // A member that only lost its leader still responds.
+        tokio::time::sleep(upstream.time_limit).await;
+    };
+    tokio::select! {
+        reply = exchange(upstream, connection, member, request) => reply,
+        () = given_up => Err(SendError::Unknown("it failed a health check".to_owned())),
+    }
+}
+
+async fn exchange(
+    upstream: &Arc<Upstream>,
+    mut connection: Connection,
+    member: &Address,
+    request: &Request<Full<Bytes>>,
+) -> Result<Reply, SendError> {
+    let response = timeout(
+        upstream.time_limit * HEAD_TIMEOUTS,
+        connection.send(request.clone()),
+    )
+    .await;
+    let (mut head, content) = response
+        .map_err(|_| SendError::Unknown("timeout".to_owned()))??
+        .into_parts();
+    remove_hop_headers(&mut head.headers);
+    if content.size_hint().exact().is_none() && is_watch(request) {
+        let events = relay_events(upstream.clone(), member.clone(), connection, content);
+        return Ok(Response::from_parts(head, events));
+    }
+    // Read to its end first, so that a truncated listing or backup never looks complete.
+    let content = content
+        .collect()
+        .await
+        .map_err(|error| SendError::Unknown(describe(&error)))?;
+    upstream.release(connection);
+    Ok(Response::from_parts(head, Body::whole(content.to_bytes())))
+}
+
+fn is_watch<B>(request: &Request<B>) -> bool {
+    let mut query = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    request.method() == Method::GET && query.any(|(name, value)| name == "wait" && value != "false")
+}
+
+/// Relays a watch. If the member fails, it ends as when a member stops, and the client resumes at its next index.
+fn relay_events(
+    upstream: Arc<Upstream>,
+    member: Address,
+    connection: Connection,
+    events: Incoming,
+) -> Body {
+    let state = (upstream, member, connection, events);
+    Body::stream(Box::pin(stream::unfold(
+        state,
+        |(upstream, member, connection, mut events)| async move {
+            let frame = tokio::select! {
+                biased;
+                frame = events.frame() => frame,
+                () = upstream.abandoned(&member) => return None,
+            };
+            let Some(frame) = frame else {
+                upstream.release(connection);
+                return None;
+            };
+            Some((
+                frame.ok()?.into_data().ok()?,
+                (upstream, member, connection, events),
+            ))
+        },
+    )))
+}

@@ -1,0 +1,123 @@
+//! The client API of a proxy: it serves health checks and `/v2/machines` itself, and forwards the rest.
+
+mod forward;
+mod upstream;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::{HOST, VIA};
+
+use super::auth::caller::VIA_PROXY;
+use super::http1::body;
+use super::ops::health::Check;
+use super::ops::monitoring::{self, MonitoringPage};
+use super::reply::{self, Reply};
+use super::route;
+use super::v2::params::Rejection;
+use super::{ConnectionPolicy, Endpoint, Port, Source};
+use forward::{forward, is_read, rewrite};
+pub(crate) use upstream::{Route, Upstream};
+
+/// The endpoints of a proxy.
+pub(crate) struct ProxyApi {
+    pub(crate) name: String,
+    /// The advertised URL.
+    pub(crate) url: String,
+    pub(crate) is_read_only: bool,
+    pub(crate) policy: ConnectionPolicy,
+    pub(crate) upstream: Arc<Upstream>,
+}
+
+impl ProxyApi {
+    /// Returns the handler for the client port or the monitoring port.
+    pub(crate) fn endpoint(self: &Arc<Self>, port: &Port) -> Endpoint {
+        let (api, forwards) = (self.clone(), matches!(port, Port::Client));
+        Endpoint::Service(
+            Arc::new(self.policy.clone()),
+            Arc::new(move |source, request| {
+                let api = api.clone();
+                Box::pin(async move {
+                    let started = Instant::now();
+                    let reply = api.handle(forwards, source, request).await;
+                    let reply = reply.unwrap_or_else(|rejection| reply::rejected(rejection, 0));
+                    if forwards {
+                        let took = (!reply.body().is_watch()).then(|| started.elapsed());
+                        api.policy
+                            .metrics
+                            .requests
+                            .count(request.method(), reply.status(), took);
+                    }
+                    reply
+                })
+            }),
+        )
+    }
+
+    async fn handle(
+        &self,
+        forwards: bool,
+        source: &Source,
+        request: &mut Request<Incoming>,
+    ) -> Result<Reply, Rejection> {
+        // The member rejects an invalid path, with its index.
+        let path = route::clean(request.uri().path())
+            .unwrap_or_default()
+            .into_owned();
+        let reads = is_read(request.method());
+        if request
+            .headers()
+            .get_all(VIA)
+            .iter()
+            .any(|via| via == VIA_PROXY)
+        {
+            return Err(Rejection::Form(
+                "a proxy does not forward for another proxy".to_owned(),
+            ));
+        }
+        Ok(match route::client(&path) {
+            Some(route::Route::Monitoring(page)) if reads => self.monitor(page, request).await,
+            _ if !forwards => reply::not_found(),
+            // Clients that synchronize their endpoints must keep using the proxy.
+            Some(route::Route::Machines) if reads => reply::text(self.own_url(source, request)),
+            _ if self.is_read_only && !reads => reply::read_only(),
+            _ => {
+                let content = body::whole(request, &self.policy.limits).await?;
+                forward(&self.upstream, &rewrite(request, content)?).await
+            }
+        })
+    }
+
+    /// Returns the URL by which the client reached this proxy.
+    fn own_url<B>(&self, source: &Source, request: &Request<B>) -> String {
+        let host = request
+            .headers()
+            .get(HOST)
+            .and_then(|host| host.to_str().ok());
+        match (source, self.url.split_once("://"), host) {
+            (Source::Tcp { .. }, Some((scheme, _)), Some(host)) => format!("{scheme}://{host}"),
+            _ => self.url.clone(),
+        }
+    }
+
+    async fn monitor<B>(&self, page: MonitoringPage, request: &Request<B>) -> Reply {
+        let Route { cluster, fault, .. } = self.upstream.route.borrow().clone();
+        if page != MonitoringPage::Health {
+            return monitoring::server(&self.policy, page, request, Check::new("leader", fault))
+                .await;
+        }
+        let mut health = serde_json::json!({
+            "health": fault.is_none().to_string(),
+            "proxy": true,
+            "name": self.name,
+            "version": env!("CARGO_PKG_VERSION"),
+            "clusterId": cluster,
+        });
+        if let Some(reason) = &fault {
+            health["reason"] = reason.as_str().into();
+        }
+        reply::health(fault.is_none(), format!("{health}\n"))
+    }
+}

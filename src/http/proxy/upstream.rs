@@ -1,0 +1,207 @@
+//! The members behind a proxy: the route to them, and pooled connections.
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::HOST;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::cluster::Address;
+use crate::http::auth::caller::VIA_PROXY;
+use crate::net::tls::Connector;
+use crate::net::{ConnectOptions, connect};
+use crate::transport::http::ANSWER_BYTES_MAX;
+
+/// The number of idle connections that are kept; further ones are closed.
+const IDLE_MAX: usize = 64;
+
+/// The time after which an idle connection is not reused: the member might close it just as a write is sent.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The idle time before a TCP keepalive probe.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+
+/// The destination of requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Route {
+    /// The cluster id, as in `X-Etcd-Cluster-Id`; empty until one is known.
+    pub(crate) cluster: String,
+    /// The client addresses. All requests go to the first while it works, so that callers read their own writes.
+    pub(crate) members: Vec<Address>,
+    /// The reason for which requests are expected to fail.
+    pub(crate) fault: Option<String>,
+}
+
+/// A failed request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendError {
+    /// The member has not received it.
+    #[error("{0}")]
+    Unsent(String),
+    /// The member may have carried it out.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+/// A connection to a host, with the cluster id that the host named on it.
+pub(crate) struct Connection {
+    address: Address,
+    pub(crate) cluster: String,
+    sender: SendRequest<Full<Bytes>>,
+    time_limit: Duration,
+}
+
+/// The state shared by all requests of a proxy.
+pub(crate) struct Upstream {
+    pub(crate) route: watch::Sender<Route>,
+    tls: Connector,
+    /// The timeout for connecting, and for requests that a member answers without the cluster.
+    pub(super) time_limit: Duration,
+    idle: Mutex<Vec<(Connection, Instant)>>,
+}
+
+impl Upstream {
+    pub(crate) fn new(route: Route, tls: Connector, time_limit: Duration) -> Self {
+        Self {
+            route: watch::Sender::new(route),
+            tls,
+            time_limit,
+            idle: Mutex::default(),
+        }
+    }
+
+    /// Returns a pooled or a new connection. A new one has served a request, so that no write is sent to a frozen process,
+    /// a standby, or a member that rejects the certificate after the handshake.
+    pub(crate) async fn connect(&self, address: &Address) -> io::Result<Connection> {
+        while let Some(mut connection) = self.take_idle(address) {
+            if connection.sender.ready().await.is_ok() {
+                return Ok(connection);
+            }
+        }
+        let options = ConnectOptions {
+            timeout: self.time_limit,
+            keepalive: Some(KEEPALIVE),
+        };
+        let stream = timeout(self.time_limit, connect(address, &self.tls, options)).await;
+        let stream = stream.map_err(io::Error::from)?.map_err(io::Error::from)?;
+        let (sender, driver) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(io::Error::other)?;
+        tokio::spawn(driver);
+        let mut connection = Connection {
+            address: address.clone(),
+            cluster: String::new(),
+            sender,
+            time_limit: self.time_limit,
+        };
+        let response = connection.get("/version").await?;
+        let id = response
+            .headers()
+            .get("x-etcd-cluster-id")
+            .and_then(|id| id.to_str().ok());
+        let id = id.filter(|_| response.status().is_success());
+        connection.cluster = id
+            .ok_or_else(|| io::Error::other("it is not a member of a cluster"))?
+            .to_owned();
+        Ok(connection)
+    }
+
+    /// Returns a connection to the pool after its response was read to the end.
+    pub(crate) fn release(&self, connection: Connection) {
+        let mut idle = self.lock_idle();
+        if idle.len() < IDLE_MAX {
+            idle.push((connection, Instant::now()));
+        }
+    }
+
+    /// Sends further requests to `member` first.
+    pub(super) fn prefer(&self, member: &Address) {
+        self.route.send_if_modified(|route| {
+            let position = route
+                .members
+                .iter()
+                .position(|one| one == member)
+                .unwrap_or(0);
+            route.members.rotate_left(position);
+            position != 0
+        });
+    }
+
+    /// Waits until `member` was given up for another.
+    pub(super) async fn abandoned(&self, member: &Address) {
+        let mut route = self.route.subscribe();
+        let _ = route
+            .wait_for(|route| route.members.first() != Some(member))
+            .await;
+    }
+
+    fn take_idle(&self, address: &Address) -> Option<Connection> {
+        let mut idle = self.lock_idle();
+        idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
+        let position = idle.iter().rposition(|(one, _)| one.address == *address)?;
+        Some(idle.remove(position).0)
+    }
+
+    fn lock_idle(&self) -> MutexGuard<'_, Vec<(Connection, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connection {
+    /// Sends a request once and waits for the head of the response.
+    pub(super) async fn send(
+        &mut self,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, SendError> {
+        if let Ok(host) = self.address.to_string().parse() {
+            request.headers_mut().insert(HOST, host);
+        }
+        self.sender
+            .ready()
+            .await
+            .map_err(|error| SendError::Unsent(describe(&error)))?;
+        self.sender
+            .try_send_request(request)
+            .await
+            .map_err(|mut error| match error.take_message() {
+                Some(_) => SendError::Unsent(describe(&error.into_error())),
+                None => SendError::Unknown(describe(&error.into_error())),
+            })
+    }
+
+    /// Fetches a short response for the proxy itself.
+    pub(crate) async fn get(&mut self, path: &'static str) -> io::Result<Response<Bytes>> {
+        let mut request = Request::default();
+        *request.uri_mut() = hyper::Uri::from_static(path);
+        request.headers_mut().insert(hyper::header::VIA, VIA_PROXY);
+        let fetched = timeout(self.time_limit, async {
+            let (head, body) = self
+                .send(request)
+                .await
+                .map_err(io::Error::other)?
+                .into_parts();
+            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+            let body = body.map_err(io::Error::other)?;
+            Ok(Response::from_parts(head, body.to_bytes()))
+        });
+        fetched.await.map_err(io::Error::from)?
+    }
+}
+
+pub(super) fn describe(error: &hyper::Error) -> String {
+    if error.is_parse() {
+        return "the response is not HTTP (if the port uses TLS, set the -peer-* TLS files)"
+            .to_owned();
+    }
+    std::error::Error::source(error)
+        .unwrap_or(error)
+        .to_string()
+}

@@ -1,0 +1,139 @@
+//! A proxy (`-proxy`): it serves the client API by forwarding, and has no identity, log or peer port.
+
+mod tracker;
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+use super::{Port, Tls, connection_policy, monitoring, unix_socket};
+use crate::cluster::Address;
+use crate::config::{Config, Listen, ProxyMode};
+use crate::host::Failure;
+use crate::host::systemd::{self, Sockets};
+use crate::http::proxy::{ProxyApi, Route};
+use crate::http::{self, Protocols};
+use crate::{bootstrap, limits};
+use tracker::Tracker;
+
+/// A running proxy.
+pub(super) struct Proxy {
+    pub(super) tls: Tls,
+    pub(super) route: watch::Receiver<Route>,
+    ports: Vec<Port>,
+    stop: watch::Sender<bool>,
+    _tracker: JoinSet<()>,
+}
+
+impl Proxy {
+    /// Opens the ports, and returns once members are known. Until then clients get 503.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`]: a TLS file or a port cannot be used, or the data directory is a member's.
+    pub(super) async fn bind(mut config: Config, sockets: Sockets) -> Result<Self, Failure> {
+        config.peer_tls = config.peer_tls.or_else(|| config.client_tls.clone());
+        let tls = Tls::open(&config)?;
+        let budget = limits::client_port(&config.client_limits, limits::raise_open_files() / 2);
+        let protocols = Protocols {
+            tls: tls.client.clone(),
+            ..Protocols::default()
+        };
+        let listen = &config.client.listen;
+        let client = Port::reserve(
+            sockets.client,
+            listen,
+            "-addr",
+            Handle::current(),
+            protocols,
+            budget,
+        )
+        .await?;
+        let mut client = client.with_socket(
+            config
+                .unix_socket
+                .as_ref()
+                .map(unix_socket::open)
+                .transpose()?,
+        );
+        let tracker = Tracker::new(
+            &config,
+            bootstrap::open_for_proxy(&config)?,
+            tls.access.pages.clone(),
+        )?;
+        let (stop, stopped) = watch::channel(false);
+        let metrics = monitoring::measure(&config, &tls, &[("client", &client)]);
+        let api = Arc::new(ProxyApi {
+            name: config.name.clone(),
+            url: client.url(&config.client)?,
+            is_read_only: config.proxy() == Some(ProxyMode::ReadOnly),
+            policy: connection_policy(&config, &metrics, stopped),
+            upstream: tracker.upstream.clone(),
+        });
+        info!(
+            version = env!("CARGO_PKG_VERSION"),
+            read_only = api.is_read_only,
+            "proxy for clients at {} ({listen})",
+            api.url
+        );
+        warn_if_exposed(&config);
+        client.show(api.endpoint(&http::Port::Client))?;
+        let monitoring =
+            monitoring::open_port(&config, api.endpoint(&http::Port::Monitoring)).await?;
+        let tracker = JoinSet::from_iter([tracker.run()]);
+        let mut route = api.upstream.route.subscribe();
+        let has_members = |route: &Route| {
+            systemd::status(&describe(route));
+            !route.members.is_empty()
+        };
+        route
+            .wait_for(has_members)
+            .await
+            .map_err(|error| error.to_string())?;
+        let ports = monitoring.into_iter().chain([client]).collect();
+        Ok(Self {
+            tls,
+            route,
+            ports,
+            stop,
+            _tracker: tracker,
+        })
+    }
+
+    /// Serves until `shutdown`, then ends watches and closes the ports.
+    pub(super) async fn run(self, shutdown: impl Future<Output = &'static str>) {
+        let signal = shutdown.await;
+        info!("{signal}: stopping");
+        self.stop.send_replace(true);
+        for port in self.ports {
+            port.close().await;
+        }
+        info!("stopped");
+    }
+}
+
+/// Returns the status line for the service manager.
+pub(super) fn describe(route: &Route) -> String {
+    match &route.fault {
+        None => format!("proxy for {} members", route.members.len()),
+        Some(fault) => format!("proxy, cluster unavailable: {fault}"),
+    }
+}
+
+fn warn_if_exposed(config: &Config) {
+    let is_local =
+        matches!(&config.client.listen, Listen::At(all) if all.iter().all(Address::is_loopback));
+    let verifies_clients = config
+        .client_tls
+        .as_ref()
+        .is_some_and(|files| files.ca.is_some());
+    if config.peer_tls.is_some() && !is_local && !verifies_clients {
+        warn!(
+            "other hosts can reach the cluster through this proxy without a certificate: set -bind-addr 127.0.0.1, or \
+             -ca-file"
+        );
+    }
+}

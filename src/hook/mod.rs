@@ -27,7 +27,8 @@ mod user;
 #[cfg(test)]
 mod tests;
 
-pub use schema::file::{Hook, HookKind, KEYS, KeyDoc, Problem, ProblemKind, TEMPLATE_KEYS, parse};
+pub use schema::file::{Hook, Problem, ProblemKind, parse};
+pub use schema::keys::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
 
 pub(crate) use command::CommandSpec;
 pub(crate) use event::queue::Rules;
@@ -37,6 +38,8 @@ pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use reconcile::preview;
 pub(crate) use schema::directory::HookDirectory;
+pub(crate) use schema::field::WAIT_KEYS;
+pub(crate) use schema::file::from_node;
 pub(crate) use service::{HookSet, run_hooks, run_watch};
 pub(crate) use shutdown::Shutdown;
 

@@ -49,6 +49,8 @@ pub enum Value {
 pub(crate) struct Entry<'n> {
     /// The key, with `-` replaced by `_`: both spellings are equivalent.
     pub(crate) name: String,
+    /// The key as it is written.
+    pub(crate) written: &'n str,
     /// The line of the key.
     pub(crate) position: Position,
     /// The value.
@@ -66,6 +68,59 @@ impl Node {
             Value::List(_) => "a list",
             Value::Map(_) => "a mapping",
         }
+    }
+
+    /// Returns the text of a scalar.
+    pub(crate) fn scalar(&self) -> Option<&str> {
+        let Value::Scalar { text, .. } = &self.value else {
+            return None;
+        };
+        Some(text)
+    }
+
+    /// Returns the text of a scalar that has no quotes.
+    pub(crate) fn plain(&self) -> Option<&str> {
+        self.scalar()
+            .filter(|_| matches!(self.value, Value::Scalar { plain: true, .. }))
+    }
+
+    /// Returns the keys and values of a mapping as they are written; none for another node.
+    pub(crate) fn pairs(&self) -> &[(Self, Self)] {
+        let Value::Map(pairs) = &self.value else {
+            return &[];
+        };
+        pairs
+    }
+
+    /// Returns the last value of a key.
+    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+        let pair = self
+            .pairs()
+            .iter()
+            .rfind(|(key, _)| key.scalar() == Some(name));
+        pair.map(|(_, value)| value)
+    }
+
+    /// Returns the keys of a mapping that are not among `known`.
+    pub(crate) fn other_keys(&self, known: &[&str]) -> impl Iterator<Item = &Self> {
+        let keys = self.pairs().iter().map(|(key, _)| key);
+        keys.filter(|key| key.scalar().is_none_or(|name| !known.contains(&name)))
+    }
+
+    /// Returns a key that repeats an earlier one of its mapping, at any depth.
+    pub(crate) fn find_duplicate(&self) -> Option<&Self> {
+        if let Value::List(items) = &self.value {
+            return items.iter().find_map(Self::find_duplicate);
+        }
+        let mut seen = std::collections::HashSet::new();
+        self.pairs().iter().find_map(|(key, value)| {
+            let is_new = key.scalar().is_none_or(|name| seen.insert(name));
+            if is_new {
+                value.find_duplicate()
+            } else {
+                Some(key)
+            }
+        })
     }
 
     /// Whether the node is a mapping.
@@ -219,9 +274,10 @@ pub(crate) fn missing_space(key: &str) -> String {
     format!("missing space after the colon of {key}; write {key}: VALUE")
 }
 
-fn entry<'n>(key: &str, position: Position, value: &'n Node) -> Entry<'n> {
+fn entry<'n>(key: &'n str, position: Position, value: &'n Node) -> Entry<'n> {
     Entry {
         name: key.replace('-', "_"),
+        written: key,
         position: position.without_column(),
         value,
     }

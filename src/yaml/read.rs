@@ -19,6 +19,7 @@ use serde::de::{
     Visitor,
 };
 
+use super::nesting::{BRACKETS_MAX, find_deep_nesting};
 use super::node::{Node, Value, key_without_space, missing_space};
 use super::report::{Position, Report};
 use super::tag;
@@ -31,9 +32,6 @@ const SCALAR_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum length of a key, in bytes.
 const KEY_BYTES_MAX: usize = 256;
-
-/// Maximum depth of nested brackets: the time the library needs grows with the depth times the length.
-const BRACKETS_MAX: usize = 200;
 
 /// The nodes of the first document of `text`; `None`, with an error in the report, if it is not valid YAML or
 /// exceeds a limit.
@@ -129,30 +127,6 @@ fn find_control_character(text: &str) -> Option<Position> {
         line: lines.0.len(),
         column: 1 + last.text.chars().count(),
     })
-}
-
-/// The line where brackets exceed the maximum depth. A bracket that follows another character is part of a
-/// scalar.
-fn find_deep_nesting(text: &str) -> Option<usize> {
-    let mut depth = 0_usize;
-    let mut before = b' ';
-    for (at, byte) in text.bytes().enumerate() {
-        let opens = matches!(
-            before,
-            b' ' | b'\n' | b'\r' | b'\t' | b'[' | b'{' | b',' | b':' | b'?' | b'-'
-        );
-        match byte {
-            b'[' | b'{' if opens => depth += 1,
-            b']' | b'}' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if depth > BRACKETS_MAX {
-            let above = text.as_bytes().get(..at).unwrap_or_default();
-            return Some(1 + above.iter().filter(|byte| **byte == b'\n').count());
-        }
-        before = byte;
-    }
-    None
 }
 
 /// The number of nodes and bytes that the rest of the document may have.

@@ -176,7 +176,7 @@ fn hooks_become_files_and_are_started() {
     let output = run(&host, &bad, &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        stderr_of(&output).contains("input:4: error: hook a: "),
+        stderr_of(&output).contains("input:8: error: hook a: "),
         "{}",
         stderr_of(&output)
     );

@@ -1,7 +1,11 @@
 //! `coreos.exec-watch`: commands to run when a key changes.
+//!
+//! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
+//! ignored), so each hook is first normalized to the nodes of its file.
 
-use crate::cloud_config::node::{Entry, Located, Node, Value};
-use crate::cloud_config::report::{Position, Report};
+use crate::hook::{self, KEYS, TEMPLATE_KEYS, WAIT_KEYS};
+use crate::yaml::node::{Entry, Located, Node, Value};
+use crate::yaml::report::{Position, Report};
 
 /// An item of `exec-watch`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,197 +37,133 @@ pub enum Setting {
     Groups(Vec<Setting>),
 }
 
-const KEYS: &[&str] = &[
-    "command",
-    "concurrency",
-    "debounce",
-    "environment",
-    "initial",
-    "json",
-    "key",
-    "name",
-    "on_failure",
-    "once",
-    "recursive",
-    "retry",
-    "templates",
-    "timeout",
-    "user",
-    "wait",
-];
-
-const TEMPLATE_KEYS: &[&str] = &["check", "dest", "inline", "mode", "owner", "source"];
-
-const WAIT_KEYS: &[&str] = &["max", "min"];
+/// A value as the schema checks it, and as it is written to the hook file.
+type Normalized<T = Setting> = (Node, T);
 
 pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
-    const WHAT: &str = "a hook";
-    let mut hook = Hook {
-        position: node.position.without_column(),
-        ..Hook::default()
-    };
-    let entries = node.entries(WHAT, report);
+    let mut entries = node.entries("a hook", report);
     if !node.is_map() {
         return None;
     }
-    for entry in entries {
-        if entry.name == "name" {
-            hook.name = entry.text("the name of a hook", report).or(hook.name);
-        } else {
-            hook.settings.extend(setting(&entry, report));
-        }
+    let names = entries.extract_if(.., |entry| entry.name == "name");
+    let name = names
+        .filter_map(|entry| entry.text("the name of a hook", report))
+        .last();
+    let known: Vec<_> = KEYS.iter().map(|key| key.name).chain(["name"]).collect();
+    let (mapping, settings) = settings(node, &entries, "a hook", &known, report);
+    let position = node.position.without_column();
+    let problems = hook::from_node(&mapping).err().unwrap_or_default();
+    for problem in &problems {
+        let name = name.as_ref().map_or("without a name", |name| &name.value);
+        let line = problem.line.map_or(position, Position::line);
+        report.error(line, format!("hook {name}: {problem}"));
     }
-    Some(hook)
-}
-
-fn setting(entry: &Entry<'_>, report: &mut Report) -> Option<(&'static str, Setting)> {
-    let what = format!("the {} of a hook", entry.name);
-    let node = entry.value;
-    let mut boolean = || node.bool(&what, report).map(Setting::Bool);
-    Some(match entry.name.as_str() {
-        "recursive" => ("recursive", boolean()?),
-        "initial" => ("initial", boolean()?),
-        "json" => ("json", boolean()?),
-        "once" => ("once", boolean()?),
-        "key" => ("key", Setting::Text(node.text(&what, report)?)),
-        "user" => ("user", Setting::Text(node.text(&what, report)?)),
-        "on_failure" => ("on-failure", Setting::Text(node.text(&what, report)?)),
-        "timeout" => ("timeout", Setting::Number(entry.text(&what, report)?)),
-        "debounce" => ("debounce", Setting::Number(entry.text(&what, report)?)),
-        "retry" => ("retry", Setting::Number(entry.text(&what, report)?)),
-        "concurrency" => ("concurrency", Setting::Number(entry.text(&what, report)?)),
-        "environment" => ("environment", parse_variables(node, &what, report)),
-        "command" => ("command", parse_command(entry, &what, report)?),
-        "templates" => {
-            let items = node.items(&what, report).iter();
-            let groups = items.map(|item| {
-                parse_group(
-                    item,
-                    "a template of a hook",
-                    TEMPLATE_KEYS,
-                    template_setting,
-                    report,
-                )
-            });
-            ("templates", Setting::Groups(groups.collect()))
-        }
-        "wait" => (
-            "wait",
-            parse_group(node, &what, WAIT_KEYS, wait_setting, report),
-        ),
-        _ => {
-            entry.report_unknown("a hook", KEYS, report);
-            return None;
-        }
+    problems.is_empty().then_some(Hook {
+        position,
+        name,
+        settings,
     })
 }
 
-/// A list of words, or a line.
-fn parse_command(entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Setting> {
-    Some(match &entry.value.value {
-        Value::List(_) => {
-            let words = entry.texts(what, report);
-            Setting::List(words.into_iter().map(|word| word.value).collect())
-        }
-        Value::Null
-        | Value::Scalar { .. }
-        | Value::Bytes(_)
-        | Value::Invalid(_)
-        | Value::Map(_) => Setting::Text(entry.value.text(what, report)?),
-    })
-}
-
-type ReadSetting = fn(&Entry<'_>, &str, &mut Report) -> Option<(&'static str, Setting)>;
-
-fn parse_group(
+fn settings(
     node: &Node,
+    entries: &[Entry<'_>],
     what: &str,
-    known: &[&str],
-    read: ReadSetting,
+    known: &[&'static str],
     report: &mut Report,
-) -> Setting {
-    let mut settings = Vec::new();
-    for entry in node.entries(what, report) {
-        if known.contains(&entry.name.as_str()) {
-            let what = format!("the {} of {what}", entry.name);
-            settings.extend(read(&entry, &what, report));
-        } else {
+) -> Normalized<Vec<(&'static str, Setting)>> {
+    let pairs = entries.iter().filter_map(|entry| {
+        let Some(&key) = known.iter().find(|key| key.replace('-', "_") == entry.name) else {
             entry.report_unknown(what, known, report);
-        }
-    }
-    Setting::Group(settings)
+            return None;
+        };
+        let (value, setting) =
+            setting(key, entry, &format!("the {} of {what}", entry.name), report)?;
+        Some(((scalar(entry.position, key, false), value), (key, setting)))
+    });
+    let (pairs, settings) = pairs.unzip();
+    (with_value(node, Value::Map(pairs)), settings)
 }
 
-fn template_setting(
-    entry: &Entry<'_>,
-    what: &str,
-    report: &mut Report,
-) -> Option<(&'static str, Setting)> {
-    if entry.name == "check" {
-        return Some(("check", parse_command(entry, what, report)?));
-    }
-    let text = entry.text(what, report)?;
-    Some(match entry.name.as_str() {
-        "dest" => ("dest", Setting::Text(text.value)),
-        "inline" => ("inline", Setting::Text(text.value)),
-        "owner" => ("owner", Setting::Text(text.value)),
-        "source" => ("source", Setting::Text(text.value)),
+fn group(node: &Node, what: &str, known: &[&'static str], report: &mut Report) -> Normalized {
+    let (mapping, settings) = settings(node, &node.entries(what, report), what, known, report);
+    (mapping, Setting::Group(settings))
+}
+
+fn setting(key: &str, entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Normalized> {
+    let (node, position) = (entry.value, entry.position);
+    // The default of a key shows its type.
+    let default = KEYS
+        .iter()
+        .find(|known| known.name == key)
+        .map_or("", |known| known.value);
+    Some(match key {
+        "environment" => variables(node, what, report),
+        "wait" => group(node, what, &WAIT_KEYS, report),
+        "templates" => {
+            let known = TEMPLATE_KEYS.map(|key| key.name);
+            let items = node.items(what, report).iter();
+            let (items, groups) = items
+                .map(|item| group(item, "a template of a hook", &known, report))
+                .unzip();
+            (
+                with_value(node, Value::List(items)),
+                Setting::Groups(groups),
+            )
+        }
+        "command" | "check" if matches!(node.value, Value::List(_)) => {
+            let words = entry.texts(what, report).into_iter();
+            let (items, words) = words
+                .map(|word| (scalar(word.position, &word.value, false), word.value))
+                .unzip();
+            (with_value(node, Value::List(items)), Setting::List(words))
+        }
+        _ if default.parse::<bool>().is_ok() => {
+            let value = node.bool(what, report)?;
+            (
+                scalar(position, &value.to_string(), true),
+                Setting::Bool(value),
+            )
+        }
         _ => {
-            // Without quotes and without a leading zero it is a decimal number, which hooks refuse.
-            let is_plain = matches!(entry.value.value, Value::Scalar { plain: true, .. });
-            let is_decimal = is_plain && !text.value.starts_with('0');
-            let setting = if is_decimal {
-                Setting::Number(text)
-            } else {
-                Setting::Text(text.value)
-            };
-            ("mode", setting)
+            let text = entry.text(what, report)?;
+            // A plain mode without a leading zero is a decimal number, which the schema refuses.
+            let is_decimal =
+                key == "mode" && node.plain().is_some_and(|mode| !mode.starts_with('0'));
+            let is_numeric =
+                is_decimal || WAIT_KEYS.contains(&key) || default.parse::<u64>().is_ok();
+            match text.value.parse::<f64>() {
+                Ok(number) if is_numeric => (
+                    scalar(position, &number.to_string(), true),
+                    Setting::Number(text),
+                ),
+                _ => (
+                    scalar(position, &text.value, false),
+                    Setting::Text(text.value),
+                ),
+            }
         }
     })
 }
 
-fn wait_setting(
-    entry: &Entry<'_>,
-    what: &str,
-    report: &mut Report,
-) -> Option<(&'static str, Setting)> {
-    let name = if entry.name == "min" { "min" } else { "max" };
-    let text = entry.text(what, report)?;
-    let is_number = text.value.parse::<f64>().is_ok();
-    let setting = if is_number {
-        Setting::Number(text)
-    } else {
-        Setting::Text(text.value)
-    };
-    Some((name, setting))
-}
-
-fn parse_variables(node: &Node, what: &str, report: &mut Report) -> Setting {
-    let mut variables = Vec::new();
-    for variable in node.entries(what, report) {
-        if let Some(value) = variable
+fn variables(node: &Node, what: &str, report: &mut Report) -> Normalized {
+    let pairs = node.entries(what, report).into_iter().filter_map(|entry| {
+        let value = entry
             .value
-            .text("an environment variable of a hook", report)
-        {
-            variables.push((spelling(node, &variable.name), value));
-        }
-    }
-    Setting::Map(variables)
+            .text("an environment variable of a hook", report)?;
+        let [name, text] = [entry.written, &value].map(|text| scalar(entry.position, text, false));
+        Some(((name, text), (entry.written.to_owned(), value)))
+    });
+    let (pairs, variables) = pairs.unzip();
+    (with_value(node, Value::Map(pairs)), Setting::Map(variables))
 }
 
-/// The key of a mapping as it is written: in the name of a variable `-` and `_` are different.
-fn spelling(node: &Node, name: &str) -> String {
-    let Value::Map(pairs) = &node.value else {
-        return String::from(name);
-    };
-    let written = pairs.iter().find_map(|(key, _)| match &key.value {
-        Value::Scalar { text, .. } if text.replace('-', "_") == name => Some(text.clone()),
-        Value::Scalar { .. }
-        | Value::Bytes(_)
-        | Value::Invalid(_)
-        | Value::Null
-        | Value::List(_)
-        | Value::Map(_) => None,
-    });
-    written.unwrap_or_else(|| String::from(name))
+fn scalar(position: Position, text: &str, plain: bool) -> Node {
+    let text = text.to_owned();
+    let value = Value::Scalar { text, plain };
+    Node { position, value }
+}
+
+fn with_value(&Node { position, .. }: &Node, value: Value) -> Node {
+    Node { position, value }
 }

@@ -6,13 +6,14 @@
 
 use std::fmt;
 use std::fs::{File, Metadata};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::geteuid;
 
-use super::file::{self, FILE_BYTES_MAX, Hook, Problem};
+use super::file::{self, Hook, Problem};
+use crate::user_file;
 
 /// The extension of a hook's file.
 const EXTENSION: &str = ".yaml";
@@ -41,8 +42,6 @@ pub(crate) struct HookError {
 enum Cause {
     Unreadable(io::Error),
     NotRegular,
-    TooLong,
-    NotUtf8,
     /// It belongs to this user.
     Owner(u32),
     /// It has this mode.
@@ -71,8 +70,6 @@ impl fmt::Display for Cause {
         match self {
             Self::Unreadable(error) => write!(f, "cannot read it: {error}"),
             Self::NotRegular => write!(f, "not a regular file"),
-            Self::TooLong => write!(f, "longer than 1 MiB"),
-            Self::NotUtf8 => write!(f, "not UTF-8 text"),
             Self::Owner(owner) => {
                 let is_root = geteuid().is_root();
                 let allowed = if is_root { "root" } else { "root or you" };
@@ -214,13 +211,9 @@ fn read_text(path: &Path) -> Result<String, Cause> {
     }
     let file = File::open(path).map_err(Cause::Unreadable)?;
     check_owner_and_mode(&file.metadata().map_err(Cause::Unreadable)?)?;
-    let mut text = String::new();
-    match file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text) {
-        Ok(length) if length as u64 > FILE_BYTES_MAX => Err(Cause::TooLong),
-        Ok(_) => Ok(text),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Cause::NotUtf8),
-        Err(error) => Err(Cause::Unreadable(error)),
-    }
+    // Line ends are kept: those of a template are part of the file it renders.
+    let bytes = user_file::read_bytes_from(file, user_file::SIZE_MAX);
+    bytes.and_then(user_file::decode).map_err(Cause::Unreadable)
 }
 
 fn check_owner_and_mode(metadata: &Metadata) -> Result<(), Cause> {

@@ -1,10 +1,13 @@
-//! The values of a hook's file: one function per type, with the text of what it expects.
+//! The values of a hook file: one function per type, with the text of what it expects.
 
 use std::time::Duration;
 
-use serde_yaml::Value;
+use serde_yaml::Number;
 
 use crate::hook::reconcile::Wait;
+use crate::user_file::excerpt;
+use crate::yaml::node::{Node, Value};
+use crate::yaml::report::quoted;
 
 /// The longest timeout or debounce time: a day.
 const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -12,209 +15,203 @@ const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Without `max`, a hook by state waits at most this many quiet periods.
 const WAITS_MAX: u32 = 10;
 
-/// Why a value was refused.
+/// The keys of `wait`.
+pub(crate) const WAIT_KEYS: [&str; 2] = ["min", "max"];
+
+/// A refused value.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Expected {
-    pub(crate) what: &'static str,
-    pub(crate) found: String,
+pub(super) struct Expected {
+    pub(super) what: &'static str,
+    pub(super) found: String,
+    pub(super) line: usize,
     /// The key inside the value that it is about.
-    pub(crate) below: Option<String>,
+    pub(super) below: Option<String>,
 }
 
-pub(crate) fn expected<T>(what: &'static str, found: &Value) -> Result<T, Expected> {
+impl Expected {
+    /// Returns an error about `key` inside a value, at the line of `node`.
+    pub(super) fn inside(key: &str, node: &Node, what: &'static str, found: &str) -> Self {
+        Self {
+            what,
+            found: found.to_owned(),
+            line: node.position.line,
+            below: Some(key.to_owned()),
+        }
+    }
+}
+
+/// A reader of one type of value.
+pub(super) type Reader<T> = fn(&Node) -> Result<T, Expected>;
+
+pub(super) fn expected<T>(what: &'static str, found: &Node) -> Result<T, Expected> {
     Err(Expected {
         what,
         found: describe(found),
+        line: found.position.line,
         below: None,
     })
 }
 
-/// The value for a message.
-pub(crate) fn describe(value: &Value) -> String {
-    match value {
+/// Returns `value`, or the error that `node` is not `what`.
+pub(super) fn require<T>(value: Option<T>, what: &'static str, node: &Node) -> Result<T, Expected> {
+    value.map_or_else(|| expected(what, node), Ok)
+}
+
+/// Describes a value for a message.
+pub(super) fn describe(node: &Node) -> String {
+    match &node.value {
         Value::Null => String::from("nothing"),
-        Value::Bool(value) => value.to_string(),
-        Value::Number(value) => value.to_string(),
-        Value::String(value) => format!("the string {value:?}"),
-        Value::Sequence(_) => String::from("a list"),
-        Value::Mapping(_) => String::from("a mapping"),
-        Value::Tagged(tagged) => format!("the tag {}", tagged.tag),
+        Value::Scalar { text, .. } if as_str(node).is_none() => excerpt(text),
+        Value::Scalar { text, .. } => format!("the string {}", quoted(text)),
+        Value::Bytes(_) => String::from("binary data"),
+        Value::Invalid(reason) => format!("that {reason}"),
+        Value::List(_) => String::from("a list"),
+        Value::Map(_) => String::from("a mapping"),
     }
 }
 
-pub(crate) fn key(value: &Value) -> Result<String, Expected> {
-    match value.as_str() {
-        Some(key) if !key.is_empty() && !key.contains('\0') => {
-            Ok(format!("/{}", key.trim_matches('/')))
-        }
-        _ => expected("a key such as /services", value),
+/// Returns the name of a key for a message.
+pub(super) fn name_of(key: &Node) -> String {
+    key.scalar().map_or_else(|| describe(key), excerpt)
+}
+
+// Plain scalars have the types of YAML 1.2: `yes` and `0644` are strings.
+fn as_bool(node: &Node) -> Option<bool> {
+    match node.plain()? {
+        "true" | "True" | "TRUE" => Some(true),
+        "false" | "False" | "FALSE" => Some(false),
+        _ => None,
     }
 }
 
-pub(crate) fn command(value: &Value) -> Result<Vec<String>, Expected> {
+fn as_number(node: &Node) -> Option<Number> {
+    node.plain()?.parse().ok()
+}
+
+pub(super) fn as_integer<T: TryFrom<u64>>(node: &Node) -> Option<T> {
+    as_number(node)?.as_u64()?.try_into().ok()
+}
+
+pub(super) fn as_str(node: &Node) -> Option<&str> {
+    let is_string = as_bool(node).is_none() && as_number(node).is_none();
+    node.scalar().filter(|_| is_string)
+}
+
+/// Returns a string that is not empty and has no NUL.
+pub(super) fn as_name(node: &Node) -> Option<&str> {
+    as_str(node).filter(|name| !name.is_empty() && !name.contains('\0'))
+}
+
+/// Returns a string or an integer as it is written.
+fn as_word(node: &Node) -> Option<String> {
+    let is_other = as_bool(node).is_some() || as_number(node).is_some_and(|n| n.is_f64());
+    let text = node
+        .scalar()
+        .filter(|text| !is_other && !text.contains('\0'));
+    text.map(String::from)
+}
+
+fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
+    let length = Duration::try_from_secs_f64(as_number(node)?.as_f64()? / per_second);
+    length.ok().filter(|length| *length <= LIMIT_MAX)
+}
+
+pub(super) fn key(node: &Node) -> Result<String, Expected> {
+    let key = require(as_name(node), "a key such as /services", node)?;
+    Ok(format!("/{}", key.trim_matches('/')))
+}
+
+pub(super) fn command(node: &Node) -> Result<Vec<String>, Expected> {
     const WHAT: &str = "a shell command line, or a list of a command and its arguments";
-    let words = match value {
-        Value::Sequence(words) => {
-            if let Some(word) = words.iter().find(|word| text(word).is_none()) {
-                return expected(
-                    "only strings in the list (put numbers, true and false in quotes)",
-                    word,
-                );
-            }
-            words.iter().map(text).collect()
-        }
-        Value::String(line) if !line.trim().is_empty() => Some(vec![
-            String::from("/bin/sh"),
-            String::from("-c"),
-            line.clone(),
-        ]),
-        Value::String(_)
-        | Value::Null
-        | Value::Bool(_)
-        | Value::Number(_)
-        | Value::Mapping(_)
-        | Value::Tagged(_) => None,
+    const WORD: &str = "only strings in the list (put numbers, true and false in quotes)";
+    let Value::List(items) = &node.value else {
+        let line = as_str(node).filter(|line| !line.trim().is_empty());
+        return Ok(["/bin/sh", "-c", require(line, WHAT, node)?]
+            .map(String::from)
+            .to_vec());
     };
-    match words {
-        Some(words) if words.first().is_some_and(|word: &String| !word.is_empty()) => Ok(words),
-        _ => expected(WHAT, value),
-    }
+    let words = items.iter().map(|item| require(as_word(item), WORD, item));
+    let words = words.collect::<Result<Vec<_>, _>>()?;
+    let has_program = words.first().is_some_and(|word| !word.is_empty());
+    require(has_program.then_some(words), WHAT, node)
 }
 
-/// A string, or an integer in decimal.
-fn text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => (!text.contains('\0')).then(|| text.clone()),
-        Value::Number(number) if !number.is_f64() => Some(number.to_string()),
-        // Fractions and booleans have several spellings, and the parser has dropped the original one.
-        Value::Number(_)
-        | Value::Bool(_)
-        | Value::Null
-        | Value::Sequence(_)
-        | Value::Mapping(_)
-        | Value::Tagged(_) => None,
-    }
+pub(super) fn user(node: &Node) -> Result<String, Expected> {
+    require(as_name(node).map(String::from), "a user name", node)
 }
 
-pub(crate) fn user(value: &Value) -> Result<String, Expected> {
-    match value.as_str() {
-        Some(name) if !name.is_empty() && !name.contains('\0') => Ok(name.to_owned()),
-        _ => expected("a user name", value),
-    }
+pub(super) fn boolean(node: &Node) -> Result<bool, Expected> {
+    require(as_bool(node), "true or false", node)
 }
 
-pub(crate) fn boolean(value: &Value) -> Result<bool, Expected> {
-    value
-        .as_bool()
-        .map_or_else(|| expected("true or false", value), Ok)
-}
-
-pub(crate) fn environment(value: &Value) -> Result<Vec<(String, String)>, Expected> {
-    let Value::Mapping(mapping) = value else {
-        return expected("a mapping of variable names to values", value);
+pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected> {
+    let Value::Map(pairs) = &node.value else {
+        return expected("a mapping of variable names to values", node);
     };
-    let pairs = mapping.iter().map(|(name, value)| {
+    let pairs = pairs.iter().map(|(key, value)| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        let name = match name.as_str() {
-            Some(name) if name.bytes().all(is_allowed) && !name.is_empty() => name,
-            _ => return expected("variable names of letters, digits and _", name),
-        };
-        let below = Some(name.to_owned());
+        let name = as_name(key).filter(|name| name.bytes().all(is_allowed));
+        let name = require(name, "variable names of letters, digits and _", key)?;
         if name.starts_with("ETCD_WATCH_") || name.starts_with("ETCD_HOOK_") {
             let what = "a name that does not begin with ETCD_WATCH_ or ETCD_HOOK_ (reserved)";
-            let found = String::from(name);
-            return Err(Expected { what, found, below });
+            return Err(Expected::inside(name, key, what, name));
         }
-        match text(value) {
-            Some(text) => Ok((name.to_owned(), text)),
-            None => {
-                let what = "a string (put it in quotes)";
-                let found = describe(value);
-                Err(Expected { what, found, below })
-            }
-        }
+        let refused =
+            || Expected::inside(name, key, "a string (put it in quotes)", &describe(value));
+        Ok((name.to_owned(), as_word(value).ok_or_else(refused)?))
     });
     pairs.collect()
 }
 
-pub(crate) fn seconds(value: &Value) -> Result<Duration, Expected> {
-    let limit = value
-        .as_f64()
-        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    match limit {
-        Some(limit) if !limit.is_zero() && limit <= LIMIT_MAX => Ok(limit),
-        _ => expected("a number of seconds above 0, at most 86400", value),
-    }
+pub(super) fn seconds(node: &Node) -> Result<Duration, Expected> {
+    let limit = as_duration(node, 1.0).filter(|limit| !limit.is_zero());
+    require(limit, "a number of seconds above 0, at most 86400", node)
 }
 
-pub(crate) fn milliseconds(value: &Value) -> Result<Duration, Expected> {
-    let limit = value
-        .as_f64()
-        .and_then(|milliseconds| Duration::try_from_secs_f64(milliseconds / 1000.0).ok());
-    match limit {
-        Some(limit) if limit <= LIMIT_MAX => Ok(limit),
-        _ => expected("a number of milliseconds, at most 86400000", value),
-    }
+pub(super) fn milliseconds(node: &Node) -> Result<Duration, Expected> {
+    let limit = as_duration(node, 1000.0);
+    require(limit, "a number of milliseconds, at most 86400000", node)
 }
 
-pub(crate) fn count(value: &Value) -> Result<u32, Expected> {
-    let count = value.as_u64().and_then(|count| u32::try_from(count).ok());
-    count.map_or_else(|| expected("a number of retries, 0 or more", value), Ok)
+pub(super) fn count(node: &Node) -> Result<u32, Expected> {
+    require(as_integer(node), "a number of retries, 0 or more", node)
 }
 
-pub(crate) fn concurrency(value: &Value) -> Result<u16, Expected> {
-    let count = value.as_u64().and_then(|count| u16::try_from(count).ok());
-    match count {
-        Some(count) if count > 0 => Ok(count),
-        _ => expected("a number of commands, from 1 to 65535", value),
-    }
+pub(super) fn concurrency(node: &Node) -> Result<u16, Expected> {
+    let count = as_integer::<u16>(node).filter(|count| *count > 0);
+    require(count, "a number of commands, from 1 to 65535", node)
 }
 
-pub(crate) fn stops(value: &Value) -> Result<bool, Expected> {
-    match value.as_str() {
+pub(super) fn stops(node: &Node) -> Result<bool, Expected> {
+    match as_str(node) {
         Some("stop") => Ok(true),
         Some("continue") => Ok(false),
-        _ => expected("stop or continue", value),
+        _ => expected("stop or continue", node),
     }
 }
 
-/// The quiet period and the longest wait: numbers of seconds, or texts such as `500ms`.
-pub(crate) fn wait(value: &Value) -> Result<Wait, Expected> {
+/// Reads the quiet period and the longest wait.
+pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
     const WHAT: &str = "{min: SECONDS, max: SECONDS}, with max at least min";
-    let Value::Mapping(mapping) = value else {
-        return expected(WHAT, value);
-    };
-    let known = |name: &Value| matches!(name.as_str(), Some("min" | "max"));
-    if mapping.is_empty() || !mapping.keys().all(known) {
-        return expected(WHAT, value);
+    if node.pairs().is_empty() || node.other_keys(&WAIT_KEYS).next().is_some() {
+        return expected(WHAT, node);
     }
-    let read = |name: &str| mapping.get(name).map(duration).transpose();
+    let read = |name: &str| node.get(name).map(duration).transpose();
     let (min, max) = (read("min")?, read("max")?);
     let default = Wait::default();
     let min = min.unwrap_or_else(|| default.min.min(max.unwrap_or(default.min)));
     let max = max.unwrap_or_else(|| default.max.max(min.saturating_mul(WAITS_MAX)));
-    if max < min {
-        return expected(WHAT, value);
-    }
-    Ok(Wait { min, max })
+    require((min <= max).then_some(Wait { min, max }), WHAT, node)
 }
 
-/// Seconds, or a text with its unit.
-fn duration(value: &Value) -> Result<Duration, Expected> {
-    let length = match value.as_str() {
-        Some(text) => text
-            .parse::<jiff::SignedDuration>()
+/// Reads seconds, or a text with its unit.
+fn duration(node: &Node) -> Result<Duration, Expected> {
+    const WHAT: &str = "a number of seconds, at most 86400, or a text such as 500ms";
+    let with_unit = || {
+        let length = as_str(node)?.parse::<jiff::SignedDuration>().ok()?;
+        Duration::try_from(length)
             .ok()
-            .and_then(|length| Duration::try_from(length).ok()),
-        None => value
-            .as_f64()
-            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+            .filter(|length| *length <= LIMIT_MAX)
     };
-    match length {
-        Some(length) if length <= LIMIT_MAX => Ok(length),
-        _ => expected(
-            "a number of seconds, at most 86400, or a text such as 500ms",
-            value,
-        ),
-    }
+    require(as_duration(node, 1.0).or_else(with_unit), WHAT, node)
 }

@@ -3,108 +3,19 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde_yaml::{Mapping, Value};
-
-use super::field::{self, Expected};
+use super::field::{self, Expected, Reader};
+use super::keys::HookKind::{self, Any, Events, State};
+use super::keys::KEYS;
 use super::template::{self, Template};
 use crate::config::nearest::nearest;
 use crate::hook::reconcile::Wait;
-use HookKind::{Any, Events, State};
+use crate::user_file::BOM;
+use crate::yaml::node::{Node, Value};
+use crate::yaml::read::read;
+use crate::yaml::report::Report;
 
-/// One key of the schema, as help and man page show it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyDoc {
-    /// The key.
-    pub name: &'static str,
-    /// Its default, or an example if it has none.
-    pub value: &'static str,
-    /// Whether `value` is the default.
-    pub is_default: bool,
-    /// What it sets, with its unit.
-    pub help: &'static str,
-    /// The hooks that take it.
-    pub of: HookKind,
-}
-
-/// What makes a hook act.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HookKind {
-    /// Any hook.
-    Any,
-    /// One that runs its command for each change.
-    Events,
-    /// One with `templates` or `once`, which keeps files or a service in line with the keys.
-    State,
-}
-
-/// A key whose value is an example.
-const fn example(
-    of: HookKind,
-    name: &'static str,
-    value: &'static str,
-    help: &'static str,
-) -> KeyDoc {
-    KeyDoc {
-        name,
-        value,
-        is_default: false,
-        help,
-        of,
-    }
-}
-
-/// A key with its default.
-const fn default(
-    of: HookKind,
-    name: &'static str,
-    value: &'static str,
-    help: &'static str,
-) -> KeyDoc {
-    KeyDoc {
-        is_default: true,
-        ..example(of, name, value, help)
-    }
-}
-
-/// All keys, in the order they are shown. `key` is required, and `command` without `templates`.
-#[rustfmt::skip]
-pub const KEYS: [KeyDoc; 15] = [
-    example(Any, "key", "/services", "Key to watch (required)."),
-    example(Any, "command", "[reload, --now]", "Command to run: a list of words, or one line for /bin/sh -c (required without \
-        templates)."),
-    default(Any, "recursive", "false", "Also watch all keys below the key (default with templates or once: true)."),
-    example(Any, "user", "www-data", "User to run the command as, with all its groups (default: the user who runs the hooks)."),
-    example(Any, "environment", "{SITE: a}", "Additional environment variables."),
-    default(Any, "timeout", "300", "Timeout for the command, in seconds."),
-    default(Any, "on-failure", "continue", "Action after the last failed attempt: continue, or stop the hook until its file \
-        changes or the service restarts."),
-    default(Events, "debounce", "0", "Time without further changes of a key before its latest change is handled, in \
-        milliseconds (0 = handle every change)."),
-    default(Events, "initial", "false", "At start, run the command for every existing key (action get)."),
-    default(Events, "json", "false", "Write the event to the command's stdin, as JSON."),
-    default(Events, "retry", "0", "Number of times a failed command is run again."),
-    default(Events, "concurrency", "1", "Number of commands that may run at once; changes of one key stay in order."),
-    example(State, "templates", "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the command \
-        runs once if one has changed."),
-    default(State, "once", "false", "Run the command once for all changes together, without variables for each."),
-    default(State, "wait", "{min: 1, max: 10}", "Time without further changes before the hook acts, and the longest time it \
-        waits, in seconds."),
-];
-
-/// The keys of an item of `templates`. `dest` is required, and one of `source` and `inline`.
-#[rustfmt::skip]
-pub const TEMPLATE_KEYS: [KeyDoc; 6] = [
-    example(State, "source", "app.conf", "Path of the template; a relative one is below the directory of the hooks."),
-    example(State, "inline", "\"{{ get('/motd') }}\"", "Text of the template, instead of source."),
-    example(State, "dest", "/etc/app.conf", "Path of the file to write (required)."),
-    example(State, "mode", "\"0644\"", "Permissions of the file (default: those it has, or 0644)."),
-    example(State, "owner", "root:adm", "Owner and group of the file (default: those it has, or the user who runs the hooks)."),
-    example(State, "check", "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \
-        replaces the old one."),
-];
-
-/// The longest file, in bytes.
-pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The number of unknown keys that are reported.
+const UNKNOWN_KEYS_MAX: usize = 20;
 
 /// A hook as its file describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -245,17 +156,30 @@ impl fmt::Display for Problem {
 /// part of the schema; a required key is missing; a value is of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
     let whole = |line, kind| Err(vec![Problem { line, kind }]);
-    let mapping = match serde_yaml::from_str(text) {
-        Ok(Value::Mapping(mapping)) => mapping,
-        Ok(Value::Null) => return whole(None, ProblemKind::Empty),
-        Ok(_) => return whole(Some(1), ProblemKind::NotAMapping),
-        Err(error) => {
-            let line = error.location().map(|location| location.line());
-            return whole(line, ProblemKind::Yaml(error.to_string()));
-        }
+    let mut report = Report::default();
+    let node = read(text.trim_start_matches(BOM), &mut report);
+    if let Some(finding) = report.findings().first() {
+        let message = finding.message.trim_start_matches("not valid YAML: ");
+        let message = message.trim_end_matches("; only the first is used");
+        let line = Some(finding.position.line).filter(|line| *line > 0);
+        return whole(line, ProblemKind::Yaml(message.to_owned()));
+    }
+    let Some(node) = node.filter(|node| node.value != Value::Null) else {
+        return whole(None, ProblemKind::Empty);
     };
+    if !node.is_map() {
+        return whole(Some(1), ProblemKind::NotAMapping);
+    }
+    if let Some(key) = node.find_duplicate() {
+        let message = format!("duplicate entry with key {:?}", field::name_of(key));
+        return whole(Some(key.position.line), ProblemKind::Yaml(message));
+    }
+    from_node(&node)
+}
+
+/// Checks the mapping of a hook, from a hook file or a cloud-config.
+pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
     let mut fields = Fields {
-        text,
         mapping,
         problems: Vec::new(),
     };
@@ -271,8 +195,7 @@ pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
 
 /// The mapping while its values are read.
 struct Fields<'a> {
-    text: &'a str,
-    mapping: Mapping,
+    mapping: &'a Node,
     problems: Vec<Problem>,
 }
 
@@ -280,9 +203,9 @@ impl Fields<'_> {
     fn read(&mut self) -> Hook {
         let templates = self.optional("templates", template::templates);
         let once = self.optional("once", field::boolean).unwrap_or(false);
-        let is_by_state = once || self.mapping.contains_key("templates");
+        let is_by_state = once || self.mapping.get("templates").is_some();
         self.check_kind(if is_by_state { State } else { Events });
-        let words = if self.mapping.contains_key("templates") {
+        let words = if self.mapping.get("templates").is_some() {
             self.optional("command", field::command)
         } else {
             self.required("command", field::command)
@@ -320,9 +243,9 @@ impl Fields<'_> {
     fn check_kind(&mut self, kind: HookKind) {
         let others = KEYS.iter().filter(|key| ![Any, kind].contains(&key.of));
         for key in others.filter(|key| !["templates", "once"].contains(&key.name)) {
-            if self.mapping.contains_key(key.name) {
+            if let Some(value) = self.mapping.get(key.name) {
                 self.problems.push(Problem {
-                    line: find_line(self.text, &[key.name]),
+                    line: Some(value.position.line),
                     kind: ProblemKind::OtherKind(key.name, key.of),
                 });
             }
@@ -331,15 +254,10 @@ impl Fields<'_> {
 
     fn check_names(&mut self) {
         let known = KEYS.map(|key| key.name);
-        for name in self.mapping.keys() {
-            let name = name
-                .as_str()
-                .map_or_else(|| field::describe(name), str::to_owned);
-            if known.contains(&name.as_str()) {
-                continue;
-            }
+        for key in self.mapping.other_keys(&known).take(UNKNOWN_KEYS_MAX) {
+            let name = field::name_of(key);
             self.problems.push(Problem {
-                line: find_line(self.text, &[&name]),
+                line: Some(key.position.line),
                 kind: ProblemKind::UnknownKey {
                     nearest: nearest(&name, known),
                     name,
@@ -348,12 +266,8 @@ impl Fields<'_> {
         }
     }
 
-    fn required<T>(
-        &mut self,
-        name: &'static str,
-        read: fn(&Value) -> Result<T, Expected>,
-    ) -> Option<T> {
-        if !self.mapping.contains_key(name) {
+    fn required<T>(&mut self, name: &'static str, read: Reader<T>) -> Option<T> {
+        if self.mapping.get(name).is_none() {
             self.problems.push(Problem {
                 line: None,
                 kind: ProblemKind::MissingKey(name),
@@ -362,13 +276,18 @@ impl Fields<'_> {
         self.optional(name, read)
     }
 
-    fn optional<T>(&mut self, name: &str, read: fn(&Value) -> Result<T, Expected>) -> Option<T> {
+    fn optional<T>(&mut self, name: &str, read: Reader<T>) -> Option<T> {
         match read(self.mapping.get(name)?) {
             Ok(value) => Some(value),
-            Err(Expected { what, found, below }) => {
+            Err(Expected {
+                what,
+                found,
+                line,
+                below,
+            }) => {
                 let names: Vec<&str> = std::iter::once(name).chain(below.as_deref()).collect();
                 self.problems.push(Problem {
-                    line: find_line(self.text, &names),
+                    line: Some(line),
                     kind: ProblemKind::Value {
                         key: names.join("."),
                         expected: what,
@@ -379,30 +298,4 @@ impl Fields<'_> {
             }
         }
     }
-}
-
-/// The line, from 1, of the last of these keys, each after the one before it.
-fn find_line(text: &str, names: &[&str]) -> Option<usize> {
-    let mut found = None;
-    let mut lines = text.lines().enumerate();
-    for (depth, name) in names.iter().enumerate() {
-        found = lines
-            .find(|(_, line)| {
-                let is_opening = |letter: char| match letter {
-                    '{' | '"' | '\'' | ' ' => true,
-                    '-' | '[' => depth > 0,
-                    _ => false,
-                };
-                let bare = line.trim_start_matches(is_opening);
-                let rest = bare.strip_prefix(name).unwrap_or_default();
-                let is_key = rest
-                    .trim_start_matches(['"', '\''])
-                    .trim_start()
-                    .starts_with(':');
-                is_key && (depth > 0 || !line.starts_with(' '))
-            })
-            .map(|(index, _)| index + 1)
-            .or(found);
-    }
-    found
 }

@@ -3,4 +3,5 @@
 pub(super) mod directory;
 pub(super) mod field;
 pub(super) mod file;
+pub(super) mod keys;
 pub(super) mod template;

@@ -1,10 +1,11 @@
 //! The schema of `templates` in a hook's file: each renders one file. Pure.
 
+use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use serde_yaml::{Mapping, Value};
-
-use super::field::{self, Expected, expected};
+use super::field::{self, Expected, Reader, as_str, expected, require};
+use super::keys::TEMPLATE_KEYS;
+use crate::yaml::node::{Node, Value};
 
 /// In a check, stands for the path of the new file.
 const PATH: &str = "{{path}}";
@@ -71,97 +72,87 @@ fn quote(path: &str) -> String {
     format!("'{}'", path.replace('\'', r"'\''"))
 }
 
-/// Parse the value of `templates`.
-pub(crate) fn templates(value: &Value) -> Result<Vec<Template>, Expected> {
-    let Value::Sequence(items) = value else {
-        return expected("a list of templates", value);
+/// Reads the value of `templates`.
+pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
+    let Value::List(items) = &node.value else {
+        return expected("a list of templates", node);
     };
-    let mut templates: Vec<Template> = Vec::new();
-    for item in items {
+    if items.is_empty() {
+        return expected("at least one template", node);
+    }
+    let mut paths = BTreeSet::new();
+    let templates = items.iter().map(|item| {
         let template = template(item)?;
-        if templates.iter().any(|other| other.dest == template.dest) {
-            let found = format!("{} twice", template.dest.display());
-            return Err(inside("dest", "a path of its own for each template", found));
+        if paths.insert(template.dest.clone()) {
+            return Ok(template);
         }
-        templates.push(template);
-    }
-    if templates.is_empty() {
-        return expected("at least one template", value);
-    }
-    Ok(templates)
+        let what = "a path of its own for each template";
+        let found = format!("{} twice", template.dest.display());
+        Err(Expected::inside(
+            "dest",
+            item.get("dest").unwrap_or(item),
+            what,
+            &found,
+        ))
+    });
+    templates.collect()
 }
 
-fn template(value: &Value) -> Result<Template, Expected> {
-    let Value::Mapping(mapping) = value else {
-        return expected(KEYS, value);
-    };
-    let known = ["source", "inline", "dest", "mode", "owner", "check"];
-    if let Some(name) = mapping
-        .keys()
-        .find(|name| !name.as_str().is_some_and(|name| known.contains(&name)))
-    {
-        let name = name
-            .as_str()
-            .map_or_else(|| field::describe(name), String::from);
-        return Err(inside(&name.clone(), KEYS, format!("the key `{name}`")));
+fn template(node: &Node) -> Result<Template, Expected> {
+    if !node.is_map() {
+        return expected(KEYS, node);
     }
-    let dest = match mapping.get("dest") {
-        Some(dest) => at("dest", dest, dest_path)?,
-        None => return Err(inside("dest", KEYS, String::from("no `dest`"))),
-    };
+    if let Some(key) = node.other_keys(&TEMPLATE_KEYS.map(|key| key.name)).next() {
+        let name = field::name_of(key);
+        return Err(Expected::inside(
+            &name,
+            key,
+            KEYS,
+            &format!("the key `{name}`"),
+        ));
+    }
+    let dest = optional(node, "dest", dest_path)?;
     Ok(Template {
-        text: text(mapping)?,
-        dest,
-        mode: optional(mapping, "mode", mode)?,
-        owner: optional(mapping, "owner", owner)?,
-        check: optional(mapping, "check", check)?,
+        dest: dest.ok_or_else(|| Expected::inside("dest", node, KEYS, "no `dest`"))?,
+        text: text(node)?,
+        mode: optional(node, "mode", mode)?,
+        owner: optional(node, "owner", owner)?,
+        check: optional(node, "check", check)?,
     })
 }
 
-fn text(mapping: &Mapping) -> Result<TemplateText, Expected> {
+fn text(node: &Node) -> Result<TemplateText, Expected> {
     const WHAT: &str = "either `source`, the path of a template, or `inline`, its text";
-    match (mapping.get("source"), mapping.get("inline")) {
-        (Some(path), None) => at("source", path, source).map(TemplateText::File),
-        (None, Some(text)) => match text.as_str() {
-            Some(text) => Ok(TemplateText::Inline(String::from(text))),
-            None => Err(inside(
-                "inline",
-                "the text of a template",
-                field::describe(text),
-            )),
-        },
-        (None, None) => Err(inside("dest", WHAT, String::from("neither"))),
-        (Some(_), Some(_)) => Err(inside("inline", WHAT, String::from("both"))),
+    match (
+        optional(node, "source", source)?,
+        optional(node, "inline", inline)?,
+    ) {
+        (Some(path), None) => Ok(TemplateText::File(path)),
+        (None, Some(text)) => Ok(TemplateText::Inline(text)),
+        (None, None) => Err(Expected::inside("dest", node, WHAT, "neither")),
+        (Some(_), Some(_)) => Err(Expected::inside("inline", node, WHAT, "both")),
     }
 }
 
-/// An error about a key inside the value.
-fn inside(key: &str, what: &'static str, found: String) -> Expected {
-    let below = Some(String::from(key));
-    Expected { what, found, below }
+fn optional<T>(mapping: &Node, key: &str, read: Reader<T>) -> Result<Option<T>, Expected> {
+    let value = mapping.get(key).map(read).transpose();
+    value.map_err(|error| Expected {
+        below: Some(key.to_owned()),
+        ..error
+    })
 }
 
-fn at<T>(key: &str, value: &Value, read: fn(&Value) -> Result<T, Expected>) -> Result<T, Expected> {
-    read(value).map_err(|error| inside(key, error.what, error.found))
+fn inline(node: &Node) -> Result<String, Expected> {
+    require(as_str(node), "the text of a template", node).map(String::from)
 }
 
-fn optional<T>(
-    mapping: &Mapping,
-    key: &str,
-    read: fn(&Value) -> Result<T, Expected>,
-) -> Result<Option<T>, Expected> {
-    let value = mapping.get(key).map(|value| at(key, value, read));
-    value.transpose()
+fn source(node: &Node) -> Result<PathBuf, Expected> {
+    const WHAT: &str = "the path of a template (`inline` is for its text)";
+    let path = field::as_name(node).filter(|path| !path.contains('\n'));
+    require(path, WHAT, node).map(PathBuf::from)
 }
 
-fn source(value: &Value) -> Result<PathBuf, Expected> {
-    match value.as_str() {
-        Some(path) if !path.is_empty() && !path.contains(['\0', '\n']) => Ok(PathBuf::from(path)),
-        _ => expected("the path of a template (`inline` is for its text)", value),
-    }
-}
-
-fn dest_path(value: &Value) -> Result<PathBuf, Expected> {
+fn dest_path(value: &Node) -> Result<PathBuf, Expected> {
     const WHAT: &str =
         "an absolute path such as /etc/nginx/nginx.conf, without `..` and without a template";
     let is_valid = |text: &&str| {
@@ -176,14 +167,14 @@ fn dest_path(value: &Value) -> Result<PathBuf, Expected> {
             && !text.contains("{{")
             && !text.contains("{%")
     };
-    match value.as_str().filter(is_valid) {
+    match as_str(value).filter(is_valid) {
         Some(path) => Ok(PathBuf::from(path)),
         None => expected(WHAT, value),
     }
 }
 
-fn mode(value: &Value) -> Result<u32, Expected> {
-    let digits = value.as_str().filter(|text| {
+fn mode(value: &Node) -> Result<u32, Expected> {
+    let digits = as_str(value).filter(|text| {
         (3..=4).contains(&text.len()) && text.bytes().all(|byte| (b'0'..=b'7').contains(&byte))
     });
     match digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()) {
@@ -192,9 +183,9 @@ fn mode(value: &Value) -> Result<u32, Expected> {
     }
 }
 
-fn owner(value: &Value) -> Result<String, Expected> {
-    let number = value.as_u64().map(|number| number.to_string());
-    let text = number.or_else(|| value.as_str().map(String::from));
+fn owner(value: &Node) -> Result<String, Expected> {
+    let number = field::as_integer::<u64>(value).map(|number| number.to_string());
+    let text = number.or_else(|| as_str(value).map(String::from));
     let text = text.unwrap_or_default();
     let is_part =
         |part: &str| !part.contains(|letter: char| letter.is_whitespace() || letter.is_control());
@@ -209,10 +200,10 @@ fn owner(value: &Value) -> Result<String, Expected> {
     }
 }
 
-fn check(value: &Value) -> Result<Check, Expected> {
+fn check(value: &Node) -> Result<Check, Expected> {
     const WHAT: &str =
         "a command with {{path}} for the new file, as a list or as a line for the shell";
-    match value.as_str() {
+    match as_str(value) {
         Some(line) if !line.trim().is_empty() && !line.contains('\0') => {
             Ok(Check::Line(String::from(line)))
         }
@@ -231,7 +222,7 @@ mod tests {
     use super::*;
 
     fn parse(yaml: &str) -> Result<Vec<Template>, Expected> {
-        templates(&serde_yaml::from_str(yaml).expect("YAML"))
+        templates(&crate::yaml::read::read(yaml, &mut Default::default()).expect("YAML"))
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod every_change;
 mod failures;
 mod hooks;
 mod proxy;
+mod schema;
 mod secured;
 mod state_file;
 mod templates;

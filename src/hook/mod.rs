@@ -36,7 +36,7 @@ pub(crate) use event::run::RunError;
 pub(crate) use event::state::Subject;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
-pub(crate) use reconcile::preview;
+pub(crate) use reconcile::{ClaimError, Previewer, StatePlan, check_templates};
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::field::WAIT_KEYS;
 pub(crate) use schema::file::from_node;

@@ -1,7 +1,7 @@
 //! All watches of one process: that of `exec-watch`, or the hooks of a directory. A hook starts again when its file
 //! changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use super::PrintLine;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
-use super::reconcile;
+use super::reconcile::{self, Feeds};
 use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
 use super::shutdown::{Shutdown, Stage};
@@ -46,8 +46,8 @@ pub(crate) struct LoadedHook {
     plan: HookPlan,
 }
 
-/// Hooks by name.
-pub(crate) type LoadedHooks = BTreeMap<String, LoadedHook>;
+/// Hooks by name; `None` for one whose file was refused.
+pub(crate) type LoadedHooks = BTreeMap<String, Option<LoadedHook>>;
 
 impl HookSet {
     /// Read the files of the hooks, and report each error to `refuse`. None if the directory cannot be used.
@@ -61,12 +61,7 @@ impl HookSet {
                 let plan = HookPlan::new(name, &hook, &self.directory, &self.state)?;
                 Ok(LoadedHook { hook, plan })
             });
-            match hook {
-                Ok(hook) => {
-                    loaded.insert(name.clone(), hook);
-                }
-                Err(error) => refuse(error),
-            }
+            loaded.insert(name.clone(), hook.map_err(&mut refuse).ok());
         }
         Some(loaded)
     }
@@ -118,11 +113,16 @@ pub(crate) async fn run_hooks(
         set,
         client,
         print,
+        feeds: Rc::default(),
+        refused: BTreeSet::new(),
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
     };
     for (name, hook) in hooks {
-        service.start(&name, hook);
+        match hook {
+            Some(hook) => service.start(&name, hook),
+            None => service.refuse(name),
+        }
     }
     service.run_until_stopped(shutdown).await
 }
@@ -145,6 +145,9 @@ struct Service {
     client: Arc<Client>,
     notify: Rc<Notify>,
     print: PrintLine,
+    feeds: Rc<Feeds>,
+    /// The hooks that do not run because their files were refused.
+    refused: BTreeSet<String>,
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
@@ -178,10 +181,25 @@ impl Service {
         }
     }
 
+    /// Shows a hook whose file was refused as failing, unless it still runs as it was.
+    fn refuse(&mut self, name: String) {
+        if !self.running.contains_key(&name) && HookDirectory::has_file(&self.set.directory, &name)
+        {
+            let cause = String::from("invalid file, see etcdctl hook check");
+            self.notify
+                .update(&name, |status| status.fail(cause, status::now()));
+            self.notify.mark_started(&name);
+            self.refused.insert(name);
+        }
+    }
+
     fn start(&mut self, name: &str, LoadedHook { hook, plan }: LoadedHook) {
+        self.refused.remove(name);
+        let feeds = Rc::clone(&self.feeds);
         let key = String::from(plan.key());
         self.notify.update(name, |status| {
             (status.key, status.index) = (key, None);
+            status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);
         });
         let (sender, stage) = watch::channel(Stage::Running);
@@ -199,7 +217,9 @@ impl Service {
                         run(plan, client, stage.clone(), Rc::clone(&notify), print).await
                     }
                     HookPlan::State(plan) => {
-                        reconcile::run(plan, client, stage.clone(), Rc::clone(&notify), print).await
+                        let feed = feeds.subscribe(&client, &plan.subject);
+                        reconcile::run(plan, feed, client, stage.clone(), Rc::clone(&notify), print)
+                            .await
                     }
                 };
                 match ended {
@@ -262,10 +282,13 @@ impl Service {
     /// errors keeps running as it was.
     fn reload(&mut self) {
         let print = self.print;
-        let Some(loaded) = self.set.load(|error| print(None, &error.to_string())) else {
+        let report =
+            |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));
+        let Some(loaded) = self.set.load(report) else {
             return;
         };
         let directory = &self.set.directory;
+        HookDirectory::warn_of_misnamed(directory, print);
         self.running.retain(|name, hook| {
             if hook.is_removed || HookDirectory::has_file(directory, name) {
                 return true;
@@ -278,7 +301,17 @@ impl Service {
             }
             !hook.has_ended
         });
+        for name in self
+            .refused
+            .extract_if(.., |name| !HookDirectory::has_file(directory, name))
+        {
+            self.notify.remove(&name);
+        }
         for (name, new) in loaded {
+            let Some(new) = new else {
+                self.refuse(name);
+                continue;
+            };
             match self.running.get_mut(&name) {
                 Some(hook) if hook.hook == new.hook && !hook.is_removed => {}
                 Some(hook) if !hook.has_ended => {

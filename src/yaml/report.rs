@@ -202,10 +202,13 @@ pub(crate) fn restore(text: &str) -> String {
 }
 
 /// Escapes control characters, which a quoted part of a document may contain, so that a finding is one line.
-fn escape_controls(message: &str) -> String {
-    let escape = |c: char| match c.is_control() {
-        true => c.escape_default().to_string(),
-        false => c.to_string(),
+pub(crate) fn escape_controls(message: &str) -> String {
+    let escape = |c: char| {
+        if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
+            c.escape_default().to_string()
+        } else {
+            c.to_string()
+        }
     };
     message.chars().map(escape).collect()
 }

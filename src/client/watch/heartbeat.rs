@@ -29,15 +29,15 @@ const STATUS_PAGE: &str = "/v2/keys/_etcd";
 
 /// The status of a member that responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct MemberStatus {
+pub(crate) struct MemberStatus {
     /// The member, after redirects.
     pub(super) member: Address,
     /// The index of its store.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// Its Raft index and term, if it sends them.
     pub(super) raft: (Option<u64>, Option<u64>),
     /// Whether it is a server of this project.
-    pub(super) is_oxetcd: bool,
+    pub(crate) is_oxetcd: bool,
 }
 
 /// What happened first beside a heartbeat.
@@ -149,7 +149,7 @@ async fn check(
 /// # Errors
 ///
 /// The cause why it sent no usable response.
-pub(super) async fn fetch_status(client: &Client, member: &Address) -> Result<MemberStatus, Cause> {
+pub(crate) async fn fetch_status(client: &Client, member: &Address) -> Result<MemberStatus, Cause> {
     fetch(client, member, STATUS_PAGE).await
 }
 
@@ -193,7 +193,11 @@ async fn fetch(client: &Client, member: &Address, page: &str) -> Result<MemberSt
 /// The index up to which there are no changes from `subject.since` on, if it is known. A member of this project
 /// responds to a long poll with a length if it has an event, and without a length if it has none up to the
 /// index in the response's headers.
-async fn fetch_progress(client: &Client, member: &Address, subject: &WatchSubject) -> Option<u64> {
+pub(crate) async fn fetch_progress(
+    client: &Client,
+    member: &Address,
+    subject: &WatchSubject,
+) -> Option<u64> {
     let request = Request::watch(&subject.key, subject.recursive, subject.since);
     let opening = client.pool.open(member, &request);
     let response = timeout(HEARTBEAT_TIMEOUT, opening).await.ok()?.ok()?;

@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use super::{Client, Error, Event};
 use crate::cluster::Address;
 use channel::Receiver;
+pub(crate) use heartbeat::{fetch_progress, fetch_status};
 
 /// The subject of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,12 +1,13 @@
 //! `etcdctl hook check` and `etcdctl hook run --once`: what the hooks would do, without doing it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::hook_service::print_line;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global};
-use crate::hook::{HookDirectory, HookPlan, preview};
+use crate::hook::{ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, check_templates};
 
 /// Check the files of these hooks, and render their templates from the keys if a member can be reached.
 ///
@@ -31,6 +32,15 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
             Err(error) => errors.push(error.to_string()),
         }
     }
+    errors.extend(find_conflicts(hooks, &plans));
+    plans.retain(|plan| {
+        for warning in plan.warnings() {
+            print_line(Some(&plan.name), &format!("warning: {warning}"));
+        }
+        check_templates(plan)
+            .map_err(|error| errors.push(format!("{}: error: {error}", plan.name)))
+            .is_ok()
+    });
     if !plans.is_empty() {
         run(async || {
             let skip = |reason: &str| {
@@ -43,8 +53,9 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
                     return Ok(());
                 }
             };
+            let mut previewer = Previewer::default();
             for plan in &plans {
-                match preview(plan, &client).await {
+                match previewer.preview(plan, &client).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
                     Err(error) => skip(&error.to_string()),
@@ -58,6 +69,34 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
     } else {
         Err(Exit::plain(1, errors.join("\n")))
     }
+}
+
+/// Returns an error for each file of the `checked` hooks that another hook of the directory writes too.
+fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
+    let mut writers = BTreeMap::new();
+    let is_other =
+        |name: &&String| !checked.is_empty() && checked.iter().all(|plan| plan.name != **name);
+    for name in hooks.names().iter().filter(is_other) {
+        if let Ok(HookPlan::State(plan)) = HookPlan::read(hooks, name, Path::new("")) {
+            writers.extend(plan.resolved_dests().into_iter().map(|dest| (dest, name)));
+        }
+    }
+    let mut errors = Vec::new();
+    for plan in checked {
+        for dest in plan.resolved_dests() {
+            if let Some(other) = writers
+                .insert(dest.clone(), &plan.name)
+                .filter(|other| **other != plan.name)
+            {
+                errors.push(format!(
+                    "{}: error: {}",
+                    plan.name,
+                    ClaimError::Taken(dest, other.clone())
+                ));
+            }
+        }
+    }
+    errors
 }
 
 /// Print how the files of these hooks would change.
@@ -85,8 +124,9 @@ pub(crate) fn print_differences(
     }
     run(async || {
         let client = Session::open(global).await?.client;
+        let mut previewer = Previewer::default();
         for plan in &plans {
-            let files = preview(plan, &client).await?;
+            let files = previewer.preview(plan, &client).await?;
             let files =
                 files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
             for file in files {

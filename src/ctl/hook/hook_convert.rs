@@ -8,6 +8,7 @@ use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::hook::confd::Resource;
 use crate::host::stderr;
+use crate::user_file;
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -81,6 +82,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
 }
 
 fn read(path: &Path) -> Result<String, Exit> {
-    std::fs::read_to_string(path)
+    user_file::read_bytes(path, user_file::SIZE_MAX)
+        .and_then(user_file::decode)
         .map_err(|error| Exit::usage(format!("cannot read {}: {error}", path.display())))
 }

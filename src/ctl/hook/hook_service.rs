@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, Global};
 use crate::hook::{RunError, Shutdown};
+use crate::yaml::report::escape_controls;
 
 /// What to do if no member can be reached at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +72,8 @@ async fn connect(
 
 /// Print a line for people to stderr.
 pub(crate) fn print_line(hook: Option<&str>, text: &str) {
+    // The lines of a hook, and of `exec-watch`, quote keys and values.
+    let text = escape_controls(text);
     let hook = hook.map(|name| format!("{name}: ")).unwrap_or_default();
     // Fails only if stderr is closed.
     let _ = writeln!(std::io::stderr(), "etcdctl: {hook}{text}");

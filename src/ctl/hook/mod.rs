@@ -182,6 +182,7 @@ fn directory(matches: &ArgMatches) -> &Path {
 }
 
 fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
+    HookDirectory::warn_of_misnamed(directory(matches), print_line);
     HookDirectory::open(directory(matches)).map_err(|error| Exit::plain(1, error.to_string()))
 }
 
@@ -247,8 +248,11 @@ fn run_until_stopped(global: &Global, matches: &ArgMatches) -> Result<(), Exit> 
     if !all && !errors.is_empty() {
         return Err(Exit::plain(1, errors.join("\n")));
     }
-    errors.iter().for_each(|error| print_line(None, error));
-    let Some(loaded) = loaded.filter(|loaded| !loaded.is_empty()) else {
+    errors
+        .iter()
+        .flat_map(|error| error.lines())
+        .for_each(|error| print_line(None, error));
+    let Some(loaded) = loaded.filter(|loaded| loaded.values().any(Option::is_some)) else {
         return Err(Exit::usage("no hook to run"));
     };
     serve(

@@ -3,13 +3,16 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// The deepest nesting of parentheses.
-const DEPTH_MAX: usize = 64;
+/// Maximum depth of parentheses.
+const DEPTH_MAX: usize = 32;
+
+/// Maximum number of `|` in an action; each nests a call.
+const PIPES_MAX: usize = 32;
 
 /// An expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
-    /// A string, or a character.
+    /// A string.
     Text(String),
     /// A number, `true`, `false` or `nil`, as it is written.
     Literal(String),
@@ -17,8 +20,8 @@ pub(super) enum Expression {
     Dot,
     /// `$name`, without the `$`.
     Variable(String),
-    /// `x.Name`
-    Field(Box<Expression>, String),
+    /// `x.Name`, or `x.Name.Other`.
+    Fields(Box<Expression>, String),
     /// A function and its arguments.
     Call(String, Vec<Expression>),
 }
@@ -47,6 +50,15 @@ pub(super) fn parse(text: &str) -> Option<Assignment> {
         tokens: tokens(text)?,
         at: 0,
     };
+    if parser
+        .tokens
+        .iter()
+        .filter(|token| **token == Token::Mark("|"))
+        .count()
+        > PIPES_MAX
+    {
+        return None;
+    }
     let mut variables = Vec::new();
     let mut is_new = false;
     let assigns = |token: &Token| matches!(token, Token::Mark(":=" | "="));
@@ -111,9 +123,12 @@ impl Parser {
         let mut first = self.operand(depth)?;
         let mut arguments = Vec::new();
         while self.skip_space()
-            && let Some(argument) = self.operand(depth)
+            && !matches!(
+                self.tokens.get(self.at),
+                None | Some(Token::Mark("|" | ")"))
+            )
         {
-            arguments.push(argument);
+            arguments.push(self.operand(depth)?);
         }
         if arguments.is_empty() {
             return Some(first);
@@ -161,10 +176,17 @@ impl Parser {
 }
 
 fn with_fields(value: Expression, fields: &str) -> Expression {
-    let fields = fields.split('.');
-    fields.fold(value, |value, field| {
-        Expression::Field(Box::new(value), String::from(field))
-    })
+    Expression::Fields(Box::new(value), String::from(fields))
+}
+
+/// Whether a number means the same in Go and in Jinja: `010` is octal in Go.
+fn is_decimal(word: &str) -> bool {
+    let (whole, fraction) = word.split_once('.').unwrap_or((word, "0"));
+    let is_whole = whole == "-0"
+        || whole
+            .parse::<i64>()
+            .is_ok_and(|number| number.to_string() == whole);
+    is_whole && fraction.parse::<u64>().is_ok()
 }
 
 /// The value of one word.
@@ -185,7 +207,7 @@ fn operand(word: &str) -> Option<Expression> {
     };
     let value = if let Some(name) = first.strip_prefix('$') {
         Expression::Variable(String::from(name))
-    } else if matches!(first, "true" | "false" | "nil") || first.parse::<f64>().is_ok() {
+    } else if matches!(first, "true" | "false" | "nil") || is_decimal(first) {
         Expression::Literal(String::from(first))
     } else if first.starts_with(|letter: char| letter.is_alphabetic() || letter == '_') {
         Expression::Call(String::from(first), Vec::new())
@@ -201,11 +223,12 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     while let Some(letter) = letters.next() {
         tokens.push(match letter {
             _ if letter.is_whitespace() => Token::Space,
-            '"' | '\'' => Token::Text(quoted(&mut letters, letter)?),
+            '"' => Token::Text(quoted(&mut letters, letter)?),
             '`' => {
                 let text: String = letters
                     .by_ref()
                     .take_while(|letter| *letter != '`')
+                    .filter(|letter| *letter != '\r')
                     .collect();
                 Token::Text(text)
             }

@@ -1,198 +1,111 @@
-//! The functions of Go templates and of confd, as expressions of our templates.
+//! Calls of a Go template as Jinja: most become methods of the object `confd`.
 
 use super::expression::Expression;
-use super::template::{Code, Kind, Translation, quote};
+use super::format::Format;
+use Kind::{Other, Pair, Pairs, SortedPairs, Text, Texts};
 
-/// Why a function of confd has no translation, by its name.
-const REFUSED: &[(&str, &str)] = &[
-    (
-        "datetime",
-        "the time would change the file, and run the command, at each rendering",
-    ),
-    (
-        "lookupIP",
-        "templates read keys only; store the addresses in a key",
-    ),
-    (
-        "lookupIPV4",
-        "templates read keys only; store the addresses in a key",
-    ),
-    (
-        "lookupIPV6",
-        "templates read keys only; store the addresses in a key",
-    ),
-    (
-        "lookupSRV",
-        "templates read keys only; store the addresses in a key",
-    ),
-    ("fileExists", "templates read keys only"),
-    ("cget", "encrypted values are not supported"),
-    ("cgets", "encrypted values are not supported"),
-    ("cgetv", "encrypted values are not supported"),
-    ("cgetvs", "encrypted values are not supported"),
-];
+/// The type of an expression, as far as it is known before rendering.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Pair,
+    Pairs,
+    /// The result of `sortKVByLength`, which has a type of its own in confd.
+    SortedPairs,
+    Text,
+    Texts,
+    Other,
+}
 
-impl Translation {
-    /// The code of a call.
-    pub(super) fn call(&mut self, name: &str, arguments: &[Expression]) -> Code {
-        if let Some(code) = self.read_keys(name, arguments) {
-            return code;
+impl Kind {
+    /// Returns the kind of the items of a list.
+    pub(super) fn item(self) -> Self {
+        match self {
+            Pairs | SortedPairs => Pair,
+            Texts => Text,
+            Pair | Text | Other => Other,
         }
-        let values: Vec<Code> = arguments
-            .iter()
-            .map(|argument| self.value(argument))
-            .collect();
-        if let Some(code) = compute(name, &values) {
-            return code;
-        }
-        if name == "printf"
-            && let Some((Expression::Text(format), values)) = arguments.first().zip(values.get(1..))
-        {
-            return print_format(format, values);
-        }
-        let reason = REFUSED.iter().find(|(refused, _)| *refused == name);
-        let reason = reason.map_or("no function of templates does the same", |(_, reason)| {
-            reason
-        });
-        self.refuse(name, reason)
-    }
-
-    /// The functions whose first argument is a key or a pattern of keys.
-    fn read_keys(&mut self, name: &str, arguments: &[Expression]) -> Option<Code> {
-        let functions = ["get", "getv", "gets", "getvs", "exists", "ls", "lsdir"];
-        if !functions.contains(&name) {
-            return None;
-        }
-        let key = self.key(arguments.first()?);
-        let default = arguments
-            .get(1)
-            .map(|default| format!(", {}", self.value(default).text));
-        let default = default.unwrap_or_default();
-        Some(match name {
-            "get" => Code::atom(format!("node({key})"), Kind::Node),
-            "getv" => Code::atom(format!("get({key}{default})"), Kind::Text),
-            "gets" => Code::atom(format!("glob({key})"), Kind::Nodes),
-            // confd sorts the values, and not the keys.
-            "getvs" => Code::new(
-                format!("glob({key}) | map(attribute='value') | sort(case_sensitive=true)"),
-                Kind::Texts,
-            ),
-            "exists" => Code::atom(format!("exists({key})"), Kind::Other),
-            "ls" => Code::new(format!("ls({key}) | map(attribute='name')"), Kind::Texts),
-            _ => Code::new(
-                format!("ls({key}) | selectattr('dir') | map(attribute='name')"),
-                Kind::Texts,
-            ),
-        })
     }
 }
 
-/// A function of values; none if it has no translation, or not with this number of arguments.
-fn compute(name: &str, values: &[Code]) -> Option<Code> {
-    let text = |text: String| Some(Code::new(text, Kind::Text));
-    let texts = |text: String| Some(Code::new(text, Kind::Texts));
-    let other = |text: String| Some(Code::new(text, Kind::Other));
-    let a: Vec<String> = values.iter().map(Code::as_operand).collect();
-    match (name, a.as_slice()) {
-        ("base", [x]) => text(format!("{x} | basename")),
-        ("dir", [x]) => text(format!("{x} | dirname")),
-        ("split", [x, by]) => texts(format!("{x} | split({by})")),
-        ("join", [x, by]) => text(format!("{x} | join({by})")),
-        ("toUpper", [x]) => text(format!("{x} | upper")),
-        ("toLower", [x]) => text(format!("{x} | lower")),
-        ("contains", [x, part]) => other(format!("{part} in {x}")),
-        ("replace", [x, from, to, count]) if count.starts_with('-') => {
-            text(format!("{x} | replace({from}, {to})"))
+/// An expression of Jinja that needs no parentheses.
+#[derive(Clone, Debug)]
+pub(super) struct Code {
+    pub(super) text: String,
+    pub(super) kind: Kind,
+}
+
+impl Code {
+    pub(super) fn new(text: impl Into<String>, kind: Kind) -> Self {
+        Self {
+            text: text.into(),
+            kind,
         }
-        ("replace", [x, from, to, count]) => text(format!("{x} | replace({from}, {to}, {count})")),
-        ("trimSuffix", [x, end]) => text(format!(
-            "{x}[:-({end} | length)] if {x} is endingwith({end}) else {x}"
-        )),
-        ("json" | "jsonArray", [x]) => Some(Code::atom(format!("json({x})"), Kind::Json)),
-        ("getenv", [x]) => Some(Code::atom(format!("env({x}, '')"), Kind::Text)),
-        ("getenv", [x, default]) => Some(Code::atom(format!("env({x}, {default})"), Kind::Text)),
-        ("base64Encode", [x]) => text(format!("{x} | b64encode")),
-        ("base64Decode", [x]) => text(format!("{x} | b64decode")),
-        ("parseBool", [x]) => other(format!("{x} in ['1', 't', 'T', 'true', 'TRUE', 'True']")),
-        ("atoi", [x]) => other(format!("{x} | int")),
-        ("seq", [first, last]) => Some(Code::atom(
-            format!("range({first}, {last} + 1)"),
-            Kind::Texts,
-        )),
-        ("reverse", [x]) => Some(Code::new(format!("{x} | reverse"), values.first()?.kind)),
-        ("map", pairs) if pairs.len().is_multiple_of(2) => {
-            let pairs: Vec<String> = pairs.chunks(2).map(|pair| pair.join(": ")).collect();
-            Some(Code::atom(format!("{{{}}}", pairs.join(", ")), Kind::Json))
-        }
-        ("add", [x, y]) => other(format!("{x} + {y}")),
-        ("sub", [x, y]) => other(format!("{x} - {y}")),
-        ("mul", [x, y]) => other(format!("{x} * {y}")),
-        ("div", [x, y]) => other(format!("{x} // {y}")),
-        ("mod", [x, y]) => other(format!("{x} % {y}")),
-        ("len", [x]) => other(format!("{x} | length")),
-        ("not", [x]) => other(format!("not {x}")),
-        ("and" | "or", [_, _, ..]) => other(a.join(&format!(" {name} "))),
-        ("eq", [x, y]) => other(format!("{x} == {y}")),
-        ("eq", [x, others @ ..]) if !others.is_empty() => {
-            other(format!("{x} in [{}]", others.join(", ")))
-        }
-        ("ne", [x, y]) => other(format!("{x} != {y}")),
-        ("lt", [x, y]) => other(format!("{x} < {y}")),
-        ("le", [x, y]) => other(format!("{x} <= {y}")),
-        ("gt", [x, y]) => other(format!("{x} > {y}")),
-        ("ge", [x, y]) => other(format!("{x} >= {y}")),
-        ("index", [x, path @ ..]) => {
-            let path: String = path.iter().map(|part| format!("[{part}]")).collect();
-            let kind = match values.first()?.kind {
-                Kind::Nodes => Kind::Node,
-                Kind::Texts => Kind::Text,
-                Kind::Json => Kind::Json,
-                Kind::Node | Kind::Key | Kind::Text | Kind::Other => Kind::Other,
-            };
-            Some(Code::atom(format!("{x}{path}"), kind))
-        }
-        ("print", [_, ..]) => text(a.join(" ~ ")),
-        _ => None,
     }
 }
 
-/// `printf` with a format that is known.
-fn print_format(format: &str, values: &[Code]) -> Code {
-    let mut parts = Vec::new();
-    let mut rest = format;
-    let mut values_left = values.iter();
-    while let Some(at) = rest.find('%') {
-        let (before, verb) = rest.split_at(at);
-        let end = verb
-            .char_indices()
-            .skip(1)
-            .find(|(_, letter)| letter.is_alphabetic() || *letter == '%');
-        let Some((end, letter)) = end else {
-            break;
-        };
-        if !before.is_empty() {
-            parts.push(quote(before));
+/// Translates a call, whose `arguments` have become `values`. The error is the reason for a refusal.
+pub(super) fn call(
+    name: &str,
+    arguments: &[Expression],
+    values: &[Code],
+) -> Result<Code, &'static str> {
+    let texts: Vec<&str> = values.iter().map(|value| value.text.as_str()).collect();
+    let first = values.first().map_or(Other, |value| value.kind);
+    if let ("printf", [Expression::Text(format), rest @ ..]) = (name, arguments) {
+        Format::parse(format, rest.len())?;
+    }
+    let kind = match (name, values.len()) {
+        ("not", 1) => return Ok(Code::new(format!("(not {})", texts[0]), Other)),
+        ("and" | "or", 1..) => {
+            return Ok(Code::new(
+                format!("({})", texts.join(&format!(" {name} "))),
+                Other,
+            ));
         }
-        let verb_text = &verb[..=end];
-        let value = if letter == '%' {
-            None
-        } else {
-            values_left.next().map(Code::as_operand)
-        };
-        parts.push(match (verb_text, value) {
-            ("%s" | "%v" | "%d", Some(value)) => value,
-            ("%q", Some(value)) => format!("({value} | tojson)"),
-            ("%%", _) => quote("%"),
-            (verb, Some(value)) => format!("({} | format({value}))", quote(verb)),
-            (verb, None) => quote(verb),
-        });
-        rest = &verb[end + letter.len_utf8()..];
-    }
-    if !rest.is_empty() || parts.is_empty() {
-        parts.push(quote(rest));
-    }
-    match parts.as_slice() {
-        [only] => Code::atom(only.clone(), Kind::Text),
-        _ => Code::new(parts.join(" ~ "), Kind::Text),
+        ("map", count) if count.is_multiple_of(2) => {
+            let pairs: Vec<String> = texts.chunks(2).map(|pair| pair.join(": ")).collect();
+            return Ok(Code::new(format!("{{{}}}", pairs.join(", ")), Other));
+        }
+        // confd does not reverse the result of `gets`.
+        ("reverse", 1) if first == Pairs => return Ok(values[0].clone()),
+        ("reverse", 1) if matches!(first, Texts | SortedPairs) => first,
+        ("reverse", _) => {
+            return Err(
+                "confd reverses only some types of lists; use `| reverse` if that is meant",
+            );
+        }
+        ("get", 1) => Pair,
+        ("gets", 1) => Pairs,
+        ("sortKVByLength", 1) => SortedPairs,
+        ("getvs" | "ls" | "lsdir" | "sortByLength", 1) | ("split", 2) => Texts,
+        ("base" | "dir" | "toUpper" | "toLower" | "base64Encode" | "base64Decode", 1)
+        | ("getv" | "getenv" | "printf", 1..)
+        | ("join" | "trimSuffix", 2)
+        | ("replace", 4)
+        | ("print" | "println" | "urlquery", _) => Text,
+        ("slice", 1..=3) => first,
+        ("index", 2) => first.item(),
+        ("exists" | "json" | "jsonArray" | "atoi" | "parseBool" | "len", 1)
+        | ("add" | "sub" | "mul" | "div" | "mod" | "seq" | "contains", 2)
+        | ("ne" | "lt" | "le" | "gt" | "ge", 2)
+        | ("eq" | "index", 2..) => Other,
+        _ => return Err(refusal(name)),
+    };
+    Ok(Code::new(
+        format!("confd.{name}({})", texts.join(", ")),
+        kind,
+    ))
+}
+
+fn refusal(name: &str) -> &'static str {
+    match name {
+        "datetime" => "the time would change the file, and run the command, at each rendering",
+        "lookupIP" | "lookupIPV4" | "lookupIPV6" | "lookupSRV" => {
+            "templates read keys only; store the addresses in a key"
+        }
+        "fileExists" => "templates read keys only",
+        "cget" | "cgets" | "cgetv" | "cgetvs" => "encrypted values are not supported",
+        "html" | "js" => "use `| e` or `| tojson`",
+        _ => "no function of templates does the same with these arguments",
     }
 }

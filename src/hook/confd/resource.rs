@@ -1,173 +1,234 @@
 //! A template resource of confd, and the hook's file that does the same.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
 
 use serde::Deserialize;
+use toml::{Table, Value};
 
-use super::Remark;
-use super::template::{Translated, translate};
+use super::scan::{Piece, scan};
+use super::template::translate;
+use super::writer::quote;
+use super::{REMARKS_MAX, Remark};
+use crate::hook::reconcile::quote::escape_for_yaml;
+use crate::hook::reconcile::render::check_syntax;
+use crate::hook::reconcile::tree::{Tree, clean, is_within};
+use crate::hook::schema::file::parse;
+use crate::user_file::{SIZE_MAX, excerpt};
+use crate::yaml::scalar::parse_integer;
 
-/// Characters that have a meaning for the shell.
-const SHELL: &[char] = &[
-    '|', '&', ';', '<', '>', '(', ')', '$', '`', '\\', '"', '\'', '*', '?', '[', '#', '~', '=',
-    '%', '{', '}', '\n',
-];
-
-/// The table `[template]` of a resource.
-#[derive(Clone, Debug, Deserialize)]
+/// The table `[template]` of a resource. An empty text, and a negative id, are not set.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct Resource {
     /// The path of the template, below the directory of templates.
     pub(crate) src: String,
     dest: String,
-    #[serde(default)]
     keys: Vec<String>,
-    #[serde(default)]
     prefix: String,
-    mode: Option<String>,
-    uid: Option<u32>,
-    gid: Option<u32>,
-    check_cmd: Option<String>,
-    reload_cmd: Option<String>,
+    mode: String,
+    uid: Option<i64>,
+    gid: Option<i64>,
+    check_cmd: String,
+    reload_cmd: String,
     #[serde(flatten)]
-    others: BTreeMap<String, toml::Value>,
+    others: BTreeMap<String, Value>,
 }
 
-#[derive(Deserialize)]
-struct ResourceFile {
-    template: Resource,
-}
-
-/// Why a file is not a template resource.
-#[derive(Debug)]
-pub(crate) struct ResourceError(toml::de::Error);
-
-impl fmt::Display for ResourceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "not a template resource of confd: {}",
-            self.0.to_string().trim_end()
-        )
-    }
-}
+/// The reason why a file is not a template resource.
+#[derive(Debug, thiserror::Error)]
+#[error("not a template resource of confd: {0}")]
+pub(crate) struct ResourceError(String);
 
 impl Resource {
-    /// Parse a resource. `prefix` is that of confd's own configuration, which takes precedence; empty for none.
-    ///
-    /// # Errors
-    ///
-    /// [`ResourceError`] if the text is not TOML, or has no table `[template]` with `src` and `dest`.
+    /// Parses a resource. `prefix` is that of confd's own configuration, which takes precedence; empty for none.
     pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
-        let mut resource = toml::from_str::<ResourceFile>(text)
-            .map_err(ResourceError)?
-            .template;
-        if !prefix.is_empty() {
-            resource.prefix = String::from(prefix);
-        }
-        let prefix = resource.prefix.trim_matches('/');
-        resource.prefix = if prefix.is_empty() {
-            String::new()
-        } else {
-            format!("/{prefix}")
+        let file = text.parse::<Table>().map_err(|error| {
+            let before = error
+                .span()
+                .and_then(|span| text.get(..span.start))
+                .unwrap_or_default();
+            ResourceError(format!(
+                "line {}: {}",
+                before.matches('\n').count() + 1,
+                excerpt(error.message())
+            ))
+        })?;
+        let Some(Value::Table(table)) = to_lowercase(file).remove("template") else {
+            return Err(ResourceError(String::from("it has no table [template]")));
         };
+        let resource = to_lowercase(table).try_into::<Self>();
+        let mut resource = resource.map_err(|error| {
+            ResourceError(excerpt(&error.to_string().trim().replace('\n', " ")))
+        })?;
+        if resource.src.is_empty() || resource.dest.is_empty() {
+            return Err(ResourceError(String::from("`src` and `dest` are required")));
+        }
+        resource.prefix = clean(if prefix.is_empty() {
+            &resource.prefix
+        } else {
+            prefix
+        });
         Ok(resource)
     }
 
-    /// The text of the hook's file, with the template `text` inside, and what there is to know about it.
+    /// Returns the hook file, with the template `text` inside, and the remarks about it.
     pub(crate) fn to_hook(&self, text: &str) -> (String, Vec<Remark>) {
-        let Translated {
-            text: template,
-            mut remarks,
-            keys,
-        } = translate(text, &self.prefix);
-        let mut remark = |text: String| {
-            remarks.push(Remark {
-                line: None,
-                text,
-                is_error: false,
-            });
-        };
-        for name in self.others.keys() {
-            remark(format!(
-                "`{name}` is not a key of confd's, which ignores it; left out"
-            ));
-        }
-        let key = self.key(&keys);
-        if key == "/" {
-            remark(String::from(
-                "the hook watches all keys, because the keys of the resource have no directory in common",
-            ));
-        }
-        let mut hook = format!(
-            "key: {}\ntemplates:\n  - dest: {}\n",
-            scalar(&key),
-            scalar(&self.dest)
-        );
-        // Writing to a string cannot fail.
-        if let Some(mode) = &self.mode {
-            let _ = writeln!(hook, "    mode: {}", json(mode));
-        }
-        if self.uid.is_some() || self.gid.is_some() {
-            let id = |id: Option<u32>| id.map_or_else(String::new, |id| id.to_string());
-            let _ = writeln!(
-                hook,
-                "    owner: {}",
-                json(&format!("{}:{}", id(self.uid), id(self.gid)))
+        let (mut template, mut remarks) = translate(text, &self.header());
+        let mut errors = Vec::new();
+        if remarks.is_empty() {
+            errors.extend(
+                check_syntax("the converted template", &template)
+                    .err()
+                    .map(|error| error.to_string()),
             );
         }
-        if let Some(check) = &self.check_cmd {
-            let check = check
-                .replace("{{ .src }}", "{{.src}}")
-                .replace("{{.src}}", "{{path}}");
-            if !check.contains("{{path}}") {
-                remark(String::from(
-                    "`check_cmd` does not name the new file, {{.src}}, so it checks the old one",
-                ));
-            }
-            let _ = writeln!(hook, "    check: {}", command(&check));
+        let key = self.common_key();
+        let tree = Tree::new(&key, 0, None);
+        errors.extend(
+            self.full_keys()
+                .find_map(|key| tree.watched(&key).err())
+                .map(|error| error.to_string()),
+        );
+        let head = format!(
+            "key: {}\ntemplates:\n  - dest: {}\n{}",
+            scalar(&key),
+            scalar(&self.dest),
+            self.options(&mut errors)
+        );
+        let problems = parse(&format!("{head}    inline: x"))
+            .err()
+            .unwrap_or_default();
+        errors.extend(problems.iter().map(ToString::to_string));
+        for error in &errors {
+            template.insert_str(0, &format!("{{{{ convert_by_hand({}) }}}}", quote(error)));
         }
-        let _ = writeln!(hook, "    inline: {}", block(&template));
-        if let Some(reload) = &self.reload_cmd {
-            let _ = writeln!(hook, "command: {}", command(reload));
+        let mut hook = format!("{head}    inline: {}\n", block(&template));
+        if !self.reload_cmd.trim().is_empty() {
+            hook.push_str(&format!("command: {}\n", json(&self.reload_cmd)));
+        }
+        if hook.len() as u64 > SIZE_MAX {
+            errors.push(String::from("the hook file is larger than 1 MiB"));
+        }
+        for (texts, is_error) in [(errors, true), (self.notes(&key), false)] {
+            remarks.extend(texts.into_iter().map(|text| Remark {
+                line: None,
+                text,
+                is_error,
+            }));
         }
         (hook, remarks)
     }
 
-    /// The longest key that all keys of the resource, and those that its template reads, are at or below.
-    fn key(&self, read: &[String]) -> String {
-        let components = |key: String| -> Vec<String> {
-            let parts = key.split('/').filter(|part| !part.is_empty());
-            parts.map(String::from).collect()
-        };
-        let own = self.keys.iter().map(|key| format!("{}/{key}", self.prefix));
-        let mut keys = own.chain(read.iter().cloned()).map(components);
-        let first = keys
-            .next()
-            .unwrap_or_else(|| components(self.prefix.clone()));
-        let common = keys.fold(first, |common, key| {
-            let pairs = common.into_iter().zip(key);
-            pairs
-                .take_while(|(one, other)| one == other)
-                .map(|(one, _)| one)
-                .collect()
+    fn header(&self) -> String {
+        let keys: Vec<String> = self.keys.iter().map(|key| quote(key)).collect();
+        format!(
+            "set confd = confd_resource(prefix={}, keys=[{}])",
+            quote(&self.prefix),
+            keys.join(", ")
+        )
+    }
+
+    /// Returns the lines for `mode`, `owner` and `check`.
+    fn options(&self, errors: &mut Vec<String>) -> String {
+        // confd reads a number as Go writes it, and applies its permission bits only.
+        let mode = parse_integer(&self.mode, true).filter(|mode| *mode >= 0);
+        let mode = mode.map_or_else(|| self.mode.clone(), |mode| format!("{:04o}", mode & 0o777));
+        if self.mode.starts_with('0')
+            && self.mode.contains(['8', '9'])
+            && !self.mode.contains(['x', 'X'])
+        {
+            errors.push(String::from("`mode` is not an octal number"));
+        }
+        let ids = [self.uid, self.gid].map(|id| {
+            id.filter(|id| *id >= 0)
+                .map(|id| id.to_string())
+                .unwrap_or_default()
         });
-        format!("/{}", common.join("/"))
+        let owner = if ids.concat().is_empty() {
+            String::new()
+        } else {
+            ids.join(":")
+        };
+        let check = self.check().unwrap_or_else(|| {
+            errors.push(String::from(
+                "`check_cmd` has an action other than {{.src}}",
+            ));
+            self.check_cmd.clone()
+        });
+        let options = [("mode", mode), ("owner", owner), ("check", check)];
+        let given = options.iter().filter(|(_, value)| !value.trim().is_empty());
+        given
+            .map(|(name, value)| format!("    {name}: {}\n", json(value)))
+            .collect()
+    }
+
+    fn check(&self) -> Option<String> {
+        let pieces = scan(&self.check_cmd).into_iter().map(|piece| match piece {
+            Piece::Text(text) => Some(text),
+            Piece::Trimmed(_) => Some(""),
+            Piece::Action(_, action) => (action == ".src").then_some("{{path}}"),
+        });
+        pieces.collect()
+    }
+
+    fn notes(&self, key: &str) -> Vec<String> {
+        let unknown = self.others.keys().take(REMARKS_MAX);
+        let unknown = unknown.map(|name| {
+            format!(
+                "`{}` is not a key of confd's, which ignores it; left out",
+                excerpt(name)
+            )
+        });
+        let others = [
+            (
+                key == "/",
+                "the hook watches all keys, because the keys of the resource have no directory in common",
+            ),
+            (
+                self.mode.starts_with(|first| matches!(first, '1'..='9')),
+                "`mode` has no leading zero, so confd reads it as a decimal number",
+            ),
+            (
+                !self.check_cmd.is_empty() && !self.check_cmd.contains(".src"),
+                "`check_cmd` does not name the new file, {{.src}}, so it checks the old one",
+            ),
+        ];
+        let others = others
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, note)| note.to_owned());
+        unknown.chain(others).collect()
+    }
+
+    fn full_keys(&self) -> impl Iterator<Item = String> {
+        self.keys
+            .iter()
+            .map(|key| clean(&format!("{}/{key}", self.prefix)))
+    }
+
+    /// Returns the longest key that all keys of the resource are at or below.
+    fn common_key(&self) -> String {
+        let common = self.full_keys().reduce(|mut common, key| {
+            while !is_within(&key, &common) {
+                common.truncate(common.rfind('/').unwrap_or(0));
+            }
+            common
+        });
+        clean(common.as_ref().unwrap_or(&self.prefix))
     }
 }
 
-/// A command as a list of words; as a line for the shell, if it needs one.
-fn command(line: &str) -> String {
-    if line.replace("{{path}}", "").contains(SHELL) {
-        return json(line);
-    }
-    let words: Vec<String> = line.split_whitespace().map(scalar_in_list).collect();
-    format!("[{}]", words.join(", "))
+/// Folds the names of a table, which confd matches in any case.
+fn to_lowercase(table: Table) -> Table {
+    table
+        .into_iter()
+        .map(|(name, value)| (name.to_lowercase(), value))
+        .collect()
 }
 
-/// JSON is YAML.
+/// Returns a quoted scalar.
 fn json(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    escape_for_yaml(&serde_json::Value::from(text).to_string())
 }
 
 fn scalar(text: &str) -> String {
@@ -179,39 +240,26 @@ fn scalar(text: &str) -> String {
     }
 }
 
-fn scalar_in_list(text: &str) -> String {
-    let is_word = text
-        .chars()
-        .all(|letter| letter.is_ascii_lowercase() || letter == '-');
-    let is_other = ["true", "false", "null", "yes", "no", "on", "off", "-"].contains(&text);
-    if is_word && !is_other && text.starts_with(|first: char| first != '-') {
-        String::from(text)
-    } else {
-        scalar(text)
-    }
-}
-
-/// A text of several lines, as a literal block below `    inline:`.
+/// Returns a template, which begins with a tag, as a literal block below `    inline:`.
 fn block(text: &str) -> String {
     // YAML takes some other characters for line breaks.
-    let is_break = |letter: char| matches!(letter, '\u{2028}' | '\u{2029}' | '\u{feff}');
+    let is_break = |letter: char| {
+        matches!(
+            letter,
+            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        )
+    };
     let is_literal =
         |letter: char| matches!(letter, '\n' | '\t') || !(letter.is_control() || is_break(letter));
-    if text.trim().is_empty() || !text.chars().all(is_literal) {
+    if !text.chars().all(is_literal) {
         return json(text);
     }
-    // Without an indicator the first line sets the indentation.
-    let indentation = if text.starts_with([' ', '\n', '\t']) {
-        "2"
-    } else {
-        ""
-    };
     let end = match (text.ends_with("\n\n"), text.ends_with('\n')) {
         (true, _) => "+",
         (false, true) => "",
         (false, false) => "-",
     };
-    let mut block = format!("|{indentation}{end}");
+    let mut block = format!("|{end}");
     for line in text.strip_suffix('\n').unwrap_or(text).split('\n') {
         block.push('\n');
         if !line.is_empty() {

@@ -1,72 +1,54 @@
 //! The texts and the actions of a Go template.
 
+/// White space, as trim markers remove it.
+const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
+
 /// A part of a template.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Piece {
-    Text(String),
-    Action(Action),
+pub(super) enum Piece<'t> {
+    Text(&'t str),
+    /// White space that a trim marker removes.
+    Trimmed(&'t str),
+    /// The line, and the text between `{{` and `}}` without trim markers and surrounding spaces.
+    Action(usize, &'t str),
 }
 
-/// What is between `{{` and `}}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Action {
-    /// Without trim markers and surrounding spaces.
-    pub(super) text: String,
-    /// The line it begins on, from 1.
-    pub(super) line: usize,
-    /// Whether white space before it is removed.
-    pub(super) trims_before: bool,
-    /// Whether white space after it is removed.
-    pub(super) trims_after: bool,
-}
-
-impl Action {
-    /// For an action that becomes two tags, one after the other: which white space each removes.
-    pub(super) fn split(&self) -> [Self; 2] {
-        let (mut first, mut second) = (self.clone(), self.clone());
-        (first.trims_after, second.trims_before) = (false, false);
-        [first, second]
-    }
-}
-
-/// The parts of a template. An action without an end is text.
-pub(super) fn scan(mut rest: &str) -> Vec<Piece> {
-    let mut pieces = Vec::new();
-    let mut line = 1;
+/// Splits a template. An action without an end keeps its `{{`, so that it cannot be parsed.
+pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
+    let (mut pieces, mut line) = (Vec::new(), 1);
     while let Some((text, after)) = rest.split_once("{{") {
+        let first_line = line + text.matches('\n').count();
         let Some(end) = find_end(after) else {
-            break;
+            pieces.extend([Piece::Text(text), Piece::Action(first_line, "{{")]);
+            return pieces;
         };
-        let (inside, next) = after.split_at(end);
-        line += text.matches('\n').count();
-        if !text.is_empty() {
-            pieces.push(Piece::Text(String::from(text)));
+        let (mut action, mut before, mut next) = (&after[..end], text, &after[end + 2..]);
+        if let Some(body) = action
+            .strip_prefix('-')
+            .filter(|body| body.starts_with(SPACE))
+        {
+            (action, before) = (body, text.trim_end_matches(SPACE));
         }
-        let is_space = |letter: char| letter.is_ascii_whitespace();
-        let (trims_before, body) = match inside.strip_prefix('-') {
-            Some(body) if body.starts_with(is_space) => (true, body),
-            _ => (false, inside),
-        };
-        let (trims_after, body) = match body.strip_suffix('-') {
-            Some(body) if body.ends_with(is_space) => (true, body),
-            _ => (false, body),
-        };
-        pieces.push(Piece::Action(Action {
-            text: String::from(body.trim()),
-            line,
-            trims_before,
-            trims_after,
-        }));
-        line += inside.matches('\n').count();
-        rest = next.strip_prefix("}}").unwrap_or_default();
+        if let Some(body) = action
+            .strip_suffix('-')
+            .filter(|body| body.ends_with(SPACE))
+        {
+            (action, next) = (body, next.trim_start_matches(SPACE));
+        }
+        let taken = &after[..after.len() - next.len()];
+        pieces.extend([
+            Piece::Text(before),
+            Piece::Trimmed(&text[before.len()..]),
+            Piece::Action(first_line, action.trim()),
+            Piece::Trimmed(&taken[end + 2..]),
+        ]);
+        (line, rest) = (first_line + taken.matches('\n').count(), next);
     }
-    if !rest.is_empty() {
-        pieces.push(Piece::Text(String::from(rest)));
-    }
+    pieces.push(Piece::Text(rest));
+    pieces.retain(|piece| !matches!(piece, Piece::Text("")));
     pieces
 }
 
-/// Where an action ends: at `}}` outside of quotes and of a comment.
+/// Returns the end of an action: `}}` outside of quotes and of a comment.
 fn find_end(text: &str) -> Option<usize> {
     let comment = text.trim_start_matches(['-', ' ', '\t', '\n']);
     if comment.starts_with("/*") {

@@ -1,532 +1,427 @@
-//! From a Go template to one of ours: actions become tags, and each value is translated with what it is, since a field
-//! such as `.Value` is one thing of a key and another of JSON.
+//! From a Go template to Jinja: actions become tags, and each variable gets a name of its own.
 
-use super::Remark;
+use std::collections::{HashMap, HashSet};
+
 use super::expression::{Assignment, Expression, parse};
-use super::scan::{Action, Piece, scan};
+use super::function::{self, Code, Kind};
+use super::scan::{Piece, scan};
+use super::writer::{Writer, quote};
+use super::{REMARKS_MAX, Remark};
+use crate::user_file::excerpt;
 
 /// Names that mean something in a template.
+#[rustfmt::skip]
 const RESERVED: &[&str] = &[
-    "and",
-    "break",
-    "caller",
-    "continue",
-    "debug",
-    "dict",
-    "else",
-    "env",
-    "exists",
-    "false",
-    "for",
-    "get",
-    "glob",
-    "if",
-    "in",
-    "is",
-    "json",
-    "loop",
-    "ls",
-    "namespace",
-    "node",
-    "none",
-    "not",
-    "or",
-    "range",
-    "self",
-    "set",
-    "tree",
-    "true",
+    "False", "None", "True", "and", "break", "caller", "confd", "continue", "debug", "dict", "elif", "else", "env",
+    "exists", "false", "for", "get", "glob", "if", "in", "is", "json", "kwargs", "loop", "ls", "namespace", "node",
+    "none", "not", "or", "range", "recursive", "self", "set", "tree", "true", "varargs",
 ];
 
-/// What the value of an expression is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// A key with its value.
-    Node,
-    Nodes,
-    /// The key of a node, with the prefix of the resource.
-    Key,
-    Text,
-    Texts,
-    /// Any value from JSON.
-    Json,
-    Other,
-}
+/// Maximum depth of blocks.
+const BLOCKS_MAX: usize = 50;
 
-/// An expression of a template.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Code {
-    pub(super) text: String,
-    pub(super) kind: Kind,
-    is_atom: bool,
-}
+const UNKNOWN_FORM: &str = "this form is not known, or is nested too deeply";
 
-impl Code {
-    /// An expression that needs no parentheses.
-    pub(super) fn atom(text: impl Into<String>, kind: Kind) -> Self {
-        let text = text.into();
-        Self {
-            text,
-            kind,
-            is_atom: true,
-        }
-    }
-
-    /// Any other expression.
-    pub(super) fn new(text: String, kind: Kind) -> Self {
-        Self {
-            text,
-            kind,
-            is_atom: false,
-        }
-    }
-
-    /// The expression as a part of another one.
-    pub(super) fn as_operand(&self) -> String {
-        if self.is_atom {
-            self.text.clone()
-        } else {
-            format!("({})", self.text)
-        }
-    }
-}
-
-/// A string of a template.
-pub(super) fn quote(text: &str) -> String {
-    let text = text.replace('\\', r"\\").replace('\'', r"\'");
-    format!(
-        "'{}'",
-        text.replace('\n', r"\n")
-            .replace('\t', r"\t")
-            .replace('\r', r"\r")
-    )
-}
-
-/// What a block is closed with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Block {
+    /// The whole template, which no action closes.
+    #[default]
+    Whole,
     If,
+    /// An `else if` that declares a variable: a block inside `else`, closed together with it.
+    ElseIf,
     For,
     Macro,
-    /// The whole template, which no action closes.
-    Whole,
 }
 
-/// What names mean inside a block.
-#[derive(Clone, Debug)]
+/// The meaning of names inside a block.
+#[derive(Default)]
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The variables of the Go template, with their names here.
-    variables: Vec<(String, Code)>,
+    /// The variables by their names in Go; `None` for one that confd has reordered in place.
+    variables: HashMap<String, Option<Code>>,
+    /// Those that the condition declares, which `else` sees too.
+    of_condition: HashMap<String, Option<Code>>,
 }
 
 /// A translation in progress.
-pub(super) struct Translation {
-    /// The keys of the template are below this one; empty for none.
-    prefix: String,
-    out: String,
-    /// Templates that others use; they come first.
-    macros: String,
-    /// The text before the macro in progress.
-    before_macro: String,
-    scopes: Vec<Scope>,
+#[derive(Default)]
+struct Translation {
+    writer: Writer,
+    /// The macros, which come first; while one is written, the body.
+    parked: Writer,
+    scope: Scope,
+    outer: Vec<Scope>,
+    /// The names that are taken, each with the last number appended to it.
+    names: HashMap<String, usize>,
+    /// The macros by the names of their templates.
+    macros: HashMap<String, String>,
+    /// The variables that are assigned with `=`. They are namespaces, which a loop can change.
+    mutable: HashSet<String>,
     line: usize,
     remarks: Vec<Remark>,
-    keys: Vec<String>,
 }
 
-/// A translated template.
-pub(super) struct Translated {
-    pub(super) text: String,
-    pub(super) remarks: Vec<Remark>,
-    /// The keys that it names, up to the first one of a pattern.
-    pub(super) keys: Vec<String>,
-}
-
-/// Translate a Go template whose keys are below `prefix`.
-pub(super) fn translate(text: &str, prefix: &str) -> Translated {
-    let mut translation = Translation {
-        prefix: String::from(prefix.trim_end_matches('/')),
-        out: String::new(),
-        macros: String::new(),
-        before_macro: String::new(),
-        scopes: vec![Scope {
-            block: Block::Whole,
-            dot: None,
-            variables: Vec::new(),
-        }],
-        line: 1,
-        remarks: Vec::new(),
-        keys: Vec::new(),
+/// Translates a Go template; the result begins with the statement `header`.
+pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
+    let pieces = scan(text);
+    let mut this = Translation::default();
+    this.names
+        .extend(RESERVED.iter().map(|name| (String::from(*name), 1)));
+    pieces.iter().for_each(|piece| this.survey(piece));
+    let first = if this.macros.is_empty() {
+        &mut this.writer
+    } else {
+        &mut this.parked
     };
-    for piece in scan(text) {
+    first.statement(header);
+    first.gap.push('\n');
+    for piece in pieces {
         match piece {
-            Piece::Text(text) => {
-                let text = text.replace("{%", "{{ '{%' }}").replace("{#", "{{ '{#' }}");
-                translation.out.push_str(&text);
-            }
-            Piece::Action(action) => {
-                translation.line = action.line;
-                translation.action(&action);
+            Piece::Text(text) => this.writer.text(text),
+            Piece::Trimmed(gap) => this.writer.gap.push_str(gap),
+            Piece::Action(line, action) => {
+                this.line = line;
+                this.action(action);
             }
         }
+        if this.outer.len() > BLOCKS_MAX {
+            this.fail(
+                "the rest",
+                &format!("blocks are nested deeper than {BLOCKS_MAX} levels"),
+            );
+            break;
+        }
     }
-    if translation.scopes.len() > 1 {
-        translation.refuse("end", "a block has no end");
+    if (1..=BLOCKS_MAX).contains(&this.outer.len()) {
+        this.fail("end", "a block has no end");
     }
-    Translated {
-        text: translation.macros + &translation.out,
-        remarks: translation.remarks,
-        keys: translation.keys,
-    }
+    (this.parked.out + &this.writer.out, this.remarks)
+}
+
+/// Splits an action after its first word.
+fn split_keyword(action: &str) -> (&str, &str) {
+    let end = action.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let (word, rest) = action.split_at(end.unwrap_or(action.len()));
+    (word, rest.trim())
+}
+
+/// Splits a text after the quoted name of a template.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let (name, rest) = text.strip_prefix(['"', '`'])?.split_once(['"', '`'])?;
+    Some((name, rest.trim()))
 }
 
 impl Translation {
-    fn action(&mut self, action: &Action) {
-        let (word, rest) = action
-            .text
-            .split_once(char::is_whitespace)
-            .unwrap_or((&action.text, ""));
-        let rest = rest.trim();
-        match word {
-            _ if word.starts_with("/*") => {
-                let comment = action.text.trim_start_matches("/*").trim_end_matches("*/");
-                self.write("{#", comment.trim(), "#}", action);
-            }
-            "if" => {
-                let condition = self.pipeline(rest).1;
-                self.open(Block::If, self.dot());
-                self.tag(&format!("if {}", condition.text), action);
-            }
-            "else" => self.otherwise(rest, action),
-            "end" => self.close(action),
-            "with" => self.with(rest, action),
-            "range" => self.range(rest, action),
-            "break" | "continue" => self.tag(word, action),
-            "define" => {
-                let name = to_name(rest);
-                self.before_macro = std::mem::take(&mut self.out);
-                self.open(Block::Macro, Some(Code::atom("item", Kind::Other)));
-                self.tag(&format!("macro {name}(item)"), action);
-            }
-            "template" => {
-                let (name, value) = rest
-                    .split_once(char::is_whitespace)
-                    .unwrap_or((rest, "none"));
-                let value = if value == "none" {
-                    String::from(value)
-                } else {
-                    self.pipeline(value).1.text
-                };
-                self.write("{{", &format!("{}({value})", to_name(name)), "}}", action);
-            }
-            _ => {
-                let (assignment, value) = self.pipeline(&action.text);
-                match assignment {
-                    Some((name, is_new)) => self.assign(&name, is_new, value, action),
-                    None => self.write("{{", &value.text, "}}", action),
-                }
-            }
-        }
-    }
-
-    /// Parse and translate a pipeline. Returns the variable that it sets, whether it is new, and the value.
-    fn pipeline(&mut self, text: &str) -> (Option<(String, bool)>, Code) {
-        match parse(text) {
-            Some(Assignment {
-                variables,
-                is_new,
-                value,
-            }) if variables.len() < 2 => {
-                let value = self.value(&value);
-                (
-                    variables.into_iter().next().map(|name| (name, is_new)),
-                    value,
-                )
-            }
-            _ => (None, self.refuse(text, "this form is not known")),
-        }
-    }
-
-    fn assign(&mut self, name: &str, is_new: bool, value: Code, action: &Action) {
-        if is_new {
-            let code = self.declare(name, value.kind);
-            self.tag(&format!("set {code} = {}", value.text), action);
-            return;
-        }
-        let depth = self
-            .scopes
-            .iter()
-            .rposition(|scope| scope.variables.iter().any(|(known, _)| known == name));
-        let is_inside = |depth: usize| {
-            self.scopes
-                .iter()
-                .skip(depth + 1)
-                .all(|scope| scope.block != Block::For)
-        };
-        let Some(code) = self.variable(name).filter(|_| depth.is_some_and(is_inside)) else {
-            let refused = self.refuse(
-                &action.text,
-                "a loop cannot change a variable from outside of it",
-            );
-            self.write("{{", &refused.text, "}}", action);
+    /// Notes the templates and the mutable variables, which may be used before their actions.
+    fn survey(&mut self, piece: &Piece<'_>) {
+        let Piece::Action(_, action) = piece else {
             return;
         };
-        self.tag(&format!("set {} = {}", code.text, value.text), action);
-    }
-
-    fn otherwise(&mut self, rest: &str, action: &Action) {
-        let outer = self
-            .scopes
-            .iter()
-            .rev()
-            .nth(1)
-            .and_then(|scope| scope.dot.clone());
-        if let Some(scope) = self.scopes.last_mut() {
-            scope.dot = outer;
-        }
-        match rest.strip_prefix("if ") {
-            Some(condition) => {
-                let condition = self.pipeline(condition).1;
-                self.tag(&format!("elif {}", condition.text), action);
-            }
-            None if rest.is_empty() => self.tag("else", action),
-            None => {
-                let refused = self.refuse(&action.text, "write it as a block inside of else");
-                self.tag(&format!("elif {}", refused.text), action);
-            }
-        }
-    }
-
-    fn close(&mut self, action: &Action) {
-        let is_inside = self.scopes.len() > 1;
-        let ended = self.scopes.pop_if(|_| is_inside);
-        match ended.map(|scope| scope.block) {
-            Some(Block::If) => self.tag("endif", action),
-            Some(Block::For) => self.tag("endfor", action),
-            Some(Block::Macro) => {
-                self.tag("endmacro", action);
-                self.macros.push_str(&self.out);
-                self.out = std::mem::take(&mut self.before_macro);
-            }
-            Some(Block::Whole) | None => {
-                self.refuse("end", "there is no block to end");
-            }
-        }
-    }
-
-    fn with(&mut self, rest: &str, action: &Action) {
-        let (variable, value) = self.pipeline(rest);
-        self.open(Block::If, None);
-        let name = self.declare(
-            variable.as_ref().map_or("item", |(name, _)| name),
-            value.kind,
-        );
-        self.set_dot(Code::atom(name.as_str(), value.kind));
-        let [first, second] = action.split();
-        self.tag(&format!("set {name} = {}", value.text), &first);
-        self.tag(&format!("if {name}"), &second);
-    }
-
-    fn range(&mut self, rest: &str, action: &Action) {
-        let Some(Assignment {
-            variables, value, ..
-        }) = parse(rest)
-        else {
-            let refused = self.refuse(rest, "this form is not known");
-            self.open(Block::For, None);
-            return self.tag(&format!("for item in {}", refused.text), action);
-        };
-        let list = self.value(&value);
-        let kind = match list.kind {
-            Kind::Nodes => Kind::Node,
-            Kind::Texts => Kind::Text,
-            Kind::Json => Kind::Json,
-            Kind::Node | Kind::Key | Kind::Text | Kind::Other => Kind::Other,
-        };
-        self.open(Block::For, None);
-        let is_json = kind == Kind::Json;
-        let (counter, name) = match variables.as_slice() {
-            [] => (None, self.declare("item", kind)),
-            [name] => (None, self.declare(name, kind)),
-            [counter, name, ..] => (
-                Some(self.declare(counter, Kind::Other)),
-                self.declare(name, kind),
-            ),
-        };
-        self.set_dot(Code::atom(name.as_str(), kind));
-        let operand = list.as_operand();
-        match counter {
-            // Go ranges over the keys and values of a mapping.
-            Some(counter) if is_json => self.tag(
-                &format!("for {counter}, {name} in {operand} | items"),
-                action,
-            ),
-            Some(counter) => {
-                let [first, second] = action.split();
-                self.tag(&format!("for {name} in {}", list.text), &first);
-                self.tag(&format!("set {counter} = loop.index0"), &second);
-            }
-            None if is_json => self.tag(&format!("for {name} in {operand} | values"), action),
-            None => self.tag(&format!("for {name} in {}", list.text), action),
-        }
-    }
-
-    /// The code of a value.
-    pub(super) fn value(&mut self, expression: &Expression) -> Code {
-        let code = self.raw(expression);
-        if code.kind != Kind::Key || self.prefix.is_empty() {
-            return code;
-        }
-        // Templates of confd see keys without the prefix.
-        let text = format!("{} | replace({}, '', 1)", code.text, quote(&self.prefix));
-        Code::new(text, Kind::Text)
-    }
-
-    /// The code of a key that is read: with the prefix.
-    pub(super) fn key(&mut self, expression: &Expression) -> String {
-        let full = |text: &str| format!("{}/{}", self.prefix, text.trim_start_matches('/'));
-        if let Expression::Text(text) = expression {
-            let key = full(text);
-            self.keys.push(fixed_part(&key));
-            return quote(&key);
-        }
-        if let Expression::Call(name, arguments) = expression
-            && name == "printf"
+        let (word, rest) = split_keyword(action);
+        if let ("define", Some((name, _))) = (word, split_name(rest)) {
+            let own = self.new_name(&format!("template_{name}"));
+            self.macros.insert(name.to_owned(), own);
+        } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            let mut arguments = arguments.clone();
-            if let Some(Expression::Text(format)) = arguments.first_mut() {
-                *format = full(format);
-                self.keys.push(fixed_part(format));
-            }
-            return self.raw(&Expression::Call(name.clone(), arguments)).text;
+            // That of `:=` ends with the colon, and is the name of no variable.
+            self.mutable.insert(name.trim().to_owned());
         }
-        let code = self.raw(expression);
-        if code.kind == Kind::Key || self.prefix.is_empty() {
-            return code.text;
-        }
-        let prefix = quote(&format!("{}/", self.prefix));
-        format!("{prefix} ~ {}", code.as_operand())
     }
 
-    fn raw(&mut self, expression: &Expression) -> Code {
-        match expression {
-            Expression::Text(text) => Code::atom(quote(text), Kind::Text),
-            Expression::Literal(text) => {
-                Code::atom(if text == "nil" { "none" } else { text }, Kind::Other)
+    fn action(&mut self, action: &str) {
+        if let Some(comment) = action
+            .strip_prefix("/*")
+            .and_then(|rest| rest.strip_suffix("*/"))
+        {
+            return self.writer.comment(comment.trim());
+        }
+        match split_keyword(action) {
+            (word @ ("if" | "with"), rest) => self.condition(Block::If, rest, word == "with"),
+            ("else", rest) if !self.outer.is_empty() => self.otherwise(rest),
+            ("end", "") => self.close(),
+            ("range", rest) => self.range(rest),
+            (word @ ("break" | "continue"), "") => self.writer.statement(word),
+            ("define", rest) if self.outer.is_empty() => self.define(rest),
+            ("define" | "block", _) => {
+                let refused = self.refuse(action, "use `define` at the top level, and `template`");
+                self.open(Block::If);
+                self.writer.statement(&format!("if {}", refused.text));
             }
-            Expression::Dot => match self.dot() {
-                Some(code) => code,
-                None => self.refuse(".", "there is no value outside of range and with"),
+            ("template", rest) => self.include(rest),
+            _ => match self.pipeline(action) {
+                (_, true) => {}
+                (
+                    Code {
+                        text,
+                        kind: Kind::Text,
+                    },
+                    _,
+                ) => self.writer.print(&text),
+                (Code { text, .. }, _) => self.writer.print(&format!("confd.print({text})")),
             },
-            Expression::Variable(name) => match self.variable(name) {
-                Some(code) => code,
-                None => self.refuse(&format!("${name}"), "the variable is not set here"),
-            },
-            Expression::Field(value, name) => self.field(value, name),
-            Expression::Call(name, arguments) => self.call(name, arguments),
         }
     }
 
-    fn field(&mut self, value: &Expression, name: &str) -> Code {
-        let code = self.raw(value);
-        let of = code.as_operand();
-        match (code.kind, name) {
-            (Kind::Node | Kind::Other, "Key") => Code::atom(format!("{of}.key"), Kind::Key),
-            (Kind::Node | Kind::Other, "Value") => Code::atom(format!("{of}.value"), Kind::Text),
-            (Kind::Json | Kind::Other, _) => Code::atom(format!("{of}.{name}"), Kind::Json),
-            (Kind::Node | Kind::Nodes | Kind::Key | Kind::Text | Kind::Texts, _) => {
-                self.refuse(&format!(".{name}"), "the value has no such field")
-            }
-        }
-    }
-
-    /// Note something that is not translated. The returned code makes the hook fail.
-    pub(super) fn refuse(&mut self, what: &str, reason: &str) -> Code {
-        self.remarks.push(Remark {
-            line: Some(self.line),
-            text: format!("`{what}` is not converted: {reason}"),
-            is_error: true,
-        });
-        Code::atom(format!("convert_by_hand({})", quote(what)), Kind::Other)
-    }
-
-    fn open(&mut self, block: Block, dot: Option<Code>) {
-        let variables = Vec::new();
-        self.scopes.push(Scope {
-            block,
-            dot,
+    /// Translates a pipeline, and writes its assignment. Returns its value, and whether it has an assignment.
+    fn pipeline(&mut self, text: &str) -> (Code, bool) {
+        let Some(Assignment {
             variables,
-        });
-    }
-
-    fn dot(&self) -> Option<Code> {
-        self.scopes.last().and_then(|scope| scope.dot.clone())
-    }
-
-    fn set_dot(&mut self, dot: Code) {
-        if let Some(scope) = self.scopes.last_mut() {
-            scope.dot = Some(dot);
+            is_new,
+            value,
+        }) = parse(text).filter(|parsed| parsed.variables.len() < 2)
+        else {
+            return (self.refuse(text, UNKNOWN_FORM), false);
+        };
+        let value = self.value(&value);
+        let Some(name) = variables.first() else {
+            return (value, false);
+        };
+        if is_new {
+            let own = self.new_name(name);
+            self.writer
+                .statement(&format!("set {own} = {}", value.text));
+            return (self.bind(name, own, value.kind), true);
         }
+        match self.variable(name).filter(|_| self.mutable.contains(name)) {
+            Some(variable) => {
+                self.writer
+                    .statement(&format!("set {} = {}", variable.text, value.text));
+                (variable, true)
+            }
+            None => (self.refuse(text, "the variable cannot be set here"), false),
+        }
+    }
+
+    fn condition(&mut self, block: Block, pipeline: &str, sets_dot: bool) {
+        self.open(block);
+        let (mut value, _) = self.pipeline(pipeline);
+        if sets_dot {
+            let own = self.new_name("item");
+            self.writer
+                .statement(&format!("set {own} = {}", value.text));
+            value.text = own;
+            self.scope.dot = Some(value.clone());
+        }
+        self.scope.of_condition = self.scope.variables.clone();
+        self.writer.statement(&format!("if {}", value.text));
+    }
+
+    fn otherwise(&mut self, rest: &str) {
+        self.scope.dot = self.outer.last().and_then(|scope| scope.dot.clone());
+        self.scope.variables = self.scope.of_condition.clone();
+        let condition = match split_keyword(rest) {
+            ("", "") => return self.writer.statement("else"),
+            ("if", rest) if parse(rest).is_some_and(|parsed| !parsed.variables.is_empty()) => {
+                self.writer.statement("else");
+                return self.condition(Block::ElseIf, rest, false);
+            }
+            ("if", rest) => self.pipeline(rest).0,
+            _ => self.refuse(rest, "write it as a block inside of else"),
+        };
+        self.writer.statement(&format!("elif {}", condition.text));
+    }
+
+    fn range(&mut self, rest: &str) {
+        let parsed = parse(rest).filter(|parsed| {
+            parsed.variables.is_empty() || parsed.is_new && parsed.variables.len() <= 2
+        });
+        let (variables, list) = match parsed {
+            Some(parsed) => (parsed.variables, self.value(&parsed.value)),
+            None => (Vec::new(), self.refuse(rest, UNKNOWN_FORM)),
+        };
+        self.open(Block::For);
+        let (kind, list) = (list.kind.item(), list.text);
+        let item = self.new_name(variables.last().map_or("item", String::as_str));
+        if let [name, _] = variables.as_slice() {
+            let key = self.new_name(name);
+            self.writer
+                .statement(&format!("for {key}, {item} in confd.items({list})"));
+            self.bind(name, key, Kind::Other);
+        } else if kind == Kind::Other {
+            self.writer
+                .statement(&format!("for {item} in confd.values({list})"));
+        } else {
+            self.writer.statement(&format!("for {item} in {list}"));
+        }
+        self.scope.dot = Some(Code::new(&item, kind));
+        if let Some(name) = variables.last() {
+            self.bind(name, item, kind);
+        }
+    }
+
+    fn define(&mut self, rest: &str) {
+        std::mem::swap(&mut self.writer, &mut self.parked);
+        self.open(Block::Macro);
+        let own = split_name(rest).and_then(|(name, _)| self.macros.get(name).cloned());
+        let own = own.unwrap_or_else(|| self.refuse(rest, UNKNOWN_FORM).text);
+        let item = self.new_name("item");
+        self.writer.statement(&format!("macro {own}({item})"));
+        self.scope.dot = Some(self.bind("", item, Kind::Other));
+    }
+
+    fn include(&mut self, rest: &str) {
+        let found = split_name(rest)
+            .and_then(|(name, value)| Some((self.macros.get(name)?.clone(), value)));
+        let Some((own, value)) = found else {
+            return self.fail(rest, "the template is not defined in this file");
+        };
+        // confd passes no value to the whole template.
+        let is_nothing = value.is_empty()
+            || value == "." && self.scope.dot.is_none()
+            || value == "$" && self.variable("").is_none();
+        let value = if is_nothing {
+            String::from("none")
+        } else {
+            self.pipeline(value).0.text
+        };
+        self.writer.print(&format!("{own}({value})"));
+    }
+
+    fn open(&mut self, block: Block) {
+        let inner = Scope {
+            block,
+            dot: self.scope.dot.clone(),
+            ..Scope::default()
+        };
+        self.outer.push(std::mem::replace(&mut self.scope, inner));
+    }
+
+    fn close(&mut self) {
+        let block = self.scope.block;
+        if let Some(outer) = self.outer.pop() {
+            self.scope = outer;
+        }
+        match block {
+            Block::Whole => self.fail("end", "there is no block to end"),
+            Block::If => self.writer.statement("endif"),
+            Block::ElseIf => {
+                self.writer.statement("endif");
+                self.close();
+            }
+            Block::For => self.writer.statement("endfor"),
+            Block::Macro => {
+                self.writer.statement("endmacro");
+                std::mem::swap(&mut self.writer, &mut self.parked);
+            }
+        }
+    }
+
+    fn value(&mut self, expression: &Expression) -> Code {
+        match expression {
+            Expression::Text(text) => Code::new(quote(text), Kind::Text),
+            Expression::Literal(text) => {
+                Code::new(if text == "nil" { "none" } else { text }, Kind::Other)
+            }
+            Expression::Dot => {
+                self.scope.dot.clone().unwrap_or_else(|| {
+                    self.refuse(".", "there is no value outside of range and with")
+                })
+            }
+            Expression::Variable(name) => self.variable(name).unwrap_or_else(|| {
+                self.refuse(
+                    &format!("${name}"),
+                    "the variable is not set here, or confd has sorted or reversed it in place",
+                )
+            }),
+            Expression::Fields(value, names) => self.fields(value, names),
+            Expression::Call(name, arguments) => {
+                let values: Vec<Code> = arguments.iter().map(|value| self.value(value)).collect();
+                let reorders =
+                    matches!(name.as_str(), "reverse" | "sortByLength" | "sortKVByLength");
+                if reorders && !arguments.iter().all(|list| self.give_up(list)) {
+                    return self.refuse(name, "confd would change this list in place");
+                }
+                function::call(name, arguments, &values)
+                    .unwrap_or_else(|reason| self.refuse(name, reason))
+            }
+        }
+    }
+
+    fn fields(&mut self, value: &Expression, names: &str) -> Code {
+        let Code { text, kind } = self.value(value);
+        if kind == Kind::Other {
+            let names: Vec<String> = names.split('.').map(quote).collect();
+            Code::new(format!("confd.field({text}, {})", names.join(", ")), kind)
+        } else if kind == Kind::Pair && matches!(names, "Key" | "Value") {
+            Code::new(format!("{text}.{names}"), Kind::Text)
+        } else {
+            self.refuse(&format!(".{names}"), "the value has no such field")
+        }
+    }
+
+    /// Bars the further use of a list that confd reorders in place. Returns false if that is not possible.
+    fn give_up(&mut self, list: &Expression) -> bool {
+        let Expression::Variable(name) = list else {
+            return matches!(list, Expression::Call(..));
+        };
+        for scope in std::iter::once(&mut self.scope).chain(self.outer.iter_mut().rev()) {
+            if let Some(variable) = scope.variables.get_mut(name) {
+                *variable = None;
+                return true;
+            }
+            if scope.block == Block::For {
+                break;
+            }
+        }
+        false
     }
 
     fn variable(&self, name: &str) -> Option<Code> {
-        let all = self
-            .scopes
-            .iter()
-            .rev()
-            .flat_map(|scope| scope.variables.iter().rev());
-        all.into_iter()
-            .find(|(known, _)| known == name)
-            .map(|(_, code)| code.clone())
+        let mut scopes = std::iter::once(&self.scope).chain(self.outer.iter().rev());
+        let scope = scopes
+            .find(|scope| scope.variables.contains_key(name) || scope.block == Block::Macro)?;
+        scope.variables.get(name)?.clone()
     }
 
-    /// A name for a new variable, which no other one in sight has.
-    fn declare(&mut self, name: &str, kind: Kind) -> String {
-        let is_taken = |name: &str| {
-            let mut all = self.scopes.iter().flat_map(|scope| &scope.variables);
-            RESERVED.contains(&name) || all.any(|(_, code)| code.text == name)
-        };
-        let numbered = (2..).map(|number| format!("{name}{number}"));
-        let mut names = std::iter::once(String::from(name)).chain(numbered);
-        let new = names.find(|name| !is_taken(name)).unwrap_or_default();
-        if let Some(scope) = self.scopes.last_mut() {
-            scope
-                .variables
-                .push((String::from(name), Code::atom(new.as_str(), kind)));
+    /// Declares the variable `name` of Go, whose value is in the variable `own`.
+    fn bind(&mut self, name: &str, own: String, kind: Kind) -> Code {
+        let mut code = Code::new(own, kind);
+        if self.mutable.contains(name) {
+            let cell = self.new_name(name);
+            self.writer
+                .statement(&format!("set {cell} = namespace(value={})", code.text));
+            code = Code::new(format!("{cell}.value"), Kind::Other);
         }
-        new
+        self.scope
+            .variables
+            .insert(name.to_owned(), Some(code.clone()));
+        code
     }
 
-    fn tag(&mut self, text: &str, action: &Action) {
-        self.write("{%", text, "%}", action);
-    }
-
-    fn write(&mut self, open: &str, text: &str, close: &str, action: &Action) {
-        let before = if action.trims_before { "-" } else { "" };
-        let after = if action.trims_after { "-" } else { "" };
-        self.out
-            .push_str(&format!("{open}{before} {text} {after}{close}"));
-    }
-}
-
-/// The components of a pattern or a format before the first that is not fixed.
-fn fixed_part(key: &str) -> String {
-    let is_fixed = |part: &&str| !part.contains(['*', '?', '%']);
-    let parts: Vec<&str> = key.split('/').take_while(is_fixed).collect();
-    parts.join("/")
-}
-
-/// The name of a template in quotes, as the name of a macro.
-fn to_name(quoted: &str) -> String {
-    let name = quoted.trim().trim_matches(['"', '`']);
-    let part = |letter: char| {
-        if letter.is_ascii_alphanumeric() {
-            letter
-        } else {
-            '_'
+    /// Returns a valid name, like `wanted`, that nothing else has.
+    fn new_name(&mut self, wanted: &str) -> String {
+        let mut stem = excerpt(wanted).replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+        if !stem.starts_with(|first: char| first.is_ascii_alphabetic()) {
+            stem.insert(0, 'v');
         }
-    };
-    format!("template_{}", name.chars().map(part).collect::<String>())
+        let mut name = stem.clone();
+        while self.names.contains_key(&name) {
+            let number = self.names.entry(stem.clone()).or_default();
+            *number += 1;
+            name = format!("{stem}{number}");
+        }
+        self.names.insert(name.clone(), 1);
+        name
+    }
+
+    /// Reports something that is not translated. The returned code makes the hook fail.
+    fn refuse(&mut self, what: &str, reason: &str) -> Code {
+        let what = excerpt(what);
+        if self.remarks.len() < REMARKS_MAX {
+            let text = format!("`{what}` is not converted: {reason}");
+            self.remarks.push(Remark {
+                line: Some(self.line),
+                text,
+                is_error: true,
+            });
+        }
+        Code::new(format!("convert_by_hand({})", quote(&what)), Kind::Other)
+    }
+
+    fn fail(&mut self, what: &str, reason: &str) {
+        let refused = self.refuse(what, reason);
+        self.writer.print(&refused.text);
+    }
 }

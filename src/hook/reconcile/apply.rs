@@ -63,6 +63,7 @@ impl ApplyError {
     /// The error in a few words, for a status line.
     pub(super) fn summary(&self) -> String {
         match self {
+            Self::Prepare(PrepareError::Claim(error)) => error.to_string(),
             Self::Prepare(_) => String::from("template not rendered"),
             Self::Write(_) | Self::Record(_) | Self::Lost(_) => String::from("file not written"),
             Self::Check(_, outcome) => format!("check: {}", outcome.summary()),

@@ -1,23 +1,33 @@
 //! Hooks by state: files that are rendered from the keys below one key, and commands that run once for all changes.
 //!
-//! `run` is one hook. The decisions are in pure modules: `schedule` (when to act, and when again after a failure),
-//! `tree` (the keys as templates read them), `render` and `quote` (templates). `prepare` reads the keys and renders,
-//! `apply` checks and replaces the files and runs the command, `output` writes files, `record` keeps the state file.
+//! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
+//! renders the templates (`render`, with `source`, `readers`, `filters` and `text`). `apply` checks and replaces the
+//! files (`claim`, `output`) and runs the command; `record` keeps the state file.
 
 mod apply;
+mod claim;
 mod digest;
+mod feed;
+mod filters;
 mod output;
+pub(super) mod pattern;
 mod plan;
 mod prepare;
 mod preview;
-mod quote;
+pub(super) mod quote;
+pub(super) mod readers;
 mod record;
-mod render;
+pub(super) mod render;
 mod run;
 mod schedule;
-mod tree;
+mod source;
+pub(super) mod text;
+pub(super) mod tree;
 
+pub(crate) use claim::ClaimError;
+pub(super) use feed::Feeds;
 pub(crate) use plan::StatePlan;
-pub(crate) use preview::preview;
+pub(crate) use prepare::check_templates;
+pub(crate) use preview::Previewer;
 pub(super) use run::run;
 pub(crate) use schedule::Wait;

@@ -19,7 +19,7 @@ const MODE: u32 = 0o644;
 const MODE_BITS: u32 = 0o7777;
 
 /// The prefix of a new file's name.
-const NEW: &str = ".etcd-new-";
+pub(super) const NEW: &str = ".etcd-new-";
 
 /// The prefix of a backup's name.
 const BACKUP: &str = ".etcd-old-";
@@ -110,10 +110,9 @@ impl Rendered {
     ///
     /// [`WriteError`] if it cannot be created, written or given to its owner.
     pub(super) fn write_new(&self) -> Result<NewFile, WriteError> {
-        let opened = self.open().and_then(|old| {
-            // Its directory does not exist.
-            old.ok_or_else(|| io::ErrorKind::NotFound.into())
-        });
+        let opened = self
+            .open()
+            .and_then(|old| old.ok_or_else(|| missing_directory(&self.dest)));
         let new = NewFile {
             dest: self.dest.clone(),
             path: beside(&self.dest, NEW),
@@ -175,12 +174,12 @@ impl NewFile {
         if fs::symlink_metadata(old).is_ok() && fs::hard_link(old, &backup).is_err() {
             copy(old, &backup)?;
         }
-        fs::rename(self.new_path(), old)
+        install(&self.new_path(), old)
     }
 
     /// Undo [`NewFile::replace`].
     fn restore(&self) -> io::Result<()> {
-        match fs::rename(self.backup_path(), &*self.old) {
+        match install(&self.backup_path(), &self.old) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => remove(&self.old),
             restored => restored,
         }
@@ -239,6 +238,44 @@ pub(super) fn signature(paths: &[PathBuf]) -> Signature {
     paths.iter().map(of_file).collect()
 }
 
+/// Returns the error for a file whose directory does not exist.
+pub(super) fn missing_directory(dest: &Path) -> io::Error {
+    let directory = dest.parent().unwrap_or(dest).display();
+    io::Error::other(format!(
+        "the directory {directory} does not exist; create it"
+    ))
+}
+
+/// Renames a file over another. A mount point cannot be replaced, so it is overwritten in place.
+fn install(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+        renamed => return renamed,
+    }
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
+    let mut source = open_file(from)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .custom_flags(flags)
+        .open(to)?;
+    copy_attributes(&source, &file)?;
+    let length = io::copy(&mut source, &mut file)?;
+    file.set_len(length)?;
+    file.sync_all()
+}
+
+/// Gives a file the owner and the permissions of another, where they differ.
+fn copy_attributes(from: &File, to: &File) -> io::Result<()> {
+    let (wanted, found) = (from.metadata()?, to.metadata()?);
+    if (wanted.uid(), wanted.gid()) != (found.uid(), found.gid()) {
+        fchown(to, Some(wanted.uid()), Some(wanted.gid()))?;
+    }
+    if wanted.mode() != to.metadata()?.mode() {
+        to.set_permissions(wanted.permissions())?;
+    }
+    Ok(())
+}
+
 fn beside(path: &Path, prefix: &str) -> PathBuf {
     let mut name = OsString::from(prefix);
     name.push(path.file_name().unwrap_or_default());
@@ -276,6 +313,8 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(to)?;
+    // Only root can keep the owner.
+    let _ = copy_attributes(&source, &copy);
     let copied = io::copy(&mut source, &mut copy)
         .and_then(|_| copy.set_permissions(source.metadata()?.permissions()));
     if copied.is_err() {

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::output::{self, Signature};
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
@@ -89,14 +90,44 @@ impl StatePlan {
         }
     }
 
-    /// The files whose changes matter: those it writes, and its templates.
-    pub(super) fn paths(&self) -> Vec<PathBuf> {
+    /// Returns the signature of the files it writes, followed by that of its templates.
+    pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
-            TemplateText::File(path) => Some(path.clone()),
+            // Unlike a `dest`, a template is read through symbolic links.
+            TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) => None,
         });
         let written = self.files.iter().map(|file| file.dest.clone());
-        written.chain(templates).collect()
+        output::signature(&written.chain(templates).collect::<Vec<_>>())
+    }
+
+    /// Returns the files it writes, with symbolic links to their directories resolved.
+    pub(crate) fn resolved_dests(&self) -> Vec<PathBuf> {
+        let resolve =
+            |dest: &Path| Some(dest.parent()?.canonicalize().ok()?.join(dest.file_name()?));
+        self.files
+            .iter()
+            .map(|file| resolve(&file.dest).unwrap_or_else(|| file.dest.components().collect()))
+            .collect()
+    }
+
+    /// Returns warnings about what is valid, but will probably not work.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for FilePlan { dest, check, .. } in &self.files {
+            if dest.parent().is_some_and(|directory| !directory.is_dir()) {
+                warnings.push(output::missing_directory(dest).to_string());
+            }
+            let names_new =
+                |check: &Check| check.command(output::NEW).concat().contains(output::NEW);
+            if !check.as_ref().is_none_or(names_new) {
+                warnings.push(format!(
+                    "the check of {} has no {{{{path}}}}, so it probably tests the old file and not the new one",
+                    dest.display()
+                ));
+            }
+        }
+        warnings
     }
 }
 

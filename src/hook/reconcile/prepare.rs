@@ -1,24 +1,27 @@
-//! What the files of a hook should be at present: one listing, and all templates rendered from it.
+//! Rendering all templates of a hook from one snapshot of the keys.
 
-use std::fmt;
 use std::sync::Arc;
 
+use tokio::sync::Semaphore;
+
+use super::claim::ClaimError;
 use super::digest::digest;
-use super::output::{self, Rendered, Signature};
+use super::output::{Rendered, Signature};
 use super::plan::{FilePlan, StatePlan};
-use super::render::{RenderError, Renderer};
+use super::render::{RenderError, Renderer, check_syntax};
 use super::tree::Tree;
-use crate::client::{Client, Error};
-use crate::hook::listing;
 use crate::hook::schema::directory::{HookError, read_safe_text};
 use crate::hook::schema::template::TemplateText;
 
-/// What a hook is to do.
+/// Permits for the hooks that render at the same time, which bound their memory.
+static RENDERING: Semaphore = Semaphore::const_new(4);
+
+/// The work of a hook.
 #[derive(Debug)]
 pub(super) struct Prepared {
     /// The index of the listing.
     pub(super) index: u64,
-    /// The digest of the listing.
+    /// The digest of the listing; empty for a hook with templates.
     pub(super) tree: String,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, PrepareError>,
@@ -28,44 +31,41 @@ pub(super) struct Prepared {
     pub(super) signature: Signature,
 }
 
-/// Why the files of a hook cannot be rendered.
-#[derive(Debug)]
+/// The reason why a hook has no files to write.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum PrepareError {
     /// The file of a template was refused.
+    #[error("{0}")]
     Source(HookError),
-    /// A template cannot be rendered.
-    Render(RenderError),
+    #[error("cannot render {0}")]
+    Render(#[from] RenderError),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
     /// The thread that renders panicked.
+    #[error("cannot render the templates: {0}")]
     Lost(String),
 }
 
-impl fmt::Display for PrepareError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Source(error) => error.fmt(f),
-            Self::Render(error) => write!(f, "cannot render {error}"),
-            Self::Lost(error) => write!(f, "cannot render the templates: {error}"),
-        }
-    }
-}
-
-/// Read the keys, at an index of at least `at_least` if the store gets there in time, and render the templates.
-///
-/// # Errors
-///
-/// As for [`listing::read_node`]; an error of a template is in [`Prepared::files`].
+/// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`].
 pub(super) async fn prepare(
-    plan: &Arc<StatePlan>,
-    client: &Client,
-    at_least: u64,
-) -> Result<Prepared, Error> {
-    let (index, node) = listing::read_node(client, &plan.subject, at_least).await?;
-    let of_task = Arc::clone(plan);
+    plan: Arc<StatePlan>,
+    tree: Arc<Tree>,
+    claimed: Result<(), ClaimError>,
+) -> Prepared {
+    let index = tree.index;
+    let _permit = RENDERING.acquire().await;
     // Rendering a large tree must not hold up the other hooks.
     let rendering = tokio::task::spawn_blocking(move || {
-        let signature = output::signature(&of_task.paths());
-        let tree = Arc::new(Tree::new(&of_task.subject.key, node));
-        (signature, tree.digest(), render_all(&of_task, &tree))
+        let signature = plan.signature();
+        let digest = if plan.has_templates() {
+            ""
+        } else {
+            tree.digest()
+        };
+        let files = claimed
+            .map_err(PrepareError::from)
+            .and_then(|()| render_all(&plan, &tree));
+        (signature, digest.to_owned(), files)
     });
     let (signature, tree, files) = rendering.await.unwrap_or_else(|error| {
         let lost = PrepareError::Lost(error.to_string());
@@ -76,34 +76,47 @@ pub(super) async fn prepare(
         Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
         Err(error) => digest([error.to_string().as_bytes()]),
     };
-    Ok(Prepared {
+    Prepared {
         index,
         tree,
         files,
         digest,
         signature,
-    })
+    }
 }
 
 fn render_all(plan: &StatePlan, tree: &Arc<Tree>) -> Result<Vec<Rendered>, PrepareError> {
     let renderer = Renderer::new(tree, &plan.variables);
     let render = |file: &FilePlan| {
-        let content = match &file.text {
-            TemplateText::File(path) => {
-                let text = read_safe_text(path).map_err(PrepareError::Source)?;
-                renderer.render(&path.display().to_string(), &text)
-            }
-            TemplateText::Inline(text) => {
-                let name = format!("{} (template of {})", plan.name, file.dest.display());
-                renderer.render(&name, text)
-            }
-        };
+        let (name, text) = read_template(plan, file)?;
         Ok(Rendered {
             dest: file.dest.clone(),
-            content: content.map_err(PrepareError::Render)?,
+            content: renderer.render(&name, &text)?,
             mode: file.mode,
             owner: file.owner,
         })
     };
     plan.files.iter().map(render).collect()
+}
+
+/// Checks the templates of a hook as far as that needs no keys.
+pub(crate) fn check_templates(plan: &StatePlan) -> Result<(), PrepareError> {
+    plan.files.iter().try_for_each(|file| {
+        let (name, text) = read_template(plan, file)?;
+        Ok(check_syntax(&name, &text)?)
+    })
+}
+
+/// Returns the name and the text of a template.
+fn read_template(plan: &StatePlan, file: &FilePlan) -> Result<(String, String), PrepareError> {
+    Ok(match &file.text {
+        TemplateText::File(path) => (
+            path.display().to_string(),
+            read_safe_text(path).map_err(PrepareError::Source)?,
+        ),
+        TemplateText::Inline(text) => (
+            format!("{} (template of {})", plan.name, file.dest.display()),
+            text.clone(),
+        ),
+    })
 }

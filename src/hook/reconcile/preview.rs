@@ -1,13 +1,17 @@
-//! What a hook would write, without writing it.
+//! The changes that a hook would make to its files.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use similar::TextDiff;
 
+use super::output::Rendered;
 use super::plan::StatePlan;
 use super::prepare::{PrepareError, prepare};
+use super::tree::Tree;
 use crate::client::{Client, Error};
+use crate::hook::listing;
 
 /// The number of unchanged lines around each difference.
 const CONTEXT: usize = 3;
@@ -21,34 +25,44 @@ pub(crate) struct Preview {
     pub(crate) diff: String,
 }
 
-/// Render the templates of a hook from the keys as they are.
-///
-/// # Errors
-///
-/// The client's error if the keys cannot be read; inside, [`PrepareError`] if a template cannot be rendered.
-pub(crate) async fn preview(
-    plan: &StatePlan,
-    client: &Client,
-) -> Result<Result<Vec<Preview>, PrepareError>, Error> {
-    let prepared = prepare(&Arc::new(plan.clone()), client, 0).await?;
-    let files = match prepared.files {
-        Ok(files) => files,
-        Err(error) => return Ok(Err(error)),
-    };
-    let previews = files.into_iter().map(|file| {
-        let old = std::fs::read(&file.dest).unwrap_or_default();
-        let old = String::from_utf8_lossy(&old).into_owned();
-        let path = file.dest.display().to_string();
-        let diff = TextDiff::from_lines(&old, &file.content);
-        let diff = diff
-            .unified_diff()
-            .context_radius(CONTEXT)
-            .header(&path, &path)
-            .to_string();
-        Preview {
-            path: file.dest,
-            diff,
-        }
-    });
-    Ok(Ok(previews.collect()))
+/// Renders hooks from one listing for each key.
+#[derive(Default)]
+pub(crate) struct Previewer(BTreeMap<(String, bool), Arc<Tree>>);
+
+impl Previewer {
+    /// Renders the templates of a hook. The outer error is that of reading the keys.
+    pub(crate) async fn preview(
+        &mut self,
+        plan: &StatePlan,
+        client: &Client,
+    ) -> Result<Result<Vec<Preview>, PrepareError>, Error> {
+        let subject = &plan.subject;
+        let tree = match self.0.entry((subject.key.clone(), subject.recursive)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let (index, node) = listing::read_node(client, subject, 0).await?;
+                new.insert(Arc::new(Tree::new(&subject.key, index, node)))
+            }
+        };
+        let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        Ok(prepared
+            .files
+            .map(|files| files.into_iter().map(compare).collect()))
+    }
+}
+
+fn compare(file: Rendered) -> Preview {
+    let old = std::fs::read(&file.dest).unwrap_or_default();
+    let old = String::from_utf8_lossy(&old).into_owned();
+    let path = file.dest.display().to_string();
+    let diff = TextDiff::from_lines(&old, &file.content);
+    let diff = diff
+        .unified_diff()
+        .context_radius(CONTEXT)
+        .header(&path, &path)
+        .to_string();
+    Preview {
+        path: file.dest,
+        diff,
+    }
 }

@@ -87,6 +87,41 @@ pub(super) fn quote_haproxy(text: &str) -> Result<String, NotQuotable> {
     }
 }
 
+/// Quotes a text for an argument that HAProxy reads as a log format, where `%` begins an expression.
+pub(super) fn quote_haproxy_format(text: &str) -> Result<String, NotQuotable> {
+    quote_haproxy(&text.replace('%', "%%"))
+}
+
+/// Escapes a text for HTML and XML, as Jinja does.
+pub(super) fn escape_html(text: &str) -> String {
+    let entities = [
+        ('&', "&amp;"),
+        ('<', "&lt;"),
+        ('>', "&gt;"),
+        ('"', "&#34;"),
+        ('\'', "&#39;"),
+    ];
+    entities
+        .iter()
+        .fold(text.to_owned(), |text, (letter, entity)| {
+            text.replace(*letter, entity)
+        })
+}
+
+/// Escapes the characters in JSON that YAML refuses or reads as line breaks.
+pub(in crate::hook) fn escape_for_yaml(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for letter in json.chars() {
+        match u32::from(letter) {
+            code @ (0x7f..=0x9f | 0x2028 | 0x2029 | 0xfffe | 0xffff) => {
+                escaped.push_str(&format!("\\u{code:04x}"))
+            }
+            _ => escaped.push(letter),
+        }
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

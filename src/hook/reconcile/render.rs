@@ -4,17 +4,21 @@
 //! control character, since most configuration files have one setting on each line.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::io;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Object, Serde, Value, ValueKind};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior};
+use minijinja::value::{Serde, Value};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior};
 
-use super::quote;
-use super::tree::{Tree, TreeNode};
+use super::text::{self, TEXT_BYTES_MAX, invalid};
+use super::tree::Tree;
+use super::{filters, readers, source};
+use crate::hook::confd;
+use crate::user_file::excerpt;
+
+/// The size of the stack on which the engine runs; enough for the limits of `source`.
+const STACK_BYTES: usize = 32 << 20;
 
 /// The work that one template may cause, in the units of the template engine: a template that never ends fails.
 const FUEL: u64 = 5_000_000;
@@ -22,15 +26,10 @@ const FUEL: u64 = 5_000_000;
 /// The environment variables that templates may read.
 pub(super) type Variables = Arc<BTreeMap<String, String>>;
 
-/// Why a template was not rendered: its name and line, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The name and line of a template that was not rendered, and the reason.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct RenderError(String);
-
-impl fmt::Display for RenderError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Renders templates of one hook from one listing.
 pub(super) struct Renderer(Environment<'static>);
@@ -47,15 +46,16 @@ impl Renderer {
         engine.set_fuel(Some(FUEL));
         engine.set_debug(true);
         engine.set_auto_escape_callback(|_| AutoEscape::Custom("one line".into()));
-        engine.set_formatter(print_value);
-        add_readers(&mut engine, tree);
+        engine.set_formatter(text::print);
+        readers::add(&mut engine, tree);
+        confd::add_functions(&mut engine, tree, variables);
         let variables = Arc::clone(variables);
         engine.add_function("env", move |name: &str, default: Option<Value>| {
             let value = variables.get(name).map(|value| Value::from(value.as_str()));
             value.or(default).unwrap_or_default()
         });
         engine.add_function("json", parse_json);
-        add_filters(&mut engine);
+        filters::add(&mut engine);
         Self(engine)
     }
 
@@ -66,131 +66,57 @@ impl Renderer {
     /// [`RenderError`]: the template is not valid, reads a key that does not exist or is not watched, prints a value
     /// with a control character, or takes too long.
     pub(super) fn render(&self, name: &str, text: &str) -> Result<String, RenderError> {
-        self.0
-            .render_named_str(name, text, ())
-            .map_err(|error| RenderError(describe(name, &error)))
+        with_template(&self.0, name, text, |template| {
+            let mut out = Bounded(Vec::new());
+            template.render_captured_to((), &mut out)?;
+            String::from_utf8(out.0).map_err(invalid)
+        })
     }
 }
 
-/// The functions that read keys.
-fn add_readers(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
-    let of = Arc::clone(tree);
-    engine.add_function("get", move |key: &Value, default: Option<Value>| {
-        let found = of.find(&to_key(key)?).map_err(invalid)?;
-        let value = found.and_then(|node| node.value.as_deref());
-        Ok::<_, Error>(value.map(Value::from).or(default).unwrap_or_default())
-    });
-    let of = Arc::clone(tree);
-    engine.add_function("exists", move |key: &Value| {
-        let found = of.find(&to_key(key)?).map_err(invalid)?;
-        Ok::<_, Error>(found.is_some())
-    });
-    let of = Arc::clone(tree);
-    engine.add_function("node", move |key: &Value| {
-        let found = of.find(&to_key(key)?).map_err(invalid)?;
-        Ok::<_, Error>(found.map(to_value).unwrap_or_default())
-    });
-    let of = Arc::clone(tree);
-    engine.add_function("ls", move |key: &Value| {
-        of.children(&to_key(key)?).map_err(invalid).map(to_list)
-    });
-    let of = Arc::clone(tree);
-    engine.add_function("tree", move |key: &Value| {
-        of.files(&to_key(key)?).map_err(invalid).map(to_list)
-    });
-    let of = Arc::clone(tree);
-    engine.add_function("glob", move |pattern: &Value| {
-        of.matches(&to_key(pattern)?).map_err(invalid).map(to_list)
-    });
+/// Checks the syntax and the limits of a template.
+pub(in crate::hook) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
+    with_template(&Environment::empty(), name, text, |_| Ok(()))
 }
 
-fn add_filters(engine: &mut Environment<'static>) {
-    engine.add_filter("basename", |path: &str| {
-        String::from(
-            path.trim_end_matches('/')
-                .rsplit('/')
-                .next()
-                .unwrap_or_default(),
-        )
-    });
-    engine.add_filter("dirname", |path: &str| {
-        match path.trim_end_matches('/').rsplit_once('/') {
-            Some(("", _)) => String::from("/"),
-            Some((directory, _)) => String::from(directory),
-            None => String::from("."),
-        }
-    });
-    engine.add_filter("values", |value: &Value| {
-        if value.kind() != ValueKind::Map {
-            return Ok(value.clone());
-        }
-        let keys = value.try_iter()?;
-        let values = keys.map(|key| value.get_item(&key));
-        values.collect::<Result<Vec<_>, Error>>().map(Value::from)
-    });
-    engine.add_filter("b64encode", |text: &str| STANDARD.encode(text));
-    engine.add_filter("b64decode", |text: &str| {
-        let bytes = STANDARD.decode(text).map_err(invalid)?;
-        String::from_utf8(bytes).map_err(invalid)
-    });
-    let quoted = |text: Result<String, _>| text.map(Value::from_safe_string).map_err(invalid);
-    engine.add_filter("quote_nginx", move |text: &Value| {
-        quoted(quote::quote_nginx(&text.to_string()))
-    });
-    engine.add_filter("quote_haproxy", move |text: &Value| {
-        quoted(quote::quote_haproxy(&text.to_string()))
-    });
-    let is = |check: fn(&str) -> bool| move |value: &Value| value.as_str().is_some_and(check);
-    engine.add_test("address", is(quote::is_address));
-    engine.add_test("host", is(quote::is_host));
-    engine.add_test("name", is(quote::is_name));
-}
-
-/// A node in a template. Printed, it is its key.
-#[derive(Debug)]
-struct NodeObject(TreeNode);
-
-impl Object for NodeObject {
-    fn get_value(self: &Arc<Self>, field: &Value) -> Option<Value> {
-        let node = &self.0;
-        match field.as_str()? {
-            "key" => Some(Value::from(node.key.as_str())),
-            "name" => Some(Value::from(node.name())),
-            "value" => node.value.as_deref().map(Value::from),
-            "dir" => Some(Value::from(node.value.is_none())),
-            _ => None,
-        }
-    }
-
-    fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Str(&["key", "name", "value", "dir"])
-    }
-
-    fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.key)
-    }
-}
-
-fn to_value(node: &TreeNode) -> Value {
-    Value::from_object(NodeObject(node.clone()))
-}
-
-fn to_list(nodes: Vec<&TreeNode>) -> Value {
-    Value::from_iter(nodes.into_iter().map(to_value))
-}
-
-/// The key that a template names, by its text or by a node.
-fn to_key(value: &Value) -> Result<String, Error> {
-    if let Some(node) = value.downcast_object_ref::<NodeObject>() {
-        return Ok(node.0.key.clone());
-    }
-    let text = value.as_str().map(String::from);
-    text.ok_or_else(|| {
-        invalid(format!(
-            "expected a key such as /services, found {}",
-            value.kind()
-        ))
+/// Compiles a template and does `work` with it, on a stack of known size.
+fn with_template<T: Send>(
+    engine: &Environment<'static>,
+    name: &str,
+    text: &str,
+    work: fn(Template<'_, '_>) -> Result<T, Error>,
+) -> Result<T, RenderError> {
+    let text = source::instrument(text).map_err(|error| RenderError(format!("{name}:{error}")))?;
+    let run = || {
+        let done = engine.template_from_named_str(name, &text).and_then(work);
+        done.map_err(|error| RenderError(describe(name, &text, &error)))
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn_scoped(scope, run);
+        let thread = thread
+            .map_err(|error| RenderError(format!("{name}: cannot start a thread: {error}")))?;
+        thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+/// Output of at most [`TEXT_BYTES_MAX`].
+struct Bounded(Vec<u8>);
+
+impl io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > TEXT_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The value of a text in JSON; the default if it is not valid.
@@ -201,68 +127,43 @@ fn parse_json(text: &str, default: Option<Value>) -> Result<Value, Error> {
     }
 }
 
-fn print_value(
-    out: &mut Output<'_>,
-    state: &mut State<'_, '_>,
-    value: &Value,
-) -> Result<(), Error> {
-    let kind = value.kind();
-    if kind == ValueKind::None {
-        return Err(invalid(
-            "a value is null; check it first, or use `| default('', true)`",
-        ));
-    }
-    // Configuration files, and JSON, have true and false in lower case.
-    let text = match kind == ValueKind::Bool {
-        true => value.is_true().to_string(),
-        false => value.to_string(),
-    };
-    let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
-    let control = text
-        .chars()
-        .find(|letter| letter.is_control() && *letter != '\t');
-    match control.filter(|_| is_checked) {
-        Some('\n' | '\r') => Err(invalid(
-            "a value has a line break; write `| safe` after it if it may have several lines",
-        )),
-        Some(letter) => Err(invalid(format!(
-            "a value has the control character U+{:04X}; write `| safe` after it if it may",
-            u32::from(letter)
-        ))),
-        None => out.write_str(&text).map_err(Error::from),
-    }
-}
-
-fn invalid(reason: impl fmt::Display) -> Error {
-    Error::new(ErrorKind::InvalidOperation, reason.to_string())
-}
-
-/// `NAME:LINE: REASON`, and the expression if the reason does not name it.
-fn describe(name: &str, error: &Error) -> String {
+/// Returns `NAME:LINE: REASON`, on one line.
+fn describe(name: &str, source: &str, error: &Error) -> String {
     let line = error
         .line()
         .map(|line| format!("{line}:"))
         .unwrap_or_default();
-    let mut text = format!("{name}:{line} ");
-    match (error.kind(), error.detail()) {
-        (ErrorKind::InvalidOperation | ErrorKind::SyntaxError, Some(detail)) => {
-            text.push_str(detail)
+    let reason = match (error.kind(), error.detail()) {
+        (ErrorKind::InvalidOperation | ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
+        (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
+        (ErrorKind::WriteFailure, _) => {
+            format!("the file is longer than {} MiB", TEXT_BYTES_MAX >> 20)
         }
-        (ErrorKind::OutOfFuel, _) => text.push_str("the template takes too long"),
-        (ErrorKind::UndefinedError, _) => text.push_str("there is no value, and no default, for"),
-        (kind, Some(detail)) => text.push_str(&format!("{kind}: {detail}")),
-        (kind, None) => text.push_str(&kind.to_string()),
-    }
-    let expression = error
-        .range()
-        .and_then(|range| error.template_source()?.get(range));
-    if error.kind() == ErrorKind::UndefinedError {
-        text.push_str(&format!(
-            " `{}`",
-            expression.unwrap_or("an expression").trim()
-        ));
-    }
-    text
+        (ErrorKind::UndefinedError, _) => {
+            let tag = error
+                .range()
+                .and_then(|range| find_tag(source, range.start));
+            let tag = excerpt(&source::restore(tag.unwrap_or("an expression")));
+            format!(
+                "there is no value, and no default, for `{}`",
+                tag.trim_matches('-').trim()
+            )
+        }
+        (kind, Some(detail)) => format!("{kind}: {detail}"),
+        (kind, None) => kind.to_string(),
+    };
+    format!(
+        "{name}:{line} {}",
+        crate::yaml::report::escape_controls(&reason)
+    )
+}
+
+/// Returns the inside of the tag at an offset.
+fn find_tag(source: &str, at: usize) -> Option<&str> {
+    let (before, after) = source.split_at_checked(at)?;
+    let start = before.rfind("{{").max(before.rfind("{%"))?;
+    let end = after.find("}}").into_iter().chain(after.find("%}")).min()?;
+    source.get(start + 2..at + end)
 }
 
 #[cfg(test)]
@@ -275,7 +176,7 @@ mod tests {
                 {"key":"/s/web/b","value":"10.0.0.2:80\n} evil {"}]},
             {"key":"/s/json","value":"{\"IP\": \"10.0.0.3\", \"ports\": [80, 81]}"},
             {"key":"/s/template","value":"{{ get('/s/json') }}{% raw %}"}]}"#;
-        let tree = Tree::new("/s", Some(serde_json::from_str(json).expect("a node")));
+        let tree = Tree::new("/s", 1, Some(serde_json::from_str(json).expect("a node")));
         let variables = BTreeMap::from([(String::from("SITE"), String::from("a"))]);
         let renderer = Renderer::new(&Arc::new(tree), &Arc::new(variables));
         renderer

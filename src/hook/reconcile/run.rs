@@ -1,5 +1,6 @@
 //! One hook by state: carries out what `schedule` decides. Events only mark the hook as changed.
 
+use std::fs::File;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,13 +9,14 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use super::apply::{ApplyError, Attempt};
-use super::output::{self, Signature};
+use super::claim::{ClaimError, claim};
+use super::feed::{Feed, FeedState};
+use super::output::Signature;
 use super::plan::StatePlan;
 use super::prepare::{Prepared, prepare};
 use super::record::{Record, RecordFile};
 use super::schedule::Schedule;
-use crate::client::watch::{Watch, WatchEvent, WatchSubject};
-use crate::client::{Client, Error};
+use crate::client::Client;
 use crate::hook::PrintLine;
 use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
@@ -22,18 +24,13 @@ use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
 
-/// The delay before a watch is started again.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
 /// The time between two looks at the files: whether another program has changed them.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What an unreachable cluster is in the schedule.
-const UNREACHABLE: &str = "the cluster";
-
 /// The work in progress, when it has ended.
 enum Ended {
-    Prepared(Result<Prepared, Error>),
+    /// `None` if the hook is stopping.
+    Prepared(Option<Prepared>),
     Applied(Box<Applied>),
 }
 
@@ -55,18 +52,16 @@ struct Run {
     stage: watch::Receiver<Stage>,
     print: PrintLine,
     schedule: Schedule,
-    /// None if a watch is to be started at `watch_at`.
-    watch: Option<Watch>,
-    watch_at: Instant,
-    /// The last index that the watch has shown.
-    seen: u64,
+    feed: Rc<Feed>,
+    /// The state of the feed when it was last handled.
+    seen: FeedState,
+    /// The locks on its files; empty until it has them all.
+    claims: Vec<File>,
     file: Arc<RecordFile>,
     record: Record,
     /// The files as they were when they were last compared.
     signature: Signature,
     work: JoinSet<Ended>,
-    /// Whether the last line about the members reported them as lost.
-    lost: bool,
 }
 
 /// Keep the files of a hook as they should be, until the shutdown or a failure that stops the hook. Returns the exit
@@ -74,10 +69,10 @@ struct Run {
 ///
 /// # Errors
 ///
-/// [`RunError::State`] if the state file is in use or cannot be locked; [`RunError::Cluster`] if the API refuses the
-/// watch.
+/// [`RunError::State`] if the state file is in use or cannot be locked.
 pub(in crate::hook) async fn run(
     plan: StatePlan,
+    feed: Rc<Feed>,
     client: Arc<Client>,
     stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
@@ -85,33 +80,39 @@ pub(in crate::hook) async fn run(
 ) -> Result<u8, RunError> {
     let (file, record) =
         RecordFile::open(&plan.state, &plan.subject.key).map_err(RunError::State)?;
-    let run = Run {
+    let mut run = Run {
         schedule: Schedule::new(plan.wait),
         plan: Arc::new(plan),
         client,
         notify,
         stage,
         print,
-        watch: None,
-        watch_at: Instant::now(),
-        seen: 0,
+        feed,
+        seen: FeedState::default(),
+        claims: Vec::new(),
         file: Arc::new(file),
         record,
         signature: Signature::new(),
         work: JoinSet::new(),
-        lost: false,
     };
-    run.run_until_stopped().await
+    for warning in run.plan.warnings() {
+        run.print(&format!("warning: {warning}"));
+    }
+    // Of two hooks with one file, the one that starts first gets it. The other fails at each attempt.
+    let _ = run.claim_files();
+    Ok(run.run_until_stopped().await)
 }
 
 impl Run {
-    async fn run_until_stopped(mut self) -> Result<u8, RunError> {
+    async fn run_until_stopped(mut self) -> u8 {
+        let mut feed = self.feed.state.clone();
+        feed.mark_changed();
         let mut stage = self.stage.clone();
         let mut clock = tokio::time::interval(LOOK_EVERY);
         let mut is_stopping = false;
         loop {
             if is_stopping && self.work.is_empty() {
-                return Ok(0);
+                return 0;
             }
             let is_idle = !is_stopping && self.work.is_empty();
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -122,11 +123,12 @@ impl Run {
             tokio::select! {
                 Some(ended) = self.work.join_next() => {
                     if let Some(code) = self.handle_ended(ended, is_stopping) {
-                        return Ok(code);
+                        return code;
                     }
                 }
-                event = next(&mut self.watch, self.watch_at), if !is_stopping => {
-                    self.handle_event(event).map_err(RunError::Cluster)?;
+                Ok(()) = feed.changed(), if !is_stopping => {
+                    let state = feed.borrow_and_update().clone();
+                    self.handle_feed(state);
                 }
                 () = sleep_until(due), if due.is_some() => {}
                 _ = clock.tick(), if is_idle => self.look_at_files(),
@@ -135,15 +137,27 @@ impl Run {
         }
     }
 
+    fn claim_files(&mut self) -> Result<(), ClaimError> {
+        if self.claims.is_empty() {
+            self.claims = claim(&self.plan)?;
+        }
+        Ok(())
+    }
+
     fn start_preparing(&mut self) {
-        let (plan, client, seen) = (Arc::clone(&self.plan), Arc::clone(&self.client), self.seen);
-        self.work
-            .spawn(async move { Ended::Prepared(prepare(&plan, &client, seen).await) });
+        let (plan, claimed) = (Arc::clone(&self.plan), self.claim_files());
+        let (snapshot, mut stage) = (self.feed.snapshot(), self.stage.clone());
+        self.work.spawn(async move {
+            tokio::select! {
+                prepared = async { Some(prepare(plan, snapshot.await?, claimed).await) } => Ended::Prepared(prepared),
+                _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => Ended::Prepared(None),
+            }
+        });
     }
 
     /// Mark the hook if another program has changed a file or a template.
     fn look_at_files(&mut self) {
-        let found = output::signature(&self.plan.paths());
+        let found = self.plan.signature();
         if found != self.signature && !self.signature.is_empty() {
             self.signature = found;
             self.schedule.mark_changed(Instant::now());
@@ -153,25 +167,13 @@ impl Run {
     /// Returns the exit code if a failure stops the hook.
     fn handle_ended(&mut self, ended: Result<Ended, JoinError>, is_stopping: bool) -> Option<u8> {
         match ended {
-            Ok(Ended::Prepared(Ok(_))) if is_stopping => None,
-            Ok(Ended::Prepared(Ok(prepared))) => {
-                if !self.lost {
-                    self.notify.update(&self.plan.name, HookStatus::unblock);
+            Ok(Ended::Prepared(Some(prepared))) => {
+                if !is_stopping {
+                    self.start_applying(prepared);
                 }
-                self.start_applying(prepared);
                 None
             }
-            Ok(Ended::Prepared(Err(error))) => {
-                let (tries, _) = self.schedule.fail(UNREACHABLE, Instant::now());
-                if tries == 1 {
-                    self.print(&format!("cannot read the keys ({error}); retrying"));
-                }
-                self.notify.update(&self.plan.name, |status| {
-                    status.index = None;
-                    status.block(&format!("cannot read the keys ({error})"));
-                });
-                None
-            }
+            Ok(Ended::Prepared(None)) => Some(u8::from(*self.stage.borrow() < Stage::Stopping)),
             Ok(Ended::Applied(applied)) => self.handle_applied(*applied),
             Err(error) => {
                 // A task neither panics nor is aborted.
@@ -202,7 +204,9 @@ impl Run {
             let mut signature = prepared.signature.clone();
             let outcome = attempt.run(prepared).await;
             if !attempt.written.is_empty() {
-                signature = output::signature(&attempt.plan.paths());
+                // A template that was edited meanwhile must still count as changed.
+                let count = attempt.plan.files.len();
+                signature.splice(..count, attempt.plan.signature().into_iter().take(count));
             }
             Ended::Applied(Box::new(Applied {
                 record: attempt.record,
@@ -250,98 +254,43 @@ impl Run {
         }
     }
 
-    fn handle_event(&mut self, event: Option<Result<WatchEvent, Error>>) -> Result<(), Error> {
-        let now = Instant::now();
-        match event {
-            None => {
-                let subject = WatchSubject {
-                    key: self.plan.subject.key.clone(),
-                    recursive: self.plan.subject.recursive,
-                    since: None,
-                };
-                self.watch = Some(Watch::start(Arc::clone(&self.client), subject));
-            }
-            Some(Ok(WatchEvent::Change(change))) => {
-                self.seen = self.seen.max(change.event.node.modified_index);
-                self.schedule.mark_changed(now);
-            }
-            Some(Ok(WatchEvent::Progress { index })) => {
-                self.seen = self.seen.max(index);
-                if self.schedule.due_at().is_none() && self.work.is_empty() {
-                    self.notify
-                        .update(&self.plan.name, |status| status.index = Some(index));
-                }
-            }
-            Some(Ok(WatchEvent::Established {
-                member,
-                index,
-                since,
-                ..
-            })) => {
-                if std::mem::take(&mut self.lost) {
-                    self.print(&format!("watch re-established at {member}"));
-                }
-                if index.saturating_add(1) < since {
-                    self.print(&format!("{member} is at index {index}, below {since}: its store may have been replaced"));
-                    self.restart_watch(now);
-                }
-                if self.seen == 0 {
-                    self.schedule.mark_unknown(now);
-                } else {
-                    // The cluster may be another one.
-                    self.schedule.mark_changed(now);
-                }
-                self.seen = index;
-                self.notify.mark_started(&self.plan.name);
-                self.notify.update(&self.plan.name, HookStatus::unblock);
-            }
-            Some(Ok(WatchEvent::Lost { cause })) => {
-                self.mark_lost(&format!("watch interrupted ({cause}); trying all members"));
-            }
-            Some(Err(error)) if error.is_history_cleared() => {
-                self.print(&format!("{error}; reading all keys"));
-                self.restart_watch(now);
-            }
-            Some(Err(error @ (Error::NoMember(_) | Error::NoResponse { .. }))) => {
-                self.mark_lost(&format!("no member can be watched ({error}); retrying"));
-                self.restart_watch(now + RETRY_AFTER);
-            }
-            Some(Err(error)) if error.is_unauthorized() => {
-                self.mark_lost(&format!("may not read the keys ({error}); retrying"));
-                self.restart_watch(now + RETRY_AFTER);
-            }
-            Some(Err(error)) => return Err(error),
+    fn handle_feed(&mut self, state: FeedState) {
+        let name = &self.plan.name;
+        // With its files in place from an earlier run, the boot need not wait for the cluster.
+        if state.was_reached || state.outage.is_some() && self.record.index > 0 {
+            self.notify.mark_started(name);
         }
-        Ok(())
-    }
-
-    /// Report once that no member can be watched.
-    fn mark_lost(&mut self, text: &str) {
-        self.notify
-            .update(&self.plan.name, |status| status.block(text));
-        if !std::mem::replace(&mut self.lost, true) {
-            self.print(text);
+        match (&self.seen.outage, &state.outage) {
+            (None, None) => {}
+            (before, Some(outage)) => {
+                self.notify.update(name, |status| status.block(outage));
+                if before.is_none() {
+                    self.print(outage);
+                }
+            }
+            (Some(_), None) => {
+                self.notify.update(name, HookStatus::unblock);
+                self.print("watch re-established");
+            }
         }
-    }
-
-    /// Start a watch at the current index; when it is established, all keys are read.
-    fn restart_watch(&mut self, at: Instant) {
-        (self.watch, self.watch_at) = (None, at);
+        if state.version == self.seen.version {
+            if state.index > self.seen.index
+                && self.schedule.due_at().is_none()
+                && self.work.is_empty()
+            {
+                self.notify
+                    .update(name, |status| status.index = Some(state.index));
+            }
+        } else if self.seen.version == 0 {
+            self.schedule.mark_unknown(Instant::now());
+        } else {
+            self.schedule.mark_changed(Instant::now());
+        }
+        self.seen = state;
     }
 
     fn print(&self, text: &str) {
         (self.print)(Some(&self.plan.name), text);
-    }
-}
-
-/// The next event; none when a watch is to be started.
-async fn next(watch: &mut Option<Watch>, at: Instant) -> Option<Result<WatchEvent, Error>> {
-    match watch {
-        Some(watch) => Some(watch.next().await),
-        None => {
-            tokio::time::sleep_until(at.into()).await;
-            None
-        }
     }
 }
 

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 
 use super::file::{self, Hook, Problem};
+use crate::hook::PrintLine;
 use crate::user_file;
 
 /// The extension of a hook's file.
@@ -117,7 +118,9 @@ impl HookDirectory {
         let mut files: Vec<String> = entries
             .filter_map(|entry| {
                 let name = entry.file_name();
-                let name = name.to_str().filter(|name| name.ends_with(EXTENSION))?;
+                let name = name
+                    .to_str()
+                    .filter(|name| name.ends_with(EXTENSION) || is_misnamed(name))?;
                 let found = std::fs::metadata(entry.path()).ok()?;
                 let (id, changed) = (found.ino(), (found.ctime(), found.ctime_nsec()));
                 Some(format!("{name} {id} {changed:?} {}", found.len()))
@@ -125,6 +128,22 @@ impl HookDirectory {
             .collect();
         files.sort();
         files
+    }
+
+    /// Names the files that look like hooks, but are not read.
+    pub(crate) fn warn_of_misnamed(directory: &Path, print: PrintLine) {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_name().to_str().is_some_and(is_misnamed) {
+                let path = entry.path();
+                print(
+                    None,
+                    &format!(
+                        "warning: {} is not read as a hook: the name must end in {EXTENSION}",
+                        path.display()
+                    ),
+                );
+            }
+        }
     }
 
     /// The names of all hooks, sorted.
@@ -143,6 +162,13 @@ impl HookDirectory {
         let hook = read_text(&path).and_then(|text| file::parse(&text).map_err(Cause::Content));
         hook.map_err(|cause| HookError { path, cause })
     }
+}
+
+fn is_misnamed(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    !name.starts_with('.')
+        && !name.ends_with(EXTENSION)
+        && (lower.ends_with(".yml") || lower.ends_with(EXTENSION))
 }
 
 /// Check all directories above `path`: as it is written, and with its symbolic links resolved.

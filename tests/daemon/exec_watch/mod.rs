@@ -1,12 +1,16 @@
 //! `etcdctl exec-watch` and hooks as real processes.
 
 mod commands;
+mod confd;
 mod every_change;
 mod failures;
+mod following;
 mod hooks;
 mod proxy;
+mod rendering;
 mod schema;
 mod secured;
+mod site;
 mod state_file;
 mod templates;
 mod watch_forever;

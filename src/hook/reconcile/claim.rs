@@ -1,0 +1,51 @@
+//! One writer for each file: a hook locks its files in the state directory, which the hook services of a host share.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use super::digest::digest;
+use super::plan::StatePlan;
+
+/// A file that cannot be claimed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClaimError {
+    /// The file, and the other hook.
+    #[error("{0} is also written by the hook {1}; give each hook a `dest` of its own")]
+    Taken(PathBuf, String),
+    #[error("cannot lock {0}: {1}")]
+    Lock(PathBuf, io::Error),
+}
+
+/// Claims all files of a hook, or none. The claims last until the returned files are closed.
+pub(super) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
+    let claims = plan.resolved_dests().into_iter().map(|dest| {
+        let name = digest([dest.as_os_str().as_encoded_bytes()]);
+        let path = plan.state.with_file_name(format!(".{name}.claim"));
+        match lock(&path, &plan.name) {
+            Ok(file) => Ok(file),
+            Err(TryLockError::WouldBlock) => Err(ClaimError::Taken(
+                dest,
+                fs::read_to_string(path).unwrap_or_default(),
+            )),
+            Err(TryLockError::Error(error)) => Err(ClaimError::Lock(path, error)),
+        }
+    });
+    claims.collect()
+}
+
+fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path);
+    let mut file = file.map_err(TryLockError::Error)?;
+    file.try_lock()?;
+    // The name is only for the message of another hook.
+    let _ = file
+        .set_len(0)
+        .and_then(|()| file.write_all(hook.as_bytes()));
+    Ok(file)
+}

@@ -1,0 +1,273 @@
+//! One listing and one watch for all hooks by state on the same key. Events update the listing in place.
+//!
+//! The keys are listed again whenever the watch is established, since the rights or the store may have changed.
+//! A transaction arrives as several events, so a snapshot is handed out only at an index that the store has shown.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::tree::Tree;
+use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
+use crate::client::{Client, Error, Event};
+use crate::cluster::Address;
+use crate::hook::event::state::Subject;
+use crate::hook::listing;
+
+/// The delay before a watch is started again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The time without events after which the member is asked whether more are due.
+const PROBE_AFTER: Duration = Duration::from_millis(10);
+
+/// The longest wait for due events; then the keys are listed instead.
+const SETTLE_MAX: Duration = Duration::from_secs(3);
+
+/// The time between listings, for changes without a visible event: a directory that a hidden key creates, or the
+/// removal of one that the hook may read only in part.
+const LIST_EVERY: Duration = Duration::from_secs(600);
+
+/// The number of requests that may be queued; further hooks wait.
+const REQUESTS_MAX: usize = 1024;
+
+type Request = oneshot::Sender<Arc<Tree>>;
+
+/// The feeds of a process, by key and `recursive`.
+#[derive(Default)]
+pub(in crate::hook) struct Feeds(RefCell<BTreeMap<(String, bool), Weak<Feed>>>);
+
+/// The handle of a feed, which ends when the last hook drops it.
+pub(in crate::hook) struct Feed {
+    pub(super) state: watch::Receiver<FeedState>,
+    requests: mpsc::Sender<Request>,
+    task: JoinHandle<()>,
+}
+
+/// The state that a feed publishes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FeedState {
+    /// The number of listings and changes so far.
+    pub(super) version: u64,
+    /// The index up to which changes are known.
+    pub(super) index: u64,
+    /// The reason why the keys cannot be followed at present.
+    pub(super) outage: Option<String>,
+    /// Whether a member has responded at any time.
+    pub(super) was_reached: bool,
+}
+
+impl Feeds {
+    /// Returns the feed of a subject, and starts it if no hook uses it yet.
+    pub(in crate::hook) fn subscribe(&self, client: &Arc<Client>, subject: &Subject) -> Rc<Feed> {
+        let mut feeds = self.0.borrow_mut();
+        let known = feeds
+            .entry((subject.key.clone(), subject.recursive))
+            .or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let feed = Rc::new(Feed::start(Arc::clone(client), subject.clone()));
+            *known = Rc::downgrade(&feed);
+            feed
+        })
+    }
+}
+
+impl Feed {
+    fn start(client: Arc<Client>, subject: Subject) -> Self {
+        let (requests, queue) = mpsc::channel(REQUESTS_MAX);
+        let (sender, state) = watch::channel(FeedState::default());
+        let follower = Follower {
+            tree: Arc::new(Tree::new(&subject.key, 0, None)),
+            client,
+            subject,
+            state: sender,
+            queue,
+            member: None,
+            is_consistent: false,
+            barrier: None,
+            waiting: Vec::new(),
+            list_at: Instant::now(),
+        };
+        Self {
+            state,
+            requests,
+            task: tokio::spawn(follower.run()),
+        }
+    }
+
+    /// Returns the keys with all changes published so far. Waits during an outage; `None` if the feed has ended.
+    pub(super) fn snapshot(&self) -> impl Future<Output = Option<Arc<Tree>>> + use<> {
+        let requests = self.requests.clone();
+        async move {
+            let (request, response) = oneshot::channel();
+            requests.send(request).await.ok()?;
+            response.await.ok()
+        }
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The task of a feed.
+struct Follower {
+    client: Arc<Client>,
+    subject: Subject,
+    state: watch::Sender<FeedState>,
+    queue: mpsc::Receiver<Request>,
+    /// The watched member; none during an outage.
+    member: Option<Address>,
+    tree: Arc<Tree>,
+    /// Whether `tree` is known to hold no partial transaction.
+    is_consistent: bool,
+    /// The index of the store at which `waiting` is served, and the deadline for reaching it.
+    barrier: Option<(u64, Instant)>,
+    waiting: Vec<Request>,
+    list_at: Instant,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        loop {
+            let Err(error) = self.follow().await else {
+                continue;
+            };
+            let what = match &error {
+                _ if error.is_history_cleared() => continue,
+                _ if error.is_unauthorized() => "may not read the keys",
+                Error::NoMember(_) | Error::NoResponse { .. } => "no member can be watched",
+                Error::Api(_) | Error::InvalidResponse { .. } => "cannot read the keys",
+            };
+            self.state.send_modify(|state| {
+                state.outage = Some(format!("{what} ({error}); retrying"));
+                state.was_reached |= matches!(error, Error::Api(_));
+            });
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Follows one watch from the current index. Returns `Ok` if the store is another one.
+    async fn follow(&mut self) -> Result<(), Error> {
+        let Subject { key, recursive } = self.subject.clone();
+        let subject = WatchSubject {
+            key,
+            recursive,
+            since: None,
+        };
+        let mut watch = Watch::start(Arc::clone(&self.client), subject.clone());
+        self.member = None;
+        loop {
+            let is_live = self.member.is_some();
+            tokio::select! {
+                event = watch.next() => match event? {
+                    WatchEvent::Established { index, since, .. } if index.saturating_add(1) < since => return Ok(()),
+                    WatchEvent::Established { member, index, .. } => {
+                        self.member = Some(member);
+                        self.list(index).await?;
+                        self.publish();
+                    }
+                    WatchEvent::Change(change) => self.apply(&change.event),
+                    WatchEvent::Progress { index } => self.state.send_modify(|state| state.index = index),
+                    WatchEvent::Lost { cause } => {
+                        self.member = None;
+                        let outage = format!("watch interrupted ({cause}); trying all members");
+                        self.state.send_modify(|state| state.outage = Some(outage));
+                    }
+                },
+                Some(request) = self.queue.recv(), if is_live => self.accept(request).await?,
+                () = sleep(PROBE_AFTER), if is_live && self.barrier.is_some() => self.probe(subject.clone()).await,
+                () = sleep_until(self.list_at), if is_live => {
+                    self.list(self.tree.index).await?;
+                    self.publish();
+                }
+            }
+        }
+    }
+
+    async fn list(&mut self, at_least: u64) -> Result<(), Error> {
+        let (index, node) = listing::read_node(&self.client, &self.subject, at_least).await?;
+        self.tree = Arc::new(Tree::new(&self.subject.key, index, node));
+        self.list_at = Instant::now() + LIST_EVERY;
+        self.serve();
+        Ok(())
+    }
+
+    fn apply(&mut self, event: &Event) {
+        let index = event.node.modified_index;
+        if index <= self.tree.index {
+            return;
+        }
+        if self.barrier.is_some_and(|(barrier, _)| index > barrier) {
+            self.serve();
+        }
+        Arc::make_mut(&mut self.tree).apply(event);
+        self.is_consistent = false;
+        self.publish();
+    }
+
+    fn publish(&self) {
+        self.state.send_modify(|state| {
+            *state = FeedState {
+                version: state.version + 1,
+                index: self.tree.index,
+                outage: None,
+                was_reached: true,
+            };
+        });
+    }
+
+    /// Serves a request, or sets the barrier at which it will be.
+    async fn accept(&mut self, request: Request) -> Result<(), Error> {
+        self.waiting.push(request);
+        if !self.subject.recursive {
+            // The listing of a directory has its children, whose changes this watch does not report.
+            return self.list(self.tree.index).await;
+        }
+        if self.is_consistent {
+            self.serve();
+        } else if let (None, Some(member)) = (self.barrier, &self.member) {
+            // Other servers lose events, and cannot be probed.
+            match fetch_status(&self.client, member)
+                .await
+                .ok()
+                .filter(|status| status.is_oxetcd)
+            {
+                Some(status) if status.index == self.tree.index => self.serve(),
+                Some(status) if status.index > self.tree.index => {
+                    self.barrier = Some((status.index, Instant::now() + SETTLE_MAX));
+                }
+                _ => self.list(self.tree.index).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Serves the waiting requests if the member has no further event up to the barrier.
+    async fn probe(&mut self, mut subject: WatchSubject) {
+        let (Some(member), Some((barrier, deadline))) = (&self.member, self.barrier) else {
+            return;
+        };
+        subject.since = Some(self.tree.index + 1);
+        if fetch_progress(&self.client, member, &subject).await >= Some(barrier) {
+            self.serve();
+        } else if Instant::now() > deadline {
+            self.list_at = deadline;
+        }
+    }
+
+    fn serve(&mut self) {
+        (self.is_consistent, self.barrier) = (true, None);
+        for request in self.waiting.drain(..) {
+            // The hook may have stopped.
+            let _ = request.send(Arc::clone(&self.tree));
+        }
+    }
+}

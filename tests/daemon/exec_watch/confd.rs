@@ -1,0 +1,169 @@
+//! `hook convert`.
+//!
+//! `confd.json` has templates with their output, or null for an error, as recorded from Go 1.19's `text/template`
+//! with the functions and the store of confd at commit 919444eb.
+
+use serde_json::Value;
+
+use super::site::{Ran, Site};
+
+fn convert(site: &Site, name: &str, resource: &str, template: &str) -> Ran {
+    site.write(
+        "r.toml",
+        &format!(
+            "[template]\nsrc = 't'\ndest = {:?}\n{resource}",
+            site.path(name)
+        ),
+    );
+    site.write("t", template);
+    let ran = site.shell("etcdctl hook convert --templates . r.toml");
+    site.write(
+        &format!("hooks.d/{name}.yaml"),
+        &format!("{}environment: {{EMPTY: ''}}\n", ran.out),
+    );
+    ran
+}
+
+fn compare_with_confd(prefix: &str) {
+    let recorded: Value = serde_json::from_str(include_str!("confd.json")).expect("JSON");
+    let site = Site::new(&[]);
+    for (key, value) in recorded["keys"].as_object().expect("keys") {
+        site.put(&format!("{prefix}{key}"), value.as_str().expect("a value"));
+    }
+    // confd sees none of these.
+    site.put(&format!("{prefix}/c/k"), "outside");
+    site.put(&format!("{prefix}/a/_s"), "hidden");
+    site.ctl(&format!("mkdir {prefix}/a/svc/old/empty"));
+    let cases = recorded["cases"].as_array().expect("cases");
+    let resource = format!("Prefix = '{prefix}'\nkeys = ['/a', 'b/']");
+    for (index, case) in cases.iter().enumerate() {
+        let ran = convert(
+            &site,
+            &format!("h{index}"),
+            &resource,
+            case[0].as_str().expect("text"),
+        );
+        assert_eq!(ran.code, Some(0), "{case}: {ran:?}");
+    }
+    let _watcher = site.start();
+    let wrong = cases.iter().enumerate().filter_map(|(index, case)| {
+        let outcome = site.outcome(&format!("h{index}"));
+        (outcome.as_deref().ok() != case[1].as_str()).then(|| format!("{case}: {outcome:?}\n"))
+    });
+    let wrong: String = wrong.collect();
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
+fn converted_templates_give_the_bytes_of_confd() {
+    compare_with_confd("");
+}
+
+#[test]
+fn converted_templates_give_the_bytes_of_confd_below_a_prefix() {
+    compare_with_confd("/p/a");
+}
+
+#[test]
+fn rare_forms_are_refused_with_their_line() {
+    let site = Site::new(&[]);
+    for template in [
+        "{{datetime}}",
+        "{{lookupIP `x`}}",
+        "{{.}}",
+        "{{$x}}",
+        "{{if true}}",
+        "{{end}}",
+        "{{else}}",
+        "{{|}}",
+        "{{getv",
+        "{{unknown 1}}",
+        "{{base}}",
+        "{{'a'}}",
+        "{{print 010}}",
+        "{{printf `%e` 1.5}}",
+        "{{printf `%s`}}",
+        "{{template `none`}}",
+        "{{block `b` 1}}{{end}}",
+        "{{range getvs `/a`}}{{.Value}}{{end}}",
+        "{{$l := ls `/a`}}{{reverse $l}}{{$l}}",
+    ] {
+        let ran = convert(&site, "h", "keys = ['/a']", &format!("a\n{template}"));
+        assert!(
+            ran.code == Some(1) && ran.err.starts_with("./t:2: error: "),
+            "{template}: {ran:?}"
+        );
+        assert!(ran.out.contains("convert_by_hand("), "{ran:?}");
+    }
+    for (resource, cause) in [
+        ("keys = ['/a/_h', '/a/d']", "/a/_h is hidden"),
+        ("mode = '0999'", "mode"),
+        ("mode = 'rw'", "mode"),
+        ("check_cmd = 'x {{.dest}}'", "check_cmd"),
+        ("keys = 1", "keys"),
+        ("keys = ", "line 4"),
+    ] {
+        let ran = convert(&site, "h", resource, "");
+        assert!(ran.code == Some(1) && ran.err.contains(cause), "{ran:?}");
+    }
+}
+
+#[test]
+fn resources_mean_what_they_do_in_confd() {
+    let site = Site::new(&[("/a/_h/k", "v")]);
+    let cases = [
+        ("Mode = '0600'\nreload_cmd = 'exit 0'", "600"),
+        ("mode = '416'\nreload_cmd = ':'\nuid = -1", "640"),
+        (
+            "mode = ''\r\nreload_cmd = '' # none\r\ncheck_cmd = ''",
+            "644",
+        ),
+        (
+            "CHECK_CMD = 'test -s {{ .src}}'\nreload_cmd = 'exec true'",
+            "644",
+        ),
+    ];
+    for (index, (resource, _)) in cases.iter().enumerate() {
+        let ran = convert(
+            &site,
+            &format!("h{index}"),
+            &format!("keys = ['/a/_h']\n{resource}"),
+            "\u{feff}{{getv `/a/_h/k`}}",
+        );
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    }
+    let _watcher = site.start();
+    site.wait_for_status("4 up to date");
+    for (index, (_, mode)) in cases.iter().enumerate() {
+        assert_eq!(
+            site.shell(&format!("stat -c %a h{index}; cat h{index}"))
+                .out,
+            format!("{mode}\nv")
+        );
+    }
+}
+
+#[test]
+fn a_value_adds_no_line_to_a_converted_template() {
+    let site = Site::new(&[("/a/k", "a\nb"), ("/a/j", r#"{"k":"a\nb"}"#)]);
+    let cases = [
+        "{{getv `/a/k`}}",
+        "{{println (getv `/a/k`)}}",
+        "{{join (getvs `/a/*`) `\n`}}",
+        "{{gets `/a/*`}}",
+        "{{(json (getv `/a/j`)).k}}",
+        "{{base64Decode `YQpi`}}",
+        "{{index (split (getv `/a/k`) `,`) 0}}",
+    ];
+    for (index, template) in cases.iter().enumerate() {
+        convert(&site, &format!("h{index}"), "keys = ['/a']", template);
+    }
+    let _watcher = site.start();
+    for (index, template) in cases.iter().enumerate() {
+        assert!(
+            site.outcome(&format!("h{index}"))
+                .expect_err(template)
+                .contains("line break")
+        );
+    }
+}

@@ -1,7 +1,6 @@
 //! The plan of a watch that runs commands.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use super::user::{User, UserError};
 /// The timeout of a hook's command without a `timeout` of its own.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What one hook does.
+/// The plan of one hook.
 #[derive(Clone)]
 pub(crate) enum HookPlan {
     /// Its command runs for each change.
@@ -44,7 +43,7 @@ pub(crate) struct Plan {
     pub(crate) state: Option<PathBuf>,
 }
 
-/// What to do when a command has failed for the last time.
+/// The action after the last failed attempt of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnFailure {
     /// Continue; but a command that cannot be started ends the watch with exit code 1, as in 0.4.
@@ -55,22 +54,15 @@ pub(crate) enum OnFailure {
     Stop,
 }
 
-/// Why a hook has no plan.
-#[derive(Debug)]
+/// A hook that cannot be started.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
     /// Its file was refused.
+    #[error("{0}")]
     File(HookError),
     /// It cannot run as the user that the file names; the hook's name and the reason.
+    #[error("{0}: error: {1}")]
     User(String, UserError),
-}
-
-impl fmt::Display for PlanError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(error) => error.fmt(f),
-            Self::User(name, error) => write!(f, "{name}: error: {error}"),
-        }
-    }
 }
 
 impl HookPlan {

@@ -24,8 +24,8 @@ use super::shutdown::{Shutdown, Stage};
 use super::status;
 use crate::client::Client;
 
-/// The time between two looks at the files of the hooks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which hook files are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay before a hook starts again whose state file cannot be used, or whose watch was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -333,12 +333,12 @@ impl Service {
 }
 
 /// Tells when to read the files of the hooks again: at SIGHUP, and when one has changed and was not changed since the
-/// last look, so that a file is not read while it is written.
+/// last poll, so that a file is not read while it is written.
 struct Changes {
     directory: PathBuf,
     hangup: Signal,
     clock: Interval,
-    /// The files as they were read, and as they were at the last look.
+    /// The files as they were read, and as they were at the last poll.
     read: Vec<String>,
     last: Vec<String>,
 }
@@ -349,7 +349,7 @@ impl Changes {
         Ok(Self {
             directory: set.directory.clone(),
             hangup: signal(SignalKind::hangup())?,
-            clock: interval(LOOK_EVERY),
+            clock: interval(POLL_INTERVAL),
             last: files.clone(),
             read: files,
         })

@@ -55,9 +55,10 @@ pub fn read(text: &str, report: &mut Report) -> Option<Node> {
                 column: at.column(),
             });
             let cause = error.to_string();
-            let position = match cause.contains("control characters") {
-                true => find_control_character(text).or(position),
-                false => position,
+            let position = if cause.contains("control characters") {
+                find_control_character(text).or(position)
+            } else {
+                position
             };
             if let Some((line, key)) = position.and_then(|at| find_missing_space(text, at.line)) {
                 report.error(Position::line(line), missing_space(key));
@@ -285,7 +286,7 @@ impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
 impl NodeSeed<'_> {
     fn scalar<'de, D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
         let mut taken = None;
-        let stopped = match deserializer.deserialize_str(Taker(&mut taken)) {
+        let stopped = match deserializer.deserialize_str(ScalarCapture(&mut taken)) {
             Ok(never) => match never {},
             Err(error) => error,
         };
@@ -355,13 +356,13 @@ impl<'de> Visitor<'de> for NodeSeed<'_> {
     }
 }
 
-/// A type without values: [`Taker`] never succeeds.
+/// A type without values: [`ScalarCapture`] never succeeds.
 enum Never {}
 
 /// Stores the text of a scalar and returns an error, to which the library adds the position.
-struct Taker<'t>(&'t mut Option<String>);
+struct ScalarCapture<'t>(&'t mut Option<String>);
 
-impl Visitor<'_> for Taker<'_> {
+impl Visitor<'_> for ScalarCapture<'_> {
     type Value = Never;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -399,18 +400,20 @@ struct Line<'t> {
 
 impl<'t> Line<'t> {
     fn new(text: &'t str) -> Self {
-        let offsets = match text.is_ascii() {
-            true => Vec::new(),
-            false => text.char_indices().map(|(at, _)| at).collect(),
+        let offsets = if text.is_ascii() {
+            Vec::new()
+        } else {
+            text.char_indices().map(|(at, _)| at).collect()
         };
         Self { text, offsets }
     }
 
     /// The rest of the line after a number of characters.
     fn skip_chars(&self, skip: usize) -> &'t str {
-        let begin = match self.offsets.is_empty() {
-            true => Some(skip),
-            false => self.offsets.get(skip).copied(),
+        let begin = if self.offsets.is_empty() {
+            Some(skip)
+        } else {
+            self.offsets.get(skip).copied()
         };
         begin.and_then(|at| self.text.get(at..)).unwrap_or_default()
     }

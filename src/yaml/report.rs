@@ -62,7 +62,7 @@ pub struct Finding {
     pub position: Position,
     /// The severity.
     pub severity: Severity,
-    /// What is wrong and what was expected.
+    /// The problem, and the expected value.
     pub message: String,
 }
 

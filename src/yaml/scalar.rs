@@ -1,4 +1,4 @@
-//! What the text of a scalar stands for: booleans and numbers as YAML 1.1 writes them, and base64.
+//! The types of scalars: booleans and numbers as YAML 1.1 writes them, and base64.
 
 use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
@@ -63,9 +63,10 @@ pub(crate) fn parse_integer(text: &str, plain: bool) -> Option<i64> {
 /// A decimal fraction, possibly with an exponent, and with `_` in it if it is not in quotes. Infinities and
 /// NaN are not accepted.
 pub(crate) fn parse_float(text: &str, plain: bool) -> Option<f64> {
-    let bare = match plain {
-        true => text.replace('_', ""),
-        false => String::from(text),
+    let bare = if plain {
+        text.replace('_', "")
+    } else {
+        String::from(text)
     };
     // Rust would also parse the words `inf` and `nan`.
     let is_numeric = bare.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c));

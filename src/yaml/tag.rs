@@ -1,7 +1,5 @@
 //! The tags of YAML's own types, such as `!!int` and `!!binary`, applied to the text of a scalar.
 
-use std::fmt;
-
 use base64::DecodeError;
 
 use super::node::Value;
@@ -9,9 +7,10 @@ use super::report::quoted;
 use super::scalar::{decode_base64, is_null, parse_bool, parse_float, parse_integer};
 
 /// A tag that its scalar does not match.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TagError {
     /// The text is not of the type of the tag.
+    #[error("{} is not a valid !!{tag}", quoted(.text))]
     Mismatch {
         /// The text.
         text: String,
@@ -19,16 +18,8 @@ pub(super) enum TagError {
         tag: String,
     },
     /// The text of a `!!binary` is not base64.
+    #[error("a !!binary is not valid base64: {0}")]
     NotBase64(DecodeError),
-}
-
-impl fmt::Display for TagError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Mismatch { text, tag } => write!(f, "{} is not a valid !!{tag}", quoted(text)),
-            Self::NotBase64(error) => write!(f, "a !!binary is not valid base64: {error}"),
-        }
-    }
 }
 
 /// The value of a scalar, from its text, whether it is written without quotes, and its tag, if any.
@@ -40,9 +31,10 @@ impl fmt::Display for TagError {
 pub(super) fn resolve(text: String, plain: bool, tag: Option<&str>) -> Result<Value, TagError> {
     let scalar = |text, plain| Ok(Value::Scalar { text, plain });
     let Some(name) = tag.and_then(core_name) else {
-        return match plain && is_null(&text) {
-            true => Ok(Value::Null),
-            false => scalar(text, plain),
+        return if plain && is_null(&text) {
+            Ok(Value::Null)
+        } else {
+            scalar(text, plain)
         };
     };
     let matches = match name {

@@ -2,7 +2,7 @@
 //! of a Go template, `expression` parses them, `template`, `function` and `writer` translate them. A converted
 //! template calls confd's functions, which are in `view`, `library`, `format` and `value`. Pure.
 //!
-//! What cannot be translated becomes a call of a function that does not exist, so that the hook fails and names it,
+//! An untranslatable form becomes a call of a function that does not exist, so that the hook fails and names it,
 //! in place of writing a wrong file.
 
 mod expression;

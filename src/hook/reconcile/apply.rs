@@ -1,6 +1,5 @@
 //! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
 
-use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -17,7 +16,7 @@ use crate::hook::shutdown::Stage;
 pub(super) struct Attempt {
     pub(super) plan: Arc<StatePlan>,
     pub(super) file: Arc<RecordFile>,
-    /// What was done before. [`Attempt::run`] updates it.
+    /// The previous result. [`Attempt::run`] updates it.
     pub(super) record: Record,
     /// Variables for each command.
     pub(super) context: Vec<(&'static str, String)>,
@@ -26,37 +25,25 @@ pub(super) struct Attempt {
     pub(super) written: Vec<String>,
 }
 
-/// Why an attempt failed.
-#[derive(Debug)]
+/// The failure of an attempt.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum ApplyError {
+    #[error("{0}")]
     Prepare(PrepareError),
+    #[error("{0}")]
     Write(WriteError),
     /// The state file cannot be written.
+    #[error("cannot write the state file: {0}")]
     Record(std::io::Error),
     /// The check of a file, by its path, refused the new one.
+    #[error("the check of the new {0} {1}; no file was replaced")]
     Check(String, Outcome),
     /// The command, by its name.
+    #[error("{0} {1}")]
     Command(String, Outcome),
     /// The thread that writes the files panicked.
+    #[error("cannot write the files: {0}")]
     Lost(String),
-}
-
-impl fmt::Display for ApplyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Prepare(error) => error.fmt(f),
-            Self::Write(error) => error.fmt(f),
-            Self::Record(error) => write!(f, "cannot write the state file: {error}"),
-            Self::Check(path, outcome) => {
-                write!(
-                    f,
-                    "the check of the new {path} {outcome}; no file was replaced"
-                )
-            }
-            Self::Command(name, outcome) => write!(f, "{name} {outcome}"),
-            Self::Lost(error) => write!(f, "cannot write the files: {error}"),
-        }
-    }
 }
 
 impl ApplyError {
@@ -89,7 +76,7 @@ impl ApplyError {
 }
 
 impl Attempt {
-    /// Do what is to be done; nothing if no byte of a file has changed. Returns whether the command has run.
+    /// Replaces the files and runs the command; does nothing if no byte of a file has changed. Returns whether the command has run.
     ///
     /// # Errors
     ///

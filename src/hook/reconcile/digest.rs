@@ -1,7 +1,6 @@
 //! Digests of keys and files: whether something is as it was.
 
-use std::fmt::Write as _;
-
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
 /// The SHA-256 of these parts, each with its length, in hexadecimal.
@@ -11,12 +10,7 @@ pub(super) fn digest<'p>(parts: impl IntoIterator<Item = &'p [u8]>) -> String {
         context.update(&(part.len() as u64).to_le_bytes());
         context.update(part);
     }
-    let mut text = String::new();
-    for byte in context.finish().as_ref() {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    HEXLOWER.encode(context.finish().as_ref())
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The files that a hook writes. All new files are written beside the old ones first, and then renamed over them.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink};
@@ -33,7 +32,7 @@ pub(super) struct Rendered {
     pub(super) owner: Owner,
 }
 
-/// How a file on disk differs from what it should be.
+/// The difference between a file on disk and the rendered one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
     /// It does not exist, or has another content.
@@ -42,17 +41,12 @@ pub(super) enum Difference {
     Attributes,
 }
 
-/// Why a file cannot be written.
-#[derive(Debug)]
+/// A failed write of a file.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {path}: {error}")]
 pub(super) struct WriteError {
     path: PathBuf,
     error: io::Error,
-}
-
-impl fmt::Display for WriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot write {}: {}", self.path.display(), self.error)
-    }
 }
 
 /// A new file beside the one it will replace. It is removed if it does not replace it.
@@ -66,7 +60,7 @@ pub(super) struct NewFile {
 }
 
 impl Rendered {
-    /// How the file on disk differs; none if it is as it should be.
+    /// Compares the file on disk; `None` if it is up to date.
     ///
     /// # Errors
     ///
@@ -225,7 +219,7 @@ pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// What changes whenever a file is changed, replaced or removed.
+/// Metadata that changes whenever a file is changed, replaced or removed.
 pub(super) type Signature = Vec<Option<[u64; 4]>>;
 
 /// The signature of some files.
@@ -289,9 +283,10 @@ fn open_file(path: &Path) -> io::Result<File> {
         .read(true)
         .custom_flags(flags.bits())
         .open(path)?;
-    match file.metadata()?.is_file() {
-        true => Ok(file),
-        false => Err(io::Error::other("not a regular file")),
+    if file.metadata()?.is_file() {
+        Ok(file)
+    } else {
+        Err(io::Error::other("not a regular file"))
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct StatePlan {
     /// Whether a failure ends the hook.
     pub(super) stops: bool,
     pub(super) state: PathBuf,
-    /// What `env()` reads.
+    /// The variables for `env()`.
     pub(super) variables: Variables,
 }
 

@@ -1,28 +1,16 @@
 //! Values in configuration files: tests that recognise harmless ones, and filters that quote the others. Pure.
 
-use std::fmt;
 use std::net::Ipv6Addr;
 
-/// Why a value cannot be quoted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A value that cannot be quoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotQuotable {
     /// It has a character that the format cannot express.
+    #[error("a value has the control character U+{:04X}, which cannot be quoted", u32::from(*.0))]
     Control(char),
     /// nginx has no escape for `$`.
+    #[error("a value has a $, which nginx cannot quote")]
     Dollar,
-}
-
-impl fmt::Display for NotQuotable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Control(letter) => write!(
-                f,
-                "a value has the control character U+{:04X}, which cannot be quoted",
-                u32::from(*letter)
-            ),
-            Self::Dollar => write!(f, "a value has a $, which nginx cannot quote"),
-        }
-    }
 }
 
 /// Whether a text is `HOST:PORT`, with a name, an IPv4 address, or an IPv6 address in brackets.

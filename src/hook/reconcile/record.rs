@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hook::event::state::{Lock, StateError, replace_file};
 
-/// What a hook has done last.
+/// The last result of a hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {

@@ -24,8 +24,8 @@ use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
 
-/// The time between two looks at the files: whether another program has changed them.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which files are polled for changes by other programs.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The work in progress, when it has ended.
 enum Ended {
@@ -108,7 +108,7 @@ impl Run {
         let mut feed = self.feed.state.clone();
         feed.mark_changed();
         let mut stage = self.stage.clone();
-        let mut clock = tokio::time::interval(LOOK_EVERY);
+        let mut clock = tokio::time::interval(POLL_INTERVAL);
         let mut is_stopping = false;
         loop {
             if is_stopping && self.work.is_empty() {
@@ -131,7 +131,7 @@ impl Run {
                     self.handle_feed(state);
                 }
                 () = sleep_until(due), if due.is_some() => {}
-                _ = clock.tick(), if is_idle => self.look_at_files(),
+                _ = clock.tick(), if is_idle => self.poll_files(),
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if !is_stopping => is_stopping = true,
             }
         }
@@ -156,7 +156,7 @@ impl Run {
     }
 
     /// Mark the hook if another program has changed a file or a template.
-    fn look_at_files(&mut self) {
+    fn poll_files(&mut self) {
         let found = self.plan.signature();
         if found != self.signature && !self.signature.is_empty() {
             self.signature = found;

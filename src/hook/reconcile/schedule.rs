@@ -1,4 +1,4 @@
-//! When a hook by state acts. Pure: the time is a parameter.
+//! Debouncing and retries of a hook by state. Pure: the time is a parameter.
 //!
 //! An event only marks the hook as changed. It acts once nothing has changed for the quiet period, or when the
 //! longest wait is over. What failed is tried again with growing delays, until it succeeds or there is something
@@ -12,7 +12,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The longest delay before a retry.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// How long a hook by state waits after a change.
+/// The debounce times of a hook by state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     /// The time without further changes, in which changes are gathered.
@@ -79,7 +79,7 @@ impl Schedule {
         });
     }
 
-    /// When to act next; none if there is nothing to do.
+    /// Returns the time of the next attempt; none if there is nothing to do.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let changed = self.changed.map(|changed| changed.due);
         let retry = self.failed.as_ref().map(|failed| failed.retry_at);
@@ -104,12 +104,12 @@ impl Schedule {
         }
     }
 
-    /// Everything is as it should be.
+    /// Records a success.
     pub(super) fn succeed(&mut self) {
         self.failed = None;
     }
 
-    /// What was to be done, by its digest, has failed. Returns the number of tries and the delay until the next.
+    /// Records a failure of the work with this digest. Returns the number of tries and the delay until the next.
     pub(super) fn fail(&mut self, digest: &str, now: Instant) -> (u32, Duration) {
         let before = self.failed.take().filter(|failed| failed.digest == digest);
         let tries = before.map_or(0, |failed| failed.tries).saturating_add(1);

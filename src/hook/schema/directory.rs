@@ -31,22 +31,27 @@ pub(crate) struct HookDirectory {
     names: Vec<String>,
 }
 
-/// Why a hook or the directory cannot be used. Displayed as one line per problem: path, line, problem.
+/// An unusable hook file or directory. Displayed as one line per problem: path, line, problem.
 #[derive(Debug)]
 pub(crate) struct HookError {
     path: PathBuf,
     cause: Cause,
 }
 
-/// What is wrong at the path.
-#[derive(Debug)]
+/// The cause of a [`HookError`].
+#[derive(Debug, thiserror::Error)]
 enum Cause {
+    #[error("cannot read it: {0}")]
     Unreadable(io::Error),
+    #[error("not a regular file")]
     NotRegular,
     /// It belongs to this user.
+    #[error("owned by user {0} (must be owned by {allowed})", allowed = if geteuid().is_root() { "root" } else { "root or you" })]
     Owner(u32),
     /// It has this mode.
+    #[error("writable by other users, mode {0:04o} (must be writable by its owner only)")]
     Mode(u32),
+    #[error("not a valid hook")]
     Content(Vec<Problem>),
 }
 
@@ -63,25 +68,6 @@ impl fmt::Display for HookError {
             write!(f, "{newline}{path}:{line} error: {problem}")?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(error) => write!(f, "cannot read it: {error}"),
-            Self::NotRegular => write!(f, "not a regular file"),
-            Self::Owner(owner) => {
-                let is_root = geteuid().is_root();
-                let allowed = if is_root { "root" } else { "root or you" };
-                write!(f, "owned by user {owner} (must be owned by {allowed})")
-            }
-            Self::Mode(mode) => write!(
-                f,
-                "writable by other users, mode {mode:04o} (must be writable by its owner only)"
-            ),
-            Self::Content(_) => Ok(()),
-        }
     }
 }
 
@@ -112,7 +98,7 @@ impl HookDirectory {
         directory.join(format!("{name}{EXTENSION}")).exists()
     }
 
-    /// What changes whenever a hook's file in this directory is added, changed, replaced or removed.
+    /// Returns metadata that changes whenever a hook's file in this directory is added, changed, replaced or removed.
     pub(crate) fn signature(directory: &Path) -> Vec<String> {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         let mut files: Vec<String> = entries

@@ -72,11 +72,11 @@ impl Hook {
 pub struct Problem {
     /// The line, from 1; none if it is about the file as a whole.
     pub line: Option<usize>,
-    /// What is wrong.
+    /// The cause.
     pub kind: ProblemKind,
 }
 
-/// What is wrong with a hook's file.
+/// The cause of a [`Problem`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
     /// The file has no content.
@@ -100,9 +100,9 @@ pub enum ProblemKind {
     Value {
         /// The key, with the one inside its value after a dot.
         key: String,
-        /// What it takes.
+        /// The accepted values.
         expected: &'static str,
-        /// What was found.
+        /// The refused value.
         found: String,
     },
 }

@@ -27,7 +27,7 @@ pub(crate) struct Template {
     pub(crate) check: Option<Check>,
 }
 
-/// Where the text of a template is.
+/// The source of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TemplateText {
     /// In this file; a relative path is below the directory of the hooks.

@@ -679,7 +679,7 @@ case_readme() {
   printf '[template]\nsrc = "nginx.tmpl"\ndest = "/run/nginx.conf"\nkeys = ["/services"]\n' \
     >"$(host_disk h2)/etc/confd/conf.d/nginx.toml"
   echo 'server {{getv "/services"}};' >"$(host_disk h2)/etc/confd/templates/nginx.tmpl"
-  host_run h2 "set -e; $(print_block docs/hooks.md "Files from templates" 1)" | grep -qx '+server 1;'
+  host_run h2 "set -e; $(print_block docs/templates.md "Coming from confd" 1)" | grep -qx '+server 1;'
 
   # The section on cloud-config, with an equivalent document.
   cat >"$(host_disk h2)/root/user-data.yaml" <<END

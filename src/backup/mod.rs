@@ -5,6 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
+
 use crate::bootstrap;
 use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
@@ -119,6 +121,22 @@ impl Backup {
         let root = self.store.get(&Key::root());
         let listing = root.map(|root| root.with_hidden(true).listing(true, self.store.clock()));
         listing.map(to_node).unwrap_or_default()
+    }
+
+    /// Returns the exact bytes of a value, which [`Backup::tree`] shows as text.
+    pub(crate) fn value(&self, key: &str) -> Option<Bytes> {
+        let found = self.store.get(&Key::parse(key).ok()?).ok()?;
+        found
+            .view(self.store.clock())
+            .value
+            .as_deref()
+            .map(Bytes::copy_from_slice)
+    }
+
+    /// Returns whether it has users, or roles other than `guest`.
+    pub(crate) fn has_access_rules(&self) -> bool {
+        let rules = self.store.access();
+        !rules.users.is_empty() || rules.roles.keys().any(|role| role != "guest")
     }
 
     /// When the backup was made, in nanoseconds since 1970.

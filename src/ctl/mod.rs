@@ -18,7 +18,6 @@ mod keys;
 mod lock;
 mod manual;
 mod number;
-mod replaced;
 mod security;
 mod session;
 mod terminal;

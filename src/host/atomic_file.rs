@@ -4,6 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tempfile::{Builder, NamedTempFile};
 
@@ -13,6 +14,9 @@ pub const PRIVATE: u32 = 0o600;
 /// The start of a temporary file's name. Random characters and [`SUFFIX`] follow.
 const PREFIX: &str = ".oxetcd-";
 const SUFFIX: &str = ".partial";
+
+/// The time without a write after which a temporary file counts as abandoned.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// The next content of a file. Dropping it without a commit leaves the target as it was.
 pub struct AtomicFile {
@@ -81,6 +85,18 @@ pub fn write_unsynced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     next.file().write_all(bytes)?;
     next.temporary.persist(&next.target)?;
     Ok(())
+}
+
+/// Removes the temporary files that killed writers have left in a directory. Failures are ignored.
+pub(crate) fn remove_abandoned(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name().into_string().unwrap_or_default();
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        let age = modified.ok().and_then(|time| time.elapsed().ok());
+        if name.starts_with(PREFIX) && name.ends_with(SUFFIX) && age > Some(ABANDONED_AFTER) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn directory_of(file: &Path) -> &Path {

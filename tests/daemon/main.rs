@@ -11,6 +11,7 @@ mod authority;
 mod certificates;
 mod cluster;
 mod cluster_version;
+mod copies;
 mod directory_access;
 mod discovery;
 mod discovery_notify;

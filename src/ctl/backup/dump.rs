@@ -14,6 +14,9 @@ use crate::client::Node;
 /// The value of `format`.
 pub(crate) const FORMAT: &str = "etcd-v2-tree/1";
 
+/// The warning for a source with users or roles.
+pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
+
 /// Keys of the cluster itself, which no client may write.
 const CLUSTER: [&str; 2] = ["/_etcd/machines", "/_etcd/config"];
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use jiff::Timestamp;
+use serde_json::Value;
 
 use super::data_dir;
 use super::dump::{self, Dump, FORMAT, Saved};
@@ -14,6 +15,7 @@ use crate::client::{Error, Get, Request, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, args, session};
+use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
@@ -24,6 +26,10 @@ const NOT_FOUND: u64 = 100;
 
 /// Hidden directories in common use, read by name from a server that does not list hidden keys.
 const HIDDEN: [&str; 2] = ["/_coreos.com", "/_etcd/registry"];
+
+/// The warning for such a server.
+const NO_HIDDEN_KEYS: &str = "this server does not list hidden keys (names that begin with _); except for /_coreos.com and \
+                              /_etcd/registry, export each of them with --prefix";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -44,7 +50,7 @@ pub(crate) fn command() -> Command {
             Arg::new("file")
                 .value_name("FILE")
                 .value_hint(ValueHint::FilePath)
-                .help("Output file (default: stdout)."),
+                .help("Output file, replaced atomically with mode 0600 (default: stdout)."),
             args::option("prefix", "KEY", "Directory or key to export (default: /)."),
             args::option(
                 "data-dir",
@@ -73,7 +79,11 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
         progress.show("reading the tree");
         let read = read(session, prefix, matches.get_flag("local")).await;
         progress.clear();
-        save(&read?, file)
+        let (dump, omissions) = read?;
+        for omission in omissions {
+            stderr::line(format_args!("warning: {omission}"));
+        }
+        save(&dump, file)
     })
 }
 
@@ -82,15 +92,8 @@ fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
     match file {
         None => write(dump, stdout().lock())?,
         Some(file) => {
-            let written = File::create(file).and_then(|file| {
-                write(dump, &file)?;
-                // A pipe or a terminal cannot be synced.
-                match file.metadata()?.is_file() {
-                    true => file.sync_all(),
-                    false => Ok(()),
-                }
-            });
-            written.map_err(|error| Exit::usage(format!("{file}: {error}")))?;
+            write_file(dump, Path::new(file))
+                .map_err(|error| Exit::usage(format!("{file}: {error}")))?;
         }
     }
     let has_replacement = |saved: &&Saved| {
@@ -115,6 +118,53 @@ fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Replaces a regular file atomically. Pipes, devices and inherited descriptors are written directly.
+fn write_file(dump: &Dump, path: &Path) -> io::Result<()> {
+    let descriptors = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
+    let is_descriptor = descriptors.iter().any(|prefix| path.starts_with(prefix));
+    if is_descriptor || path.metadata().is_ok_and(|found| !found.is_file()) {
+        return write(dump, File::create(path)?);
+    }
+    let next = AtomicFile::create(path, PRIVATE)?;
+    write(dump, next.file())?;
+    next.commit().map(drop)
+}
+
+/// Fails unless the caller may read every key below `directory`: a listing silently omits the others.
+async fn check_rights(session: &Session, directory: &str) -> Result<(), Exit> {
+    // Permissions name a key or a prefix, so only one for the whole directory covers a key that nobody would name.
+    let directory = directory.trim_end_matches('/');
+    let probe = Get::default().request(&format!("{directory}/\u{10ffff}"));
+    if matches!(session.client.send(&probe).await?.status, 401 | 403) {
+        return Err(Exit::refused(format!(
+            "the export would be incomplete: no permission to read {directory}/*; use another user, or --prefix with a \
+             directory that this user may read"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns whether the server has access control, users or roles, as far as it tells this caller.
+async fn has_access_rules(session: &Session) -> bool {
+    let get = async |path| -> Value {
+        let response = session.client.send(&Request::page(path)).await.ok();
+        response
+            .and_then(|response| serde_json::from_slice(&response.body).ok())
+            .unwrap_or_default()
+    };
+    let is_custom = |role: &Value| {
+        !matches!(
+            role.get("role").unwrap_or(role).as_str(),
+            Some("root" | "guest")
+        )
+    };
+    get("/v2/auth/enable").await["enabled"] == true
+        || !get("/v2/auth/users").await["users"][0].is_null()
+        || get("/v2/auth/roles").await["roles"]
+            .as_array()
+            .is_some_and(|roles| roles.iter().any(is_custom))
+}
+
 /// The keys in a data directory, at `prefix` and below it; what could not be read is reported on stderr.
 fn read_directory(directory: &Path, prefix: &str) -> Result<Dump, Exit> {
     let (mut dump, notes) = data_dir::read(directory, Timestamp::now()).map_err(Exit::usage)?;
@@ -122,7 +172,7 @@ fn read_directory(directory: &Path, prefix: &str) -> Result<Dump, Exit> {
         stderr::line(format_args!("warning: {note}"));
     }
     dump.prefix = clean_key(prefix);
-    dump.nodes.retain(|saved| saved.is_in(prefix));
+    dump.nodes.retain(|saved| saved.is_in(&dump.prefix));
     if dump.nodes.is_empty() && dump.prefix != "/" {
         return Err(Exit::usage(format!(
             "the directory has no key {prefix} and none below it"
@@ -131,7 +181,12 @@ fn read_directory(directory: &Path, prefix: &str) -> Result<Dump, Exit> {
     Ok(dump)
 }
 
-async fn read(session: &Session, prefix: &str, local: bool) -> Result<Dump, Exit> {
+/// Reads the tree from a server. Returns it with a sentence for each kind of data that it lacks.
+async fn read(
+    session: &Session,
+    prefix: &str,
+    local: bool,
+) -> Result<(Dump, Vec<&'static str>), Exit> {
     let version = session.client.send(&Request::page("/version")).await?;
     let get = Get {
         recursive: true,
@@ -146,6 +201,15 @@ async fn read(session: &Session, prefix: &str, local: bool) -> Result<Dump, Exit
     };
     let exported = Timestamp::now();
     let (answer, event) = session.send(&request(prefix)).await?;
+    let mut omissions = Vec::new();
+    if event.node.dir && answer.is_oxetcd {
+        check_rights(session, event.node.shown_key()).await?;
+    } else if event.node.dir {
+        omissions.push(NO_HIDDEN_KEYS);
+    }
+    if event.node.shown_key() == "/" && has_access_rules(session).await {
+        omissions.push(dump::NO_USERS);
+    }
     let mut nodes = Vec::new();
     dump::flatten(&event.node, &mut nodes);
     if event.node.shown_key() == "/" && !answer.is_oxetcd {
@@ -159,7 +223,7 @@ async fn read(session: &Session, prefix: &str, local: bool) -> Result<Dump, Exit
     }
     // To a quorum read, etcd 0.4 answers with the index of the node.
     let index = answer.index.unwrap_or_default();
-    Ok(Dump {
+    let dump = Dump {
         format: String::from(FORMAT),
         server: String::from_utf8_lossy(&version.body).trim().to_owned(),
         cluster_id: session.client.cluster_id(),
@@ -167,7 +231,8 @@ async fn read(session: &Session, prefix: &str, local: bool) -> Result<Dump, Exit
         etcd_index: index.max(event.node.newest_index()),
         prefix: String::from(event.node.shown_key()),
         nodes,
-    })
+    };
+    Ok((dump, omissions))
 }
 
 /// Write the head on one line, then one line per node.

@@ -1,24 +1,31 @@
 //! `etcdctl import`.
 
-use std::fs::File;
-use std::io::{Read, stdin};
+use std::collections::HashMap;
+use std::io::stdin;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::{Arg, ArgMatches, Command, ValueHint};
+use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::json;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::dump::{Dump, FORMAT, Saved};
+use super::dump::{Dump, FORMAT, NO_USERS, Saved};
 use crate::backup::Backup;
-use crate::client::{Client, Error, Put};
+use crate::client::{Client, Error, Get, Put, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, args, session};
 use crate::host::stderr;
+use crate::user_file;
+
+/// The size limit of the file, which is held in memory.
+const FILE_BYTES_MAX: u64 = 4 << 30;
+
+/// The API's error code for a write that would replace a directory.
+const NOT_A_FILE: u64 = 102;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
@@ -54,15 +61,11 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// The result for one node.
-enum Outcome {
-    Written,
-    /// Its TTL has expired.
-    Expired,
-    /// The API refused the write.
-    Refused(String, Error),
-    /// The cluster cannot be reached, or cannot write.
-    Unavailable(String, Error),
+/// The content of the imported file.
+struct Source {
+    dump: Dump,
+    /// The backup that `dump` lists, with the exact bytes of the values.
+    backup: Option<Backup>,
 }
 
 /// The results for all nodes.
@@ -71,38 +74,55 @@ struct Tally {
     written: usize,
     expired: usize,
     refused: Vec<String>,
+    /// The highest index of a write.
+    index: u64,
 }
 
-/// Import a tree.
+/// Imports a tree.
 pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
-    let mut dump = read(args::text(matches, "file"))?;
-    if let Some(prefix) = args::text(matches, "prefix") {
-        dump.nodes.retain(|saved| saved.is_in(prefix));
-        if dump.nodes.is_empty() {
+    let mut source = read(args::text(matches, "file"))?;
+    if let Some(prefix) = args::text(matches, "prefix").map(clean_key) {
+        let nodes = &mut source.dump.nodes;
+        let is_above =
+            |saved: &&Saved| saved.is_lease() && ancestors(&prefix).any(|key| key == saved.key);
+        for Saved { key, .. } in nodes.iter().filter(is_above) {
+            stderr::line(format_args!(
+                "warning: the TTL of {key} is not imported: it is above {prefix}"
+            ));
+        }
+        nodes.retain(|saved| saved.is_in(&prefix));
+        if nodes.is_empty() {
             return Err(Exit::usage(format!(
                 "the file has no key {prefix} and none below it"
             )));
         }
+    } else if source.backup.as_ref().is_some_and(Backup::has_access_rules) {
+        stderr::line(format_args!("warning: {NO_USERS}"));
     }
-    session::run(global, async |session| write(session, dump).await)
+    session::run(global, async |session| write(session, &source).await)
 }
 
-fn read(file: Option<&str>) -> Result<Dump, Exit> {
+fn read(file: Option<&str>) -> Result<Source, Exit> {
     let named = file.filter(|file| *file != "-");
     let name = named.unwrap_or("stdin");
     let invalid = |what: String| Exit::usage(format!("{name}: {what}"));
-    let mut bytes = Vec::new();
-    let read = match named {
-        None => stdin().read_to_end(&mut bytes),
-        Some(file) => File::open(file).and_then(|mut file| file.read_to_end(&mut bytes)),
+    let bytes = match named {
+        None => user_file::read_bytes_from(stdin(), FILE_BYTES_MAX),
+        Some(file) => user_file::read_bytes(Path::new(file), FILE_BYTES_MAX),
     };
-    read.map_err(|error| invalid(error.to_string()))?;
+    let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
     match Backup::decode(Path::new(name), &bytes) {
-        Ok(backup) => return Ok(Dump::from_backup(&backup)),
+        Ok(backup) => {
+            return Ok(Source {
+                dump: Dump::from_backup(&backup),
+                backup: Some(backup),
+            });
+        }
         Err(error) if error.is_other_kind() => {}
         Err(error) => return Err(Exit::usage(error.to_string())),
     }
-    let dump: Dump = serde_json::from_slice(&bytes).map_err(|error| {
+    let parsed = user_file::decode(bytes).and_then(|text| Ok(serde_json::from_str(&text)?));
+    let dump: Dump = parsed.map_err(|error| {
         invalid(format!(
             "not a file of etcdctl export or etcdctl snapshot save: {error}"
         ))
@@ -113,27 +133,21 @@ fn read(file: Option<&str>) -> Result<Dump, Exit> {
             dump.format
         )));
     }
-    Ok(dump)
+    Ok(Source { dump, backup: None })
 }
 
-/// Write keys first, then directories with a TTL, so that none expires before its content is written.
-async fn write(session: &Session, dump: Dump) -> Result<(), Exit> {
-    let dump = Arc::new(dump);
+/// Writes all nodes, and reports the result.
+async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
+    let dump = &source.dump;
     let mut tally = Tally::default();
     let mut progress = Progress::new();
-    let is_last = |index: &usize| dump.nodes.get(*index).is_some_and(Saved::is_lease);
-    let (last, first): (Vec<usize>, Vec<usize>) = (0..dump.nodes.len()).partition(is_last);
-    let mut stopped = Ok(());
-    for indices in [first, last] {
-        if stopped.is_ok() {
-            stopped = write_all(session, &dump, indices, &mut tally, &mut progress).await;
-        }
-    }
+    let stopped = write_all(&session.client, source, &mut tally, &mut progress).await;
     progress.clear();
     let Tally {
         written,
         expired,
         refused,
+        index,
     } = &tally;
     let total = dump.nodes.len();
     stopped.map_err(|(key, error)| {
@@ -145,6 +159,12 @@ async fn write(session: &Session, dump: Dump) -> Result<(), Exit> {
     let json =
         json!({ "written": written, "total": total, "expired": expired, "refused": refused });
     session.output.print_result(&text, &json)?;
+    if let Some(Saved { key, .. }) = dump.nodes.iter().find(|saved| saved.is_named_after(*index)) {
+        stderr::line(format_args!(
+            "warning: {key} is ahead of the cluster's index; unless this is oxetcd at cluster version 2 or later, new \
+             in-order keys will sort before it"
+        ));
+    }
     if refused.is_empty() {
         return Ok(());
     }
@@ -157,101 +177,125 @@ async fn write(session: &Session, dump: Dump) -> Result<(), Exit> {
     )))
 }
 
+/// Writes keys first, then directories with a TTL, so that none expires before its content is written. Stops when the
+/// cluster is unavailable.
 async fn write_all(
-    session: &Session,
-    dump: &Arc<Dump>,
-    indices: Vec<usize>,
+    client: &Client,
+    source: &Source,
     tally: &mut Tally,
     progress: &mut Progress,
 ) -> Result<(), (String, Error)> {
-    let mut indices = indices.into_iter();
-    let mut writes = JoinSet::new();
-    loop {
-        while writes.len() < WRITES_MAX
-            && let Some(index) = indices.next()
-        {
-            writes.spawn(write_one(
-                Arc::clone(&session.client),
-                Arc::clone(dump),
-                index,
-            ));
-        }
-        // A panic in a write ends the program.
-        let Some(Ok(outcome)) = writes.join_next().await else {
-            return Ok(());
-        };
-        match outcome {
-            Outcome::Written => tally.written += 1,
-            Outcome::Expired => tally.expired += 1,
-            Outcome::Refused(key, error) => tally.refused.push(format!("{key}: {error}")),
-            Outcome::Unavailable(key, error) => return Err((key, error)),
-        }
-        progress.count(tally.written + tally.expired, dump.nodes.len());
-    }
-}
-
-async fn write_one(client: Arc<Client>, dump: Arc<Dump>, index: usize) -> Outcome {
-    let Some(saved) = dump.nodes.get(index) else {
-        return Outcome::Expired;
+    let dump = &source.dump;
+    let started = Timestamp::now();
+    let leases: HashMap<&str, u64> = dump
+        .nodes
+        .iter()
+        .filter(|saved| saved.is_lease())
+        .filter_map(|saved| Some((saved.key.as_str(), saved.ttl?)))
+        .collect();
+    // A key expires with its directory.
+    let is_alive = |saved: &&Saved| {
+        let above = ancestors(&saved.key).filter_map(|key| leases.get(key).copied());
+        above
+            .chain(saved.ttl)
+            .all(|ttl| dump.left(ttl, started).is_some())
     };
-    let mut attempt = 1;
-    let mut delay = RETRY_AFTER;
-    loop {
-        let ttl = match saved.ttl.map(|ttl| dump.left(ttl, Timestamp::now())) {
-            Some(None) => return Outcome::Expired,
-            Some(left) => left,
-            None => None,
-        };
-        match put(&client, saved, ttl).await {
-            Ok(()) => return Outcome::Written,
-            Err(Error::Api(error)) if error.error_code / 100 != 3 => {
-                return Outcome::Refused(saved.key.clone(), Error::Api(error));
+    let (last, first): (Vec<_>, Vec<_>) = dump
+        .nodes
+        .iter()
+        .filter(is_alive)
+        .partition(|saved| saved.is_lease());
+    tally.expired = dump.nodes.len() - first.len() - last.len();
+    for nodes in [first, last] {
+        let mut writes = stream::iter(nodes)
+            .map(|saved| async move { (&saved.key, write_one(client, source, saved).await) })
+            .buffer_unordered(WRITES_MAX);
+        while let Some((key, result)) = writes.next().await {
+            match result {
+                Ok(index) => {
+                    tally.written += 1;
+                    tally.index = tally.index.max(index);
+                }
+                Err(error) if is_refusal(&error) => tally.refused.push(format!("{key}: {error}")),
+                Err(error) => return Err((key.clone(), error)),
             }
-            Err(error) if attempt == ATTEMPTS_MAX => {
-                return Outcome::Unavailable(saved.key.clone(), error);
-            }
-            // The same write may be sent twice.
-            Err(_) => sleep(delay).await,
+            progress.count(tally.written + tally.expired, dump.nodes.len());
         }
-        attempt += 1;
-        delay *= 2;
     }
+    Ok(())
 }
 
-async fn put(client: &Client, saved: &Saved, ttl: Option<u64>) -> Result<(), Error> {
-    let set = Put {
-        value: saved.value.clone().map(Into::into),
+fn ancestors(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').map(|(end, _)| &key[..end])
+}
+
+/// Returns whether the API refused a write for good. Codes 300 to 399 are about the state of the cluster.
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Api(error) if error.error_code / 100 != 3)
+}
+
+/// Writes a node, with retries. Returns the index of the write.
+async fn write_one(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {
+    for attempt in 0..ATTEMPTS_MAX - 1 {
+        match put(client, source, saved).await {
+            // Repeating the write is harmless.
+            Err(error) if !is_refusal(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
+            result => return result,
+        }
+    }
+    put(client, source, saved).await
+}
+
+async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {
+    let exact = source
+        .backup
+        .as_ref()
+        .and_then(|backup| backup.value(&saved.key));
+    let mut put = Put {
+        value: saved
+            .value
+            .as_ref()
+            .map(|text| exact.unwrap_or_else(|| Bytes::from(text.clone()))),
         directory: saved.value.is_none(),
-        ttl,
+        // A directory that expires during the import must still take its content with it.
+        ttl: saved
+            .ttl
+            .map(|ttl| source.dump.left(ttl, Timestamp::now()).unwrap_or(1)),
         ..Put::default()
     };
-    if saved.value.is_some() {
-        return client.put(&saved.key, &set).await.map(drop);
-    }
-    let make = Put {
-        prev_exist: Some(false),
-        ..set.clone()
+    let event = match client.put(&saved.key, &put).await {
+        Err(Error::Api(error)) if put.directory && error.error_code == NOT_A_FILE => {
+            if put.ttl.is_none() {
+                return check_directory(client, &saved.key).await;
+            }
+            put.prev_exist = Some(true);
+            client.put(&saved.key, &put).await
+        }
+        result => result,
     };
-    match client.put(&saved.key, &make).await {
-        Err(Error::Api(error)) if error.error_code == EXISTS => {}
-        made => return made.map(drop),
-    }
-    if ttl.is_none() {
-        return Ok(());
-    }
-    let refresh = Put {
-        prev_exist: Some(true),
-        ..set
-    };
-    client.put(&saved.key, &refresh).await.map(drop)
+    Ok(event?.node.modified_index)
 }
 
-/// The API's error code "Key already exists".
-const EXISTS: u64 = 105;
+/// Warns if an existing directory has a TTL, which the API cannot remove. Returns its index.
+async fn check_directory(client: &Client, key: &str) -> Result<u64, Error> {
+    let node = client.get(key, &Get::default()).await?.node;
+    if let Some(ttl) = node.ttl {
+        stderr::line(format_args!(
+            "warning: the existing directory {key} keeps its TTL of {ttl} s"
+        ));
+    }
+    Ok(node.modified_index)
+}
 
 impl Saved {
-    /// Whether it is a directory with a TTL.
+    /// Returns whether it is a directory with a TTL.
     fn is_lease(&self) -> bool {
         self.value.is_none() && self.ttl.is_some()
+    }
+
+    /// Returns whether its key has an in-order name above `index`.
+    fn is_named_after(&self, index: u64) -> bool {
+        let mut names = self.key.split('/').filter(|name| name.len() == 20);
+        names.any(|name| name.parse().is_ok_and(|number: u64| number > index))
     }
 }

@@ -1,12 +1,13 @@
 //! `etcdctl snapshot`: backups.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use jiff::Timestamp;
+use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
 use crate::backup::{Backup, Summary};
@@ -15,14 +16,12 @@ use crate::config::env::hostname;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::terminal::table;
-use crate::ctl::{Exit, Global, Output, args, replaced, session};
+use crate::ctl::{Exit, Global, Output, args, session};
+use crate::host::atomic_file::{self, AtomicFile, PRIVATE};
+use crate::host::stderr;
 
-/// The beginning and the end of the names of backups in a directory.
-const PREFIX: &str = "etcd-";
-const SUFFIX: &str = ".snap";
-
-/// The name of a backup that is not complete.
-const PARTIAL: &str = "etcd.partial";
+/// The name of a backup in a directory, as a format for the time in UTC.
+const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -55,7 +54,7 @@ pub(crate) fn command() -> Command {
                     args::number(
                         "keep",
                         "COUNT",
-                        "In a directory, remove all but this number of backups, the latest ones (default: keep all).",
+                        "In a directory, keep this number of the backups that are named by their time (default: all).",
                     ),
                     args::switch(
                         "local",
@@ -96,12 +95,8 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     match verb {
         "save" => session::run(global, async |session| save(session, file, matches).await),
         "restore" => restore(global.output, file, matches),
-        _ => print_summary(&read(file)?, global.output),
+        _ => print_summary(&open(file)?.summary(), global.output),
     }
-}
-
-fn read(file: &Path) -> Result<Summary, Exit> {
-    Ok(open(file)?.summary())
 }
 
 fn open(file: &Path) -> Result<Backup, Exit> {
@@ -112,54 +107,62 @@ fn open(file: &Path) -> Result<Backup, Exit> {
     backup.map_err(|error| Exit::usage(error.to_string()))
 }
 
+fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
+    move |error| Exit::usage(format!("cannot write {}: {error}", path.display()))
+}
+
 async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
-    let failed = |path: &Path, error: io::Error| {
-        Exit::usage(format!("cannot write {}: {error}", path.display()))
-    };
     let is_directory = file.is_dir();
-    let (partial, complete) = match is_directory {
-        true => (file.join(PARTIAL), file.join(name_now())),
-        false => {
-            let complete = replaced::find(file).map_err(|error| failed(file, error))?;
-            let mut partial = complete.as_os_str().to_owned();
-            partial.push(".partial");
-            (PathBuf::from(partial), complete)
-        }
+    let complete = if is_directory {
+        atomic_file::remove_abandoned(file);
+        unused_name(file).await
+    } else {
+        file.to_owned()
     };
-    let saved = download(session, &partial, matches.get_flag("local")).await;
-    let summary = saved.and_then(|()| read(&partial)).inspect_err(|_| {
-        // Why it is incomplete is reported.
-        let _ = fs::remove_file(&partial);
-    })?;
-    fs::rename(&partial, &complete)
-        .and_then(|()| sync_folder(&complete))
-        .map_err(|error| failed(&complete, error))?;
+    let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
+    download(session, next.file(), &complete, matches.get_flag("local")).await?;
+    let summary = verify(next.file(), &complete)?;
+    next.commit().map_err(cannot_write(&complete))?;
     let Summary { index, keys, .. } = summary;
     let (path, size) = (complete.display(), table::format_bytes(summary.bytes));
     let text = format!("saved {path}: {keys} keys at index {index}, {size}\n");
     let mut json = to_json(&summary);
     json["file"] = json!(complete);
     session.output.print_result(&text, &json)?;
-    if is_directory && let Some(keep) = args::read_number(matches, "keep") {
-        remove_old(file, keep, &complete).map_err(|error| failed(file, error))?;
+    match args::read_number(matches, "keep") {
+        Some(keep) if is_directory => {
+            remove_old(file, keep, &complete).map_err(cannot_write(file))?
+        }
+        Some(_) => stderr::line(format_args!(
+            "warning: --keep is ignored: {path} is not a directory"
+        )),
+        None => {}
     }
     Ok(())
 }
 
-/// Write the response of a member to a file, and sync it.
-async fn download(session: &Session, path: &Path, is_local: bool) -> Result<(), Exit> {
-    let cannot_write =
-        |error: io::Error| Exit::usage(format!("cannot write {}: {error}", path.display()));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(cannot_write)?;
-    let page = match is_local {
-        true => "/v2/snapshot?local=true",
-        false => "/v2/snapshot",
+/// Reads back and checks the file that will become `path`.
+fn verify(mut file: &File, path: &Path) -> Result<Summary, Exit> {
+    let mut bytes = Vec::new();
+    file.rewind()
+        .and_then(|()| file.read_to_end(&mut bytes))
+        .map_err(cannot_write(path))?;
+    let backup =
+        Backup::decode(path, &bytes).map_err(|error| Exit::usage(format!("not saved: {error}")))?;
+    Ok(backup.summary())
+}
+
+/// Writes a member's snapshot to the file that will become `path`.
+async fn download(
+    session: &Session,
+    mut file: &File,
+    path: &Path,
+    is_local: bool,
+) -> Result<(), Exit> {
+    let page = if is_local {
+        "/v2/snapshot?local=true"
+    } else {
+        "/v2/snapshot"
     };
     let mut progress = Progress::new();
     let (mut written, mut result) = (0, Ok(()));
@@ -177,7 +180,7 @@ async fn download(session: &Session, path: &Path, is_local: bool) -> Result<(), 
     if !answer.is_success() {
         return Err(refusal(&answer));
     }
-    result.and_then(|()| file.sync_all()).map_err(cannot_write)
+    result.map_err(cannot_write(path))
 }
 
 fn refusal(answer: &Answer) -> Exit {
@@ -190,17 +193,19 @@ fn refusal(answer: &Answer) -> Exit {
     }
 }
 
-/// The name of a backup that is made now.
-fn name_now() -> String {
-    let now = Timestamp::now();
-    format!("{PREFIX}{}{SUFFIX}", now.strftime("%Y%m%dT%H%M%SZ"))
+/// Returns the path for a backup made now, after waiting for a second that has none.
+async fn unused_name(directory: &Path) -> PathBuf {
+    loop {
+        let path = directory.join(Timestamp::now().strftime(NAME).to_string());
+        if path.symlink_metadata().is_err() {
+            return path;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
 }
 
-fn sync_folder(file: &Path) -> io::Result<()> {
-    let folder = file
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+fn is_generated_name(name: &str) -> bool {
+    DateTime::strptime(NAME, name).is_ok_and(|time| time.strftime(NAME).to_string() == name)
 }
 
 /// Remove the oldest backups in a directory until `keep` are left, of which the one just written is the latest: the clock of
@@ -211,7 +216,7 @@ fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Result<()> {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_str().unwrap_or_default();
-        if name.starts_with(PREFIX) && name.ends_with(SUFFIX) && entry.path() != latest {
+        if is_generated_name(name) && entry.file_type()?.is_file() && entry.path() != latest {
             backups.push((entry.metadata()?.modified()?, entry.path()));
         }
     }
@@ -275,41 +280,4 @@ fn print_summary(summary: &Summary, format: Output) -> Result<(), Exit> {
     ];
     let head = ["INDEX", "RAFT INDEX", "TERM", "KEYS", "SIZE", "MEMBERS"];
     Ok(format.print_result(&table::aligned(head, &[row]), &to_json(summary))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
-
-    use super::*;
-
-    #[test]
-    fn the_oldest_backups_are_removed() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| directory.path().join(name);
-        // The first one was made while the clock was wrong.
-        for (age, name) in [
-            "etcd-9.snap",
-            "etcd-1.snap",
-            "etcd-2.snap",
-            "etcd-3.snap",
-            "other",
-        ]
-        .iter()
-        .enumerate()
-        {
-            let file = File::create(path(name)).expect("written");
-            let time = UNIX_EPOCH + Duration::from_secs(age as u64);
-            file.set_modified(time).expect("set");
-        }
-        remove_old(directory.path(), 2, &path("etcd-3.snap")).expect("removed");
-        remove_old(directory.path(), 9, &path("etcd-3.snap")).expect("nothing to do");
-        let mut names: Vec<_> = fs::read_dir(directory.path())
-            .expect("a directory")
-            .map(|entry| entry.expect("an entry").file_name())
-            .collect();
-        names.sort();
-        assert_eq!(names, ["etcd-2.snap", "etcd-3.snap", "other"]);
-        assert!(name_now().starts_with("etcd-2") && name_now().ends_with("Z.snap"));
-    }
 }

@@ -1,16 +1,15 @@
 //! `etcdctl hook metrics`: the status of the hooks for Prometheus.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_status;
+use crate::ctl::Exit;
 use crate::ctl::health::backups::BackupStatus;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, replaced};
 use crate::hook::status::{self, Condition, HookStatus, Statuses};
+use crate::host::atomic_file;
 use crate::metrics::{Format, HOOK_TABLE, Sample};
 
 /// The command line.
@@ -38,18 +37,8 @@ pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Ok(output::print(&text)?);
     };
-    replace(file, &text)
+    atomic_file::write_unsynced(file, text.as_bytes(), 0o644)
         .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))
-}
-
-/// Replace the file at once: the collector never reads a part of it.
-fn replace(file: &Path, text: &str) -> io::Result<()> {
-    let file = replaced::find(file)?;
-    let mut beside = file.as_os_str().to_owned();
-    // The collector reads only names that end with `.prom`.
-    beside.push(".new");
-    fs::write(&beside, text)?;
-    fs::rename(&beside, file)
 }
 
 fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
@@ -127,16 +116,5 @@ mod tests {
         for metric in HOOK_TABLE.iter().filter(|metric| metric.labels == ["hook"]) {
             assert!(text.contains(&format!("\n{}{{", metric.name)), "{text}");
         }
-    }
-
-    #[test]
-    fn the_file_is_replaced() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("hooks.prom");
-        for text in ["first", "second"] {
-            replace(&file, text).expect("written");
-            assert_eq!(fs::read_to_string(&file).expect("there"), text);
-        }
-        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1);
     }
 }

@@ -55,6 +55,11 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
     };
     let found = found.map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut notes = found.notes;
+    let is_access_rule =
+        |key: &String| key.starts_with("/2/users/") || key.starts_with("/2/roles/");
+    if !found.prefix.is_empty() && found.tree.nodes.keys().any(is_access_rule) {
+        notes.push(super::dump::NO_USERS.to_owned());
+    }
     let index = found.tree.index;
     let (nodes, expired) = list(found.tree, found.prefix, now);
     if expired > 0 {

@@ -1,0 +1,106 @@
+//! Exports, imports and backups are exact or say what they lack, and harm no other copy.
+
+use std::process::Command;
+
+use crate::cluster::Cluster;
+
+/// Runs a script in the cluster's folder, with `ctl` as etcdctl. Returns its stdout and stderr.
+pub fn succeed(cluster: &Cluster, script: &str) -> String {
+    let (etcdctl, member) = (env!("CARGO_BIN_EXE_etcdctl"), cluster.members[0].client);
+    let script =
+        format!("exec 2>&1; umask 022; ctl() {{ '{etcdctl}' -C {member} \"$@\"; }}; {script}");
+    let output = Command::new("sh")
+        .args(["-ec", &script])
+        .current_dir(cluster.directory())
+        .output()
+        .expect("sh");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{script}\n{text}");
+    text
+}
+
+#[test]
+fn a_copy_is_private_and_replaced_atomically() {
+    let cluster = Cluster::start(1);
+    succeed(&cluster, "seq 5000 | ctl set /large");
+    for save in ["ctl export", "ctl snapshot save"] {
+        let script = format!(
+            "rm -rf out; mkdir out; cd out; echo other >other; ln -s other copy.partial; touch copy
+             {save} copy; cp copy good
+             if (trap '' XFSZ; ulimit -f 4; {save} copy); then exit 1; fi
+             cmp copy good; ln -s copy link; {save} link; test -L link
+             echo $(stat -c %a copy) $(cat other) $(ls -A)"
+        );
+        let output = succeed(&cluster, &script);
+        assert!(
+            output.ends_with("600 other copy copy.partial good link other\n"),
+            "{output}"
+        );
+    }
+    succeed(&cluster, "ctl export /dev/stdout | grep /large");
+}
+
+#[test]
+fn keep_removes_only_generated_names() {
+    // The backup of 2099 was made while the clock was wrong.
+    let script = "mkdir out; cd out
+        touch -d 2001-01-01 etcd-before-upgrade.snap etcd-1.snap etcd-20990101T000000Z.snap .oxetcd-dead.partial
+        touch etcd-20020101T000000Z.snap .oxetcd-live.partial
+        ctl snapshot save .; ctl snapshot save --keep 3 .
+        rm etcd-before-upgrade.snap etcd-1.snap etcd-20020101T000000Z.snap .oxetcd-live.partial
+        test ! -e etcd-20990101T000000Z.snap; test $(ls -A | wc -l) = 2";
+    succeed(&Cluster::start(1), script);
+}
+
+#[test]
+fn an_export_says_what_it_lacks() {
+    let cluster = Cluster::start(1);
+    let output = succeed(&cluster, "ctl set /app/a 1; ctl export good");
+    assert!(!output.contains("warning"), "{output}");
+    succeed(
+        &cluster,
+        "ctl user add root:pw; ctl auth enable; ctl -u root:pw role revoke guest --path '/*' --readwrite
+         for path in / /app '/app/*'; do ctl -u root:pw role grant guest --path \"$path\" --read; done",
+    );
+    let output = succeed(
+        &cluster,
+        "ctl export good || test $? = 4; grep /formed good",
+    );
+    assert!(output.contains("would be incomplete"), "{output}");
+    succeed(&cluster, "ctl export --prefix /app | grep /app/a");
+    for copy in ["export", "snapshot save all; ctl -u root:pw import all"] {
+        let output = succeed(&cluster, &format!("ctl -u root:pw {copy}"));
+        assert!(output.contains("warning: users, roles"), "{output}");
+    }
+}
+
+#[test]
+fn an_import_restores_bytes_and_directories() {
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    member
+        .put("/v2/keys/binary", "value=%FF%00%FE")
+        .expect("set");
+    let output = succeed(
+        &cluster,
+        "ctl mkdir /empty; ctl mkdir /lasting; ctl snapshot save all
+         ctl rm /binary; ctl rmdir /empty; ctl set /empty key; ctl updatedir /lasting --ttl 500; ctl import all",
+    );
+    let node = |path| member.get(path).expect("a response").json()["node"].take();
+    assert_eq!(node("/v2/keys/empty")["dir"], true);
+    assert!(output.contains("/lasting keeps its TTL"), "{output}");
+    let swapped = member.put("/v2/keys/binary?prevValue=%FF%00%FE", "value=x");
+    assert_eq!(swapped.expect("a response").status, 200);
+}
+
+#[test]
+fn keys_of_an_expired_directory_are_not_imported() {
+    let script = r#"ctl mkdir /lease --ttl 500; ctl set /lease/a/b 1
+        ctl export | sed 's/"exported":"..../"exported":"2000/' | iconv -t UTF-16 >old
+        ctl rm --recursive /lease; ctl import old; ctl ls"#;
+    let output = succeed(&Cluster::start(1), script);
+    assert!(
+        output.ends_with("imported 1 of 3, expired since the export: 2\n/formed\n"),
+        "{output}"
+    );
+}

@@ -5,6 +5,7 @@
 //! - `survey`: the rule for founding a cluster.
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
 //! - `join`: one more member of a cluster, or a standby.
+//! - `migration`: converts a data directory of the first release.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
@@ -15,6 +16,7 @@ mod found;
 mod heal;
 mod join;
 pub mod local;
+mod migration;
 pub mod plan;
 mod survey;
 
@@ -64,6 +66,7 @@ pub async fn start(
     access: &PeerAccess,
     tokens: Option<&TokenDirectory>,
 ) -> Result<Started, Failure> {
+    migration::run(config, &urls.1, access)?;
     let mut directory = open_directory(&config.data_dir)?;
     let limits = history_limits(config);
     let (client_url, peer_url) = urls;

@@ -65,10 +65,13 @@ pub(crate) struct Clock {
 
 impl Clock {
     fn read(applied: &AppliedState) -> Self {
-        Self {
-            now: applied.now(),
-            zero: applied.store.wall_clock_zero(),
+        let (now, mut zero) = (applied.now(), applied.store.wall_clock_zero());
+        if zero == WallTime::default() {
+            // A migrated store has no wall clock until the leader has seen a TTL.
+            let wall = crate::consensus::wall_clock().as_nanos();
+            zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }
+        Self { now, zero }
     }
 }
 

@@ -47,6 +47,7 @@ mod peer_pages;
 mod proxy;
 mod quota;
 mod recovery;
+mod releases;
 mod resize;
 mod slow_links;
 mod snapshot;

@@ -4,7 +4,7 @@
 //! [`entry`] around a body.
 
 pub(super) mod access_codec;
-pub(super) mod binary;
+pub(crate) mod binary;
 pub(super) mod field_codec;
 pub(super) mod hash;
 pub(super) mod transaction_codec;

@@ -60,6 +60,8 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         RESERVE_FILE,
         segment::FOLDER,
         snapshot::FOLDER,
+        super::MIGRATION_FOLDER,
+        super::ORIGINAL_FOLDER,
         HARMLESS,
     ];
     match names

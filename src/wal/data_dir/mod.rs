@@ -43,6 +43,12 @@ use lock::lock;
 use notes::NOTE_FILES;
 use owner::{current_user, owner_name};
 
+/// The folder of an unfinished migration.
+pub(crate) const MIGRATION_FOLDER: &str = "upgrade.partial";
+
+/// The folder with the original data after a migration.
+pub(crate) const ORIGINAL_FOLDER: &str = "before-upgrade";
+
 /// How many zeros in a row a source of randomness may return before it is considered broken.
 const ZEROS_MAX: u32 = 4;
 
@@ -85,9 +91,7 @@ impl DataDir {
     /// - [`StorageError::Io`]: the disk failed.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         create(path)?;
-        foreign::check(path, &list(path)?)?;
-        check_access(path)?;
-        let lock = lock(path)?;
+        let lock = Self::lock(path)?;
         aside::finish(path, &list(path)?)?;
         let disk = RealDisk::new(path);
         let successor = Successor::load(&disk)?;
@@ -110,6 +114,13 @@ impl DataDir {
             directory.forget_successor()?;
         }
         Ok(directory)
+    }
+
+    /// Checks that an existing directory is ours, and locks it until the returned file is closed.
+    pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
+        foreign::check(path, &list(path)?)?;
+        check_access(path)?;
+        lock(path)
     }
 
     /// The path of the directory.
@@ -275,7 +286,7 @@ impl DataDir {
     ///
     /// As [`DataDir::open`], except for a damaged or newer member file.
     pub fn destroy(path: &Path) -> Result<Destroyed, StorageError> {
-        let names = match fs::metadata(path) {
+        match fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Destroyed::default());
             }
@@ -283,11 +294,9 @@ impl DataDir {
                 let path = path.display().to_string();
                 return Err(StorageError::NotADirectory { path });
             }
-            Ok(_) | Err(_) => list(path)?,
-        };
-        foreign::check(path, &names)?;
-        check_access(path)?;
-        let _lock = lock(path)?;
+            Ok(_) | Err(_) => {}
+        }
+        let _lock = Self::lock(path)?;
         let disk = RealDisk::new(path);
         let destroyed = discard(&disk)?;
         remove_in(&disk, "", &NOTE_FILES)?;
@@ -379,12 +388,14 @@ impl std::fmt::Display for Destroyed {
 pub(super) fn load_member(
     disk: &RealDisk,
 ) -> Result<Option<(Identity, Credentials)>, StorageError> {
+    // The key is read first: loading the member file may repair its copy, and a refused directory is not changed.
+    let missing = || StorageError::damaged(disk, KEY_FILE, 0, "the member's key is missing");
+    let credentials = Identity::peek(disk).map(|_| Credentials::load(disk)?.ok_or_else(missing));
+    let credentials = credentials.transpose()?;
     let Some(identity) = Identity::load(disk)? else {
         return Ok(None);
     };
-    let missing = || StorageError::damaged(disk, KEY_FILE, 0, "the member's key is missing");
-    let credentials = Credentials::load(disk)?.ok_or_else(missing)?;
-    Ok(Some((identity, credentials)))
+    Ok(Some((identity, credentials.ok_or_else(missing)?)))
 }
 
 /// A random number of the operating system, suitable for an id.

@@ -71,6 +71,20 @@ impl TwoCopies {
         Ok(Some(value))
     }
 
+    /// Reads the first intact copy, and changes nothing.
+    pub(crate) fn peek<D: Disk, T>(
+        &self,
+        disk: &D,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        self.names
+            .iter()
+            .find_map(|name| match self.read(disk, name, &parse) {
+                Copy::Whole(value, _) => Some(value),
+                Copy::Missing | Copy::Damaged | Copy::Newer(_) => None,
+            })
+    }
+
     /// Replace both copies durably, one after the other.
     ///
     /// # Errors

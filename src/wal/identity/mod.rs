@@ -85,6 +85,11 @@ impl Identity {
         FILE.load(disk, Self::parse)
     }
 
+    /// Reads the member file or its copy without repairing either. Returns `None` if neither is readable.
+    pub(crate) fn peek<D: Disk>(disk: &D) -> Option<Self> {
+        FILE.peek(disk, Self::parse)
+    }
+
     /// Replace the member file durably.
     ///
     /// # Errors

@@ -1,0 +1,334 @@
+//! The stored data of every release opens whole. `tests/data/releases/make` recorded it.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Member};
+use crate::copies::succeed;
+use crate::discovery_service::Service;
+use crate::exec_watch::{TIMEOUT, Watcher, wait_for_lines};
+
+/// The name of an archive, and the last byte of its members' address.
+type Release = (&'static str, u8);
+
+const FIRST: Release = ("3a6880d", 1);
+const RELEASES: [Release; 2] = [FIRST, ("7bf539a", 2)];
+
+const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";
+
+/// Members on recorded data, at their recorded addresses.
+struct Fixture {
+    cluster: Cluster,
+    _addresses: MutexGuard<'static, ()>,
+}
+
+fn shell(directory: &Path, script: &str) -> String {
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(directory)
+        .output()
+        .expect("sh");
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn unpack((name, _): Release, arguments: &str, directory: &Path) {
+    let root = env!("CARGO_MANIFEST_DIR");
+    shell(
+        directory,
+        &format!("tar -xf '{root}/tests/data/releases/{name}.tar.gz' {arguments}"),
+    );
+}
+
+/// Reduces TTLs to their leading digits, and expiration times to their presence.
+fn timeless(mut json: Value) -> Value {
+    if let Some(list) = json.as_array_mut() {
+        list.iter_mut()
+            .for_each(|item| *item = timeless(item.take()));
+    }
+    for (name, field) in json.as_object_mut().into_iter().flatten() {
+        *field = match name.as_str() {
+            "ttl" => ((field.as_i64().expect("seconds") + 500) / 1000).into(),
+            "expiration" => (field.as_str() > Some("2020")).into(),
+            _ => timeless(field.take()),
+        };
+    }
+    json
+}
+
+fn recorded(path: &Path) -> Vec<Value> {
+    let bytes = fs::read(path).expect("recorded");
+    let values = serde_json::Deserializer::from_slice(&bytes).into_iter();
+    values.map(|value| timeless(value.expect("JSON"))).collect()
+}
+
+fn get(member: &Member, path: &str) -> Value {
+    timeless(member.get(path).expect("a response").json())
+}
+
+impl Fixture {
+    fn new(release: Release, folder: &str, size: usize) -> Self {
+        static ADDRESSES: Mutex<()> = Mutex::new(());
+        let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cluster = Cluster::prepare(size, &[]);
+        unpack(
+            release,
+            &format!("--strip-components=1 {folder}"),
+            cluster.directory(),
+        );
+        let address = |port| SocketAddr::from(([127, 33, 0, release.1], port));
+        let peers = format!("-peers={}", cluster.members[0].peer);
+        for (member, number) in cluster.members.iter_mut().zip(0..) {
+            member.move_to(address(10400 + number), address(10700 + number));
+            member.remove_argument(&peers);
+        }
+        Self {
+            cluster,
+            _addresses,
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.cluster.directory().join(name)
+    }
+
+    fn shell(&self, script: &str) -> String {
+        shell(self.cluster.directory(), script)
+    }
+
+    fn checksums(&self, folder: &str) -> String {
+        shell(
+            &self.path(folder),
+            "find . -type f ! -name lock | sort | xargs cksum",
+        )
+    }
+
+    /// Compares keys, indices, TTLs, members, settings and history with the responses of the release.
+    fn assert_whole(&self, number: usize) {
+        self.cluster.wait_for(number, |member| {
+            member
+                .get(ALL_KEYS)
+                .is_ok_and(|response| response.status == 200)
+        });
+        let member = &self.cluster.members[number];
+        assert_eq!(get(member, ALL_KEYS), recorded(&self.path("keys.json"))[0]);
+        for (event, index) in recorded(&self.path("history.json")).iter().zip(1..) {
+            let watch = format!("/v2/keys/?wait=true&recursive=true&waitIndex={index}");
+            assert_eq!(get(member, &watch), *event);
+        }
+    }
+
+    fn restart_whole(&mut self) {
+        self.cluster.members[0].kill();
+        self.cluster.members[0].start();
+        self.assert_whole(0);
+    }
+}
+
+#[test]
+fn a_single_member_and_its_hook_continue() {
+    for release in RELEASES {
+        let mut fixture = Fixture::new(release, "single hook", 1);
+        let original = fixture.checksums("m0.etcd");
+        // 7bf539a leaves this copy when it refuses the directory.
+        fixture.shell("cp m0.etcd/member m0.etcd/member.copy");
+        fixture.restart_whole();
+        fixture.restart_whole();
+        if release == FIRST {
+            assert_eq!(fixture.checksums("m0.etcd/before-upgrade"), original);
+        }
+        let member = &fixture.cluster.members[0];
+        let script = "echo $ETCD_WATCH_KEY >>log";
+        let arguments = [
+            "exec-watch",
+            "--recursive",
+            "--state=state",
+            "/a",
+            "--",
+            "sh",
+            "-c",
+            script,
+        ];
+        let _hook = Watcher::start(fixture.cluster.directory(), &[member.client], &arguments);
+        let swapped = member.put("/v2/keys/a/binary?prevValue=%FF%00%FE", "value=x");
+        assert_eq!(swapped.expect("a response").status, 200);
+        wait_for_lines(&fixture.path("log"), &["/a/unhandled", "/a/binary"]);
+    }
+}
+
+/// Starts the lagging member with one other, then the rest, and lets the standby join.
+fn assert_cluster_continues(fixture: &mut Fixture) {
+    fixture.cluster.members[1].start();
+    for number in [2, 0] {
+        fixture.cluster.members[number].start();
+        fixture.assert_whole(number);
+    }
+    fixture.assert_whole(1);
+    let cluster = &mut fixture.cluster;
+    cluster.members[3].start();
+    cluster.wait_for(3, |standby| {
+        standby
+            .get("/v2/keys/last")
+            .is_ok_and(|response| response.status == 307)
+    });
+    cluster.configure(0, r#"{"activeSize":4}"#);
+    cluster.wait_for_size(3, 4);
+    assert_eq!(
+        get(&cluster.members[3], "/v2/keys/last")["node"]["value"],
+        "acknowledged"
+    );
+}
+
+#[test]
+fn a_killed_cluster_and_its_standby_continue() {
+    for release in RELEASES {
+        assert_cluster_continues(&mut Fixture::new(release, "cluster", 4));
+    }
+}
+
+#[test]
+fn off_loopback_the_secret_is_required_before_any_change() {
+    let mut fixture = Fixture::new(FIRST, "cluster", 4);
+    fixture.shell("umask 077; printf '%064d' 7 >secret");
+    let secret = format!("-peer-secret-file={}", fixture.path("secret").display());
+    for number in 0..4 {
+        let folder = format!("m{number}.etcd");
+        let original = fixture.checksums(&folder);
+        let member = &mut fixture.cluster.members[number];
+        let advertised = "-peer-addr=member.invalid:7001";
+        member.add_argument(&format!("-peer-bind-addr={}", member.peer));
+        member.add_argument(advertised);
+        let log = member.start_failing(78);
+        assert!(log.contains("migration needs the peer secret"), "{log}");
+        member.remove_argument(advertised);
+        member.add_argument(&secret);
+        assert_eq!(fixture.checksums(&folder), original);
+    }
+    assert_cluster_continues(&mut fixture);
+}
+
+#[test]
+fn damage_is_refused_without_a_change() {
+    let damages = [
+        (FIRST, "truncate -s -1 snap/*", ".snap is damaged"),
+        (
+            RELEASES[1],
+            "rm -f key key.copy member.copy members reserve",
+            "key is missing",
+        ),
+    ];
+    for (release, damage, message) in damages {
+        let mut fixture = Fixture::new(release, "single", 1);
+        shell(&fixture.path("m0.etcd"), damage);
+        let original = fixture.checksums("m0.etcd");
+        let log = fixture.cluster.members[0].start_failing(65);
+        assert!(log.contains(message), "{log}");
+        assert_eq!(fixture.checksums("m0.etcd"), original);
+    }
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_migration_that_is_killed_at_any_step_completes() {
+    let mut fixture = Fixture::new(FIRST, "single", 1);
+    let original = fixture.checksums("m0.etcd");
+    fixture.shell("mv m0.etcd original");
+    // Every step ends with a rename. The start after the migration renames too.
+    for step in 1.. {
+        fixture.shell("rm -rf m0.etcd; cp -a original m0.etcd");
+        let inject = format!("--inject=/^rename:signal=KILL:when={step}");
+        let member = &mut fixture.cluster.members[0];
+        member.start_under(&["strace", "-f", "--trace=/^rename", &inject]);
+        assert_eq!(
+            member.end(TIMEOUT).and_then(|status| status.signal()),
+            Some(9),
+            "{}",
+            member.log()
+        );
+        let was_complete = fixture.path("m0.etcd/before-upgrade").exists();
+        fixture.restart_whole();
+        fixture.cluster.members[0].kill();
+        assert_eq!(fixture.checksums("m0.etcd/before-upgrade"), original);
+        if was_complete {
+            assert!(step > 15, "only {step} steps");
+            break;
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root, to mount a small file system"]
+fn a_migration_on_a_full_disk_changes_nothing() {
+    struct Mount(PathBuf);
+    impl Drop for Mount {
+        fn drop(&mut self) {
+            let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+        }
+    }
+    let mut fixture = Fixture::new(FIRST, "single", 1);
+    let original = fixture.checksums("m0.etcd");
+    let _mount = Mount(fixture.path("m0.etcd"));
+    fixture.shell("mv m0.etcd original; mkdir m0.etcd; mount -t tmpfs tmpfs m0.etcd; cp -a original/. m0.etcd");
+    for free_kib in [0, 8192, 16384, 16392] {
+        fixture.shell(&format!(
+            "mount -o remount,size=$(($(du -sk m0.etcd | cut -f1) + {free_kib}))k m0.etcd"
+        ));
+        let log = fixture.cluster.members[0].start_failing(1);
+        assert!(log.contains("needs free space"), "{log}");
+        assert_eq!(fixture.checksums("m0.etcd"), original);
+    }
+    fixture.shell("mount -o remount,size=80m m0.etcd");
+    fixture.restart_whole();
+}
+
+#[test]
+fn discovery_tokens_are_kept() {
+    for release in RELEASES {
+        let directory = tempfile::tempdir().expect("a directory");
+        unpack(release, "--strip-components=1 discovery", directory.path());
+        let expected = recorded(&directory.path().join("token.json")).remove(0);
+        let key = expected["node"]["key"].as_str().expect("a key");
+        let response = Service::start(directory.path()).ask(
+            "GET",
+            key.trim_start_matches("/_etcd/registry"),
+            "",
+        );
+        assert_eq!(timeless(response.json()), expected);
+    }
+}
+
+#[test]
+fn exports_and_backups_are_imported() {
+    for (release, file) in [
+        (FIRST, "export.json"),
+        (RELEASES[1], "export.json"),
+        (RELEASES[1], "backup.snap"),
+    ] {
+        let cluster = Cluster::start(1);
+        unpack(release, "--exclude='*.etcd'", cluster.directory());
+        succeed(
+            &cluster,
+            &format!("ctl rm /formed; ctl import {file}; ctl export again.json"),
+        );
+        let nodes = |name| {
+            let export = recorded(&cluster.directory().join(name)).remove(0);
+            let nodes = export["nodes"].as_array().expect("a list").iter();
+            nodes
+                .map(|node| {
+                    (
+                        node["key"].clone(),
+                        node["value"].clone(),
+                        node["ttl"].is_null(),
+                    )
+                })
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(nodes("again.json"), nodes("export.json"));
+    }
+}

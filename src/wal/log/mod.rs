@@ -367,18 +367,19 @@ impl<D: Disk> Wal<D> {
 
     /// Recycle up to `count` segments that are no longer needed.
     fn recycle(&mut self, count: usize) -> Result<(), StorageError> {
-        let mut done = 0;
+        let (mut done, mut needs_sync) = (0, false);
         while done < count && self.is_oldest_done() {
             let Some(sealed) = self.sealed.pop_front() else {
                 break;
             };
             let name = segment_name(sealed.number);
-            self.preallocated
+            needs_sync |= self
+                .preallocated
                 .recycle(&name, sealed.length)
                 .map_err(StorageError::io(&self.disk, "recycle", &name))?;
             done += 1;
         }
-        if done > 0 {
+        if needs_sync {
             // A recycled file must not have a segment's name any more when it is written to.
             self.disk
                 .sync_folder(FOLDER)

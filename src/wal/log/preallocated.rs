@@ -144,27 +144,28 @@ impl<D: Disk> Preallocated<D> {
         }
     }
 
-    /// Keep a segment that is no longer needed, or remove it. The folder must be synced before
+    /// Keep a segment that is no longer needed, or remove it. Returns whether the folder must be synced before
     /// [`Preallocated::take`] is called again.
     ///
     /// # Errors
     ///
     /// Those of the disk.
-    pub(crate) fn recycle(&mut self, segment: &str, length: u64) -> io::Result<()> {
+    pub(crate) fn recycle(&mut self, segment: &str, length: u64) -> io::Result<bool> {
         let Some(stem) = segment.strip_suffix(".wal") else {
-            return Ok(());
+            return Ok(false);
         };
         if length != self.length {
             // The next segment may need its space at once.
-            return self.disk.remove(segment);
+            return self.disk.remove(segment).map(|()| true);
         }
         if self.ready.len() >= PREALLOCATED_MAX {
-            return self.disk.remove_large(segment);
+            // The disk syncs the folder itself before it frees the blocks.
+            return self.disk.remove_large(segment).map(|()| false);
         }
         let name = format!("{stem}.spare");
         self.disk.rename(segment, &name)?;
         self.ready.push(name);
-        Ok(())
+        Ok(true)
     }
 
     /// Whether a step towards the next file is due when `used` bytes of the current segment are used. The

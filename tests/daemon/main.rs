@@ -34,6 +34,7 @@ mod healing;
 mod http;
 mod identity;
 mod lifecycle;
+mod lock_processes;
 mod locks;
 mod logins;
 mod membership;

@@ -1,136 +1,197 @@
-//! The command that runs while the lock is held.
+//! The process group that runs while the lock is held.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::Pid;
-use tokio::process::{Child, Command};
-use tokio::signal::unix::{self, SignalKind, signal};
-use tokio::time::{Instant, timeout_at};
+use nix::errno::Errno;
+use nix::sys::prctl::set_child_subreaper;
+use nix::sys::signal::Signal::{self, *};
+use nix::sys::signal::killpg;
+use nix::unistd::{Pid, getpgrp};
+use rustix::process::{WaitOptions, wait};
 
-use super::CODE_SIGNALLED;
 use super::queue::{KILL_AFTER, QueueNode};
+use super::terminal::Terminal;
+use super::{CODE_SIGNALLED, Signals, clock};
 use crate::ctl::Exit;
+use crate::host::stderr;
 
-/// The signals that end a process, as far as they are passed on.
-pub(super) struct Signals {
-    hangup: unix::Signal,
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-}
+/// The interval for checking what no signal reports: the end of a grandchild, and `fg` in the shell.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Signals {
-    /// Listen for them from now on.
-    ///
-    /// # Errors
-    ///
-    /// The system's error if a signal handler cannot be installed.
-    pub(super) fn listen() -> io::Result<Self> {
-        Ok(Self {
-            hangup: signal(SignalKind::hangup())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
+/// The time that the rest of the group has for cleaning up after SIGINT or SIGQUIT has ended the command.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 
-    /// The next one. Cancel safe.
-    pub(super) async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.hangup.recv() => Signal::SIGHUP,
-            _ = self.interrupt.recv() => Signal::SIGINT,
-            _ = self.terminate.recv() => Signal::SIGTERM,
-        }
-    }
-}
+/// A script that kills the process group `$1` if its stdin is closed without a line, that is, if this process dies.
+const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
-/// A running command.
+/// A running command, with all processes of its group.
 pub(super) struct Holder {
-    child: Child,
-    /// The process group that it leads. None on a terminal: it may read from there only in the group of this process.
-    group: Option<Pid>,
+    group: Pid,
+    terminal: Option<Terminal>,
+    guard: Option<Child>,
+    /// The exit code of the command itself, once it has ended.
+    code: Option<i32>,
+    /// Whether the group is stopped until it gets the foreground.
+    wants_terminal: bool,
+    /// Whether a signal was passed on to the group.
+    is_signalled: bool,
+    /// Whether the command died of a SIGINT that this process did not send.
+    is_interrupted: bool,
+    /// The time for terminating the processes that survive an interrupt: a shell's background jobs ignore it.
+    terminate_at: Option<Duration>,
 }
 
 impl Holder {
-    /// Run a command until it has ended, and return its exit code.
+    /// Runs a command until its process group is empty, and returns its exit code.
     ///
     /// # Errors
     ///
-    /// The lock was lost, and the command was terminated; the command cannot be started.
+    /// The lock was lost, and the group was terminated; the command cannot be started.
     pub(super) async fn run(
         words: &[OsString],
         node: &mut QueueNode<'_>,
         signals: &mut Signals,
     ) -> Result<i32, Exit> {
+        signals.add_job_control()?;
         let mut holder = Self::start(words, node.index)?;
-        let lost = {
-            let keeping = node.keep();
-            tokio::pin!(keeping);
-            loop {
-                tokio::select! {
-                    status = holder.child.wait() => {
-                        return status.map(to_code).map_err(|error| Exit::usage(error.to_string()));
-                    }
-                    signal = signals.next() => {
-                        // The terminal sends this one to the whole group itself.
-                        if signal != Signal::SIGINT || holder.group.is_some() {
-                            holder.send(signal);
-                        }
-                    }
-                    lost = &mut keeping => break lost,
+        let result = tokio::select! {
+            code = holder.supervise(signals) => Ok(code),
+            lost = node.keep() => Err(lost),
+        };
+        if result.is_err() {
+            let grace = node.deadline.saturating_sub(clock::now()).min(KILL_AFTER);
+            for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
+                holder.send(signal);
+                if clock::timeout(limit, holder.supervise(signals))
+                    .await
+                    .is_some()
+                {
+                    break;
                 }
             }
-        };
-        holder.terminate(node.deadline).await;
-        Err(lost)
+        }
+        holder.finish();
+        result
     }
 
     fn start(words: &[OsString], index: u64) -> Result<Self, Exit> {
+        // Zombies count as members of the group, and a container may have no init that reaps orphans.
+        let _ = set_child_subreaper(true);
         let mut words = words.iter();
         let name = words.next().cloned().unwrap_or_default();
-        let mut command = Command::new(&name);
-        command
+        let child = Command::new(&name)
             .args(words)
-            .env("ETCD_LOCK_INDEX", index.to_string());
-        let is_on_terminal = io::stdin().is_terminal();
-        if !is_on_terminal {
-            command.process_group(0);
+            .env("ETCD_LOCK_INDEX", index.to_string())
+            .process_group(0)
+            .spawn()
+            .map_err(|error| Exit::usage(format!("cannot start {}: {error}", name.display())))?;
+        let group = Pid::from_raw(child.id().cast_signed());
+        Ok(Self {
+            group,
+            terminal: Terminal::open(group),
+            guard: start_guard(group),
+            code: None,
+            wants_terminal: false,
+            is_signalled: false,
+            is_interrupted: false,
+            terminate_at: None,
+        })
+    }
+
+    /// Passes signals on until the group is empty. Returns the command's exit code.
+    async fn supervise(&mut self, signals: &mut Signals) -> i32 {
+        loop {
+            if let Ok(signal) = tokio::time::timeout(POLL_INTERVAL, signals.next()).await {
+                self.handle(signal);
+            }
+            self.reap();
+            if let Some(code) = self.code
+                && killpg(self.group, None) == Err(Errno::ESRCH)
+            {
+                return code;
+            }
+            if self.wants_terminal && self.terminal.as_ref().is_some_and(Terminal::lend) {
+                self.wants_terminal = false;
+            }
+            if self
+                .terminate_at
+                .take_if(|time| *time <= clock::now())
+                .is_some()
+            {
+                self.send(SIGTERM);
+            }
         }
-        let child = command.spawn().map_err(|error| {
-            Exit::usage(format!("cannot start {}: {error}", name.to_string_lossy()))
-        })?;
-        let group = process_id(&child).filter(|_| !is_on_terminal);
-        Ok(Self { child, group })
     }
 
-    /// Send a signal to the command, and to its children unless it runs on a terminal. Fails only if none is left.
-    fn send(&self, signal: Signal) {
-        let _ = match self.group {
-            Some(group) => killpg(group, signal),
-            None => process_id(&self.child).map_or(Ok(()), |id| kill(id, signal)),
-        };
+    fn handle(&mut self, signal: Signal) {
+        if signal == SIGTSTP {
+            // A stopped process cannot renew the lock.
+            stderr::line("etcdctl: cannot suspend a command that holds a lock");
+            let _ = killpg(self.group, SIGCONT);
+        } else if matches!(signal, SIGTTIN | SIGTTOU) {
+            self.terminal.iter().for_each(Terminal::reclaim);
+        } else if signal == SIGWINCH {
+            let _ = killpg(self.group, signal);
+        } else if signal != SIGCHLD {
+            self.send(signal);
+        }
     }
 
-    /// Terminate the command, at the latest when the lock may expire.
-    async fn terminate(&mut self, deadline: Instant) {
-        self.send(Signal::SIGTERM);
-        let deadline = deadline.min(Instant::now() + KILL_AFTER);
-        let _ = timeout_at(deadline, self.child.wait()).await;
-        // Children of the command may still run when the command has ended.
-        self.send(Signal::SIGKILL);
-        let _ = self.child.wait().await;
+    /// Collects the children that have ended or stopped.
+    fn reap(&mut self) {
+        while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            let to_signal = |number| Signal::try_from(number).ok();
+            if let Some(signal) = status.stopping_signal().and_then(to_signal) {
+                self.wants_terminal |= matches!(signal, SIGTTIN | SIGTTOU);
+                if signal == SIGTSTP {
+                    self.handle(signal);
+                }
+            } else if child.as_raw_nonzero().get() == self.group.as_raw() {
+                let signal = status.terminating_signal();
+                self.code = status
+                    .exit_status()
+                    .or(signal.map(|number| CODE_SIGNALLED + number));
+                self.is_interrupted = signal == Some(SIGINT as i32) && !self.is_signalled;
+                if matches!(signal.and_then(to_signal), Some(SIGINT | SIGQUIT)) {
+                    self.terminate_at = Some(clock::now() + INTERRUPT_GRACE);
+                }
+            }
+        }
+    }
+
+    /// Signals the group, and continues it so that stopped processes act on the signal.
+    fn send(&mut self, signal: Signal) {
+        self.is_signalled = true;
+        let _ = killpg(self.group, signal).and_then(|()| killpg(self.group, SIGCONT));
+    }
+
+    fn finish(self) {
+        if let Some(mut guard) = self.guard {
+            let _ = guard.stdin.take().map(|mut pipe| pipe.write_all(b"\n"));
+            let _ = guard.wait();
+        }
+        let had_terminal = self.terminal.is_some_and(|terminal| terminal.is_lent());
+        if had_terminal && self.is_interrupted {
+            // Ctrl-C went to the command alone. A script that runs this process must be interrupted too.
+            let _ = killpg(getpgrp(), SIGINT);
+        }
     }
 }
 
-/// Its id, until it has ended.
-fn process_id(child: &Child) -> Option<Pid> {
-    let id = child.id().and_then(|id| i32::try_from(id).ok());
-    id.map(Pid::from_raw)
-}
-
-fn to_code(status: ExitStatus) -> i32 {
-    let signalled = || CODE_SIGNALLED + status.signal().unwrap_or_default();
-    status.code().unwrap_or_else(signalled)
+fn start_guard(group: Pid) -> Option<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", GUARD, "etcdctl-lock-guard", &group.to_string()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()
+        .inspect_err(|error| {
+            stderr::line(format_args!("warning: the command will survive a SIGKILL of etcdctl: cannot start /bin/sh: {error}"));
+        })
+        .ok()
 }

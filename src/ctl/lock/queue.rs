@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::sleep;
 
+use super::clock::{now, sleep_until, timeout};
 use crate::client::{self, Client, Delete, Error, Get, Node, Put};
+use crate::config::env::hostname;
 use crate::ctl::Exit;
 use crate::host::stderr;
 
@@ -41,9 +43,9 @@ pub(super) struct QueueNode<'c> {
     ttl: Duration,
     /// The index of its creation, which orders the queue.
     pub(super) index: u64,
-    /// When it may expire at the earliest.
-    pub(super) deadline: Instant,
-    renew_at: Instant,
+    /// The earliest time at which it may expire, since the boot.
+    pub(super) deadline: Duration,
+    renew_at: Duration,
 }
 
 impl<'c> QueueNode<'c> {
@@ -58,7 +60,8 @@ impl<'c> QueueNode<'c> {
         ttl: u64,
     ) -> Result<Self, Exit> {
         let token = client::random_key().ok_or_else(|| Exit::usage("no random numbers"))?;
-        let value = format!("pid {} {token}", std::process::id());
+        let host = hostname().unwrap_or_default();
+        let value = format!("pid {} {token} on {host}", std::process::id());
         let put = Put {
             value: Some(value.clone().into()),
             ttl: Some(ttl),
@@ -67,22 +70,22 @@ impl<'c> QueueNode<'c> {
         // With one idempotency key for all attempts there is one node, however many answers are lost.
         let mut request = put.request_in_order(directory);
         request.idempotency_key = Some(token);
-        let started = Instant::now();
+        let started = now();
         let (node, refreshes) = loop {
             let limit = match client.repeats_writes() {
                 true => ATTEMPT_TIMEOUT,
                 false => CREATE_TIMEOUT,
             };
             let sent = timeout(limit, client.send(&request)).await;
-            let may_retry = started.elapsed() < CREATE_TIMEOUT;
+            let may_retry = (now() - started) < CREATE_TIMEOUT;
             match sent {
-                Ok(Ok(answer)) if answer.status >= 500 && answer.is_oxetcd && may_retry => {}
-                Ok(Ok(answer)) => break (answer.event()?.node, answer.is_oxetcd),
-                Ok(Err(Error::NoResponse { .. })) | Err(_)
+                Some(Ok(answer)) if answer.status >= 500 && answer.is_oxetcd && may_retry => {}
+                Some(Ok(answer)) => break (answer.event()?.node, answer.is_oxetcd),
+                Some(Err(Error::NoResponse { .. })) | None
                     if client.repeats_writes() && may_retry => {}
-                Ok(Err(error)) => return Err(error.into()),
-                Err(_) => {
-                    let seconds = started.elapsed().as_secs();
+                Some(Err(error)) => return Err(error.into()),
+                None => {
+                    let seconds = (now() - started).as_secs();
                     let text =
                         format!("cannot request the lock {directory}: no answer for {seconds} s");
                     return Err(Exit::unreachable(text));
@@ -118,13 +121,13 @@ impl<'c> QueueNode<'c> {
         };
         let list = get.request(&self.directory);
         loop {
-            if Instant::now() >= self.renew_at {
+            if now() >= self.renew_at {
                 // Its creation may have waited for a leader, for longer than the TTL: then the deadline is too early.
-                self.deadline = self.deadline.max(Instant::now() + self.ttl / 2);
+                self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
             let answer = match timeout(self.ttl / 3, self.client.send(&list)).await {
-                Ok(Ok(answer)) if answer.status < 500 => answer,
+                Some(Ok(answer)) if answer.status < 500 => answer,
                 _ => {
                     self.client.prefer_next();
                     sleep(RETRY_AFTER).await;
@@ -137,8 +140,17 @@ impl<'c> QueueNode<'c> {
             }
             let Some(before) = find_before(&nodes, self.index) else {
                 // The one that was granted the lock needs most of its time to live.
-                return self.renew().await;
+                self.renew().await?;
+                if now() < self.deadline - self.ttl / 2 {
+                    return Ok(());
+                }
+                // This process was stopped or suspended meanwhile.
+                continue;
             };
+            let first = queued(&nodes).min_by_key(|node| node.created_index);
+            let host = first.and_then(|node| node.value.as_deref()?.split_once(" on "));
+            let host = host.map_or("another process", |(_, host)| host);
+            super::report(&format!("waiting for {}, held by {host}", self.directory));
             let since = answer.index.map(|index| index.saturating_add(1));
             tokio::select! {
                 () = wait_for_removal(self.client, &before.key, since) => {}
@@ -175,10 +187,10 @@ impl<'c> QueueNode<'c> {
         let request = put.request(&self.key);
         // Time for the command to end.
         let last = self.deadline - (self.ttl / 4).min(KILL_AFTER);
-        while Instant::now() < last {
-            let started = Instant::now();
-            let limit = (self.ttl / 6).min(last - started);
-            if let Ok(Ok(answer)) = timeout(limit, self.client.send(&request)).await {
+        while now() < last {
+            let started = now();
+            let limit = (self.ttl / 6).min(last.saturating_sub(started));
+            if let Some(Ok(answer)) = timeout(limit, self.client.send(&request)).await {
                 match answer.event() {
                     Ok(_) => {
                         self.deadline = started + self.ttl;
@@ -213,7 +225,7 @@ impl<'c> QueueNode<'c> {
         let removing = async {
             loop {
                 match timeout(RELEASE_TIMEOUT / 4, self.client.send(&request)).await {
-                    Ok(Ok(answer)) if answer.status < 500 => return,
+                    Some(Ok(answer)) if answer.status < 500 => return,
                     _ => {
                         self.client.prefer_next();
                         sleep(RETRY_AFTER).await;
@@ -221,8 +233,8 @@ impl<'c> QueueNode<'c> {
                 }
             }
         };
-        if timeout(RELEASE_TIMEOUT, removing).await.is_err() {
-            let left = self.deadline.saturating_duration_since(Instant::now());
+        if timeout(RELEASE_TIMEOUT, removing).await.is_none() {
+            let left = self.deadline.saturating_sub(now());
             stderr::line(format_args!(
                 "etcdctl: cannot release the lock {}; it expires within {} s",
                 self.directory,
@@ -232,17 +244,22 @@ impl<'c> QueueNode<'c> {
     }
 }
 
-/// The last node before the one with this index; none if that is the first. Keys with other names than those of a queue do
-/// not wait for the lock.
+/// Returns the last node before the one with this index; `None` if that is the first.
 fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
+    queued(nodes)
+        .filter(|node| node.created_index < index)
+        .max_by_key(|node| node.created_index)
+}
+
+/// Returns the nodes that hold or wait for the lock: the keys with in-order names.
+fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     let is_in_order = |node: &Node| {
         let name = node.key.rsplit('/').next().unwrap_or_default();
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
     };
     nodes
         .iter()
-        .filter(|node| !node.dir && is_in_order(node) && node.created_index < index)
-        .max_by_key(|node| node.created_index)
+        .filter(move |node| !node.dir && is_in_order(node))
 }
 
 /// Wait until a key may be gone; the caller checks it.

@@ -1,0 +1,29 @@
+//! Time that includes a suspend of the host, during which a lock expires. `Instant` and tokio's timers leave it out.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// The longest delay until a resume is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Returns the time since the boot.
+pub(super) fn now() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// Waits until [`now`] has reached `deadline`.
+pub(super) async fn sleep_until(deadline: Duration) {
+    while let Some(left) = deadline.checked_sub(now()) {
+        tokio::time::sleep(left.min(POLL_INTERVAL)).await;
+    }
+}
+
+/// Returns the output of `future`, or `None` if it takes longer than `limit`.
+pub(super) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = sleep_until(now() + limit) => None,
+        output = future => Some(output),
+    }
+}

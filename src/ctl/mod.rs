@@ -5,6 +5,7 @@
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 
 mod aliases;
+mod announce;
 mod args;
 mod backup;
 pub mod bench;
@@ -65,6 +66,7 @@ const VERBS: &[Verb] = &[
     verb(keys::rmdir::command, keys::rmdir::run),
     verb(keys::txn::command, keys::txn::run),
     verb(lock::command, lock::run),
+    verb(announce::command, announce::run),
     verb(keys::watch::command, keys::watch::run),
     verb(hook::exec_watch::command, hook::exec_watch::run),
     verb(hook::command, hook::run),

@@ -7,6 +7,7 @@
 )]
 
 mod access;
+mod announce;
 mod authority;
 mod certificates;
 mod cluster;

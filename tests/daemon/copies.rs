@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TIMEOUT};
+use crate::http::request;
 
 /// Runs a script in the cluster's folder, with `ctl` as etcdctl. Returns its stdout and stderr.
 pub fn succeed(cluster: &Cluster, script: &str) -> String {
@@ -102,5 +103,26 @@ fn keys_of_an_expired_directory_are_not_imported() {
     assert!(
         output.ends_with("imported 1 of 3, expired since the export: 2\n/formed\n"),
         "{output}"
+    );
+}
+
+#[test]
+fn an_imported_queue_continues_in_order() {
+    let cluster = Cluster::start(1);
+    let output = succeed(
+        &cluster,
+        "ctl set /q/00000000000000010126 old; ctl export all; ctl rm --recursive /q; ctl import all",
+    );
+    assert!(!output.contains("warning"), "{output}");
+    let posted = request(
+        cluster.members[0].client,
+        "POST",
+        "/v2/keys/q",
+        "value=new",
+        TIMEOUT,
+    );
+    assert_eq!(
+        posted.expect("a response").json()["node"]["key"],
+        "/q/00000000000000010127"
     );
 }

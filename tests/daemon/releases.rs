@@ -177,6 +177,10 @@ fn assert_cluster_continues(fixture: &mut Fixture) {
             .get("/v2/keys/last")
             .is_ok_and(|response| response.status == 307)
     });
+    assert_eq!(
+        get(&cluster.members[0], "/v2/cluster-version")["version"],
+        1
+    );
     cluster.configure(0, r#"{"activeSize":4}"#);
     cluster.wait_for_size(3, 4);
     assert_eq!(

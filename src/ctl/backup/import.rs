@@ -9,12 +9,12 @@ use bytes::Bytes;
 use clap::{Arg, ArgMatches, Command, ValueHint};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::dump::{Dump, FORMAT, NO_USERS, Saved};
 use crate::backup::Backup;
-use crate::client::{Client, Error, Get, Put, clean_key};
+use crate::client::{Client, Error, Get, Put, Request, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, args, session};
@@ -159,10 +159,12 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let json =
         json!({ "written": written, "total": total, "expired": expired, "refused": refused });
     session.output.print_result(&text, &json)?;
-    if let Some(Saved { key, .. }) = dump.nodes.iter().find(|saved| saved.is_named_after(*index)) {
+    if let Some(Saved { key, .. }) = dump.nodes.iter().find(|saved| saved.is_named_after(*index))
+        && !continues_queues(&session.client).await
+    {
         stderr::line(format_args!(
-            "warning: {key} is ahead of the cluster's index; unless this is oxetcd at cluster version 2 or later, new \
-             in-order keys will sort before it"
+            "warning: new in-order keys will sort before {key}, which is ahead of the cluster's index; with oxetcd, \
+             'etcdctl cluster-version raise' corrects this"
         ));
     }
     if refused.is_empty() {
@@ -223,6 +225,16 @@ async fn write_all(
         }
     }
     Ok(())
+}
+
+/// Returns whether the server names a new in-order key after the last one of its directory.
+async fn continues_queues(client: &Client) -> bool {
+    let response = client
+        .send(&Request::page("/v2/cluster-version"))
+        .await
+        .ok();
+    let json = response.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok());
+    json.is_some_and(|json| json["version"].as_u64() >= Some(2))
 }
 
 fn ancestors(key: &str) -> impl Iterator<Item = &str> {

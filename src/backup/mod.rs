@@ -1,6 +1,5 @@
 //! Backups: the file that `etcdctl snapshot save` writes, and what is made of it.
 
-use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +22,7 @@ pub struct Backup {
     bytes: u64,
 }
 
-/// What a backup holds.
+/// A summary of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The index of the store.
@@ -40,28 +39,19 @@ pub struct Summary {
     pub bytes: u64,
 }
 
-/// Why a file cannot be used as a backup.
-#[derive(Debug)]
+/// An error in reading a backup.
+#[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It cannot be read.
+    #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, io::Error),
     /// It is not a whole, undamaged snapshot file.
+    #[error("{0}: {1}")]
     Invalid(PathBuf, InvalidSnapshot),
     /// Its image cannot be decoded.
+    #[error("{0}: {1}")]
     Image(PathBuf, ImageError),
 }
-
-impl fmt::Display for BackupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(path, error) => write!(f, "cannot read {}: {error}", path.display()),
-            Self::Invalid(path, error) => write!(f, "{}: {error}", path.display()),
-            Self::Image(path, error) => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for BackupError {}
 
 impl BackupError {
     /// Whether the file is one of another kind, not a damaged backup.
@@ -98,7 +88,7 @@ impl Backup {
         })
     }
 
-    /// What it holds.
+    /// Returns its summary.
     pub fn summary(&self) -> Summary {
         let mut members: Vec<_> = self
             .store

@@ -1,30 +1,37 @@
-//! Why a data directory or its disk cannot be used.
+//! Errors of a data directory and its disk.
 
-use std::fmt;
 use std::io;
 use std::path::Path;
 
 use super::data_dir::owner::{current_user, owner_name};
 use super::disk::Disk;
 
-/// Why storage cannot be opened or used. `Display` also says what to do about it.
-#[derive(Debug)]
+/// A storage error. `Display` also says what to do about it.
+#[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The operating system reported an error.
+    #[error("cannot {operation} {path}: {error}")]
     Io {
         /// The operation, as in "cannot OPERATION PATH".
         operation: &'static str,
         /// The file or folder.
         path: String,
         /// The error.
+        #[source]
         error: io::Error,
     },
     /// There is no space left for the log. What was written before is kept, and the write can be repeated.
+    #[error("no space left on the disk of {path}")]
     Full {
         /// The folder of the log.
         path: String,
     },
     /// A file does not contain what was written.
+    #[error(
+        "{path} is damaged at byte {offset}: {what}. Nothing was changed. If the other members of the cluster are \
+         healthy, move {directory} away and restart with the same -name, and with -peers set to one of them: this \
+         member then receives the data from them"
+    )]
     Damaged {
         /// The file.
         path: String,
@@ -36,6 +43,10 @@ pub enum StorageError {
         directory: String,
     },
     /// Written by a later version.
+    #[error(
+        "{path} was written by a later version of oxetcd (format {version}, this version reads up \
+         to {known}): start that version, or move the data directory away"
+    )]
     Newer {
         /// The file.
         path: String,
@@ -45,6 +56,8 @@ pub enum StorageError {
         known: u32,
     },
     /// Another process uses it.
+    #[error("{directory} is in use by another etcd{}: stop that process, or set another -data-dir",
+         .pid.map_or_else(String::new, |pid| format!(" (pid {pid})")))]
     InUse {
         /// The data directory.
         directory: String,
@@ -52,11 +65,13 @@ pub enum StorageError {
         pid: Option<u32>,
     },
     /// The path of the data directory is that of another kind of file.
+    #[error("{path} is not a directory: set another -data-dir, or move the file away")]
     NotADirectory {
         /// The path.
         path: String,
     },
     /// This process may not read and write it.
+    #[error("cannot use {path}: {} {directory})", access_advice(.owner, .user))]
     NotOurs {
         /// The data directory.
         directory: String,
@@ -68,6 +83,10 @@ pub enum StorageError {
         user: String,
     },
     /// It cannot be created in its parent directory.
+    #[error(
+        "cannot create {directory}: {above} belongs to {owner}, and {user} may not write to it \
+         (to fix this: install -d -m 0700 -o {user} {directory})"
+    )]
     CannotCreate {
         /// The data directory.
         directory: String,
@@ -79,18 +98,24 @@ pub enum StorageError {
         user: String,
     },
     /// The directory contains files of another program.
+    #[error(
+        "{directory} contains {what}. Nothing was changed. Set another -data-dir, or move the \
+         directory away"
+    )]
     Foreign {
         /// The data directory.
         directory: String,
-        /// What was found in it.
+        /// The foreign content.
         what: String,
     },
     /// A write was refused because it would make the directory inconsistent: a bug in this program.
+    #[error("refused an inconsistent write: {what}")]
     Impossible {
-        /// What is wrong with it.
+        /// The inconsistency.
         what: String,
     },
     /// An earlier write or sync failed; what is durable is no longer known.
+    #[error("the log is closed after an earlier failure: {what}")]
     Failed {
         /// That failure.
         what: String,
@@ -192,109 +217,11 @@ impl StorageError {
     }
 }
 
-impl fmt::Display for StorageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io {
-                operation,
-                path,
-                error,
-            } => write!(f, "cannot {operation} {path}: {error}"),
-            Self::Full { path } => write!(f, "no space left on the disk of {path}"),
-            Self::Damaged {
-                path,
-                offset,
-                what,
-                directory,
-            } => write!(
-                f,
-                "{path} is damaged at byte {offset}: {what}. {}",
-                recovery_from_damage(directory)
-            ),
-            Self::Newer {
-                path,
-                version,
-                known,
-            } => write!(
-                f,
-                "{path} was written by a later version of oxetcd (format {version}, this version reads up \
-                 to {known}): start that version, or move the data directory away"
-            ),
-            Self::InUse { directory, pid } => {
-                let pid = pid.map_or_else(String::new, |pid| format!(" (pid {pid})"));
-                write!(f, "{directory} is in use by another etcd{pid}: ")?;
-                f.write_str("stop that process, or set another -data-dir")
-            }
-            Self::NotADirectory { path } => {
-                write!(
-                    f,
-                    "{path} is not a directory: set another -data-dir, or move the file away"
-                )
-            }
-            Self::NotOurs {
-                directory,
-                path,
-                owner,
-                user,
-            } => write!(
-                f,
-                "cannot use {path}: {} {directory})",
-                access_advice(owner, user)
-            ),
-            Self::CannotCreate {
-                directory,
-                above,
-                owner,
-                user,
-            } => write!(
-                f,
-                "cannot create {directory}: {above} belongs to {owner}, and {user} may not write to it \
-                 (to fix this: install -d -m 0700 -o {user} {directory})"
-            ),
-            Self::Foreign { directory, what } => write!(
-                f,
-                "{directory} contains {what}. Nothing was changed. Set another -data-dir, or move the \
-                 directory away"
-            ),
-            Self::Impossible { what } => write!(f, "refused an inconsistent write: {what}"),
-            Self::Failed { what } => {
-                write!(f, "the log is closed after an earlier failure: {what}")
-            }
-        }
-    }
-}
-
-/// Why a file of `owner` cannot be used by `user`, and how to give it to them.
+/// Explains why a file of `owner` cannot be used by `user`, and how to give it to them.
 fn access_advice(owner: &str, user: &str) -> String {
-    match owner == user {
-        true => "its permissions do not allow it (to fix this: chmod -R u+rwX".to_owned(),
-        false => format!("it belongs to {owner}, not to {user} (to fix this: chown -R {user}"),
-    }
-}
-
-/// What to do about a damaged file.
-fn recovery_from_damage(directory: &str) -> String {
-    format!(
-        "Nothing was changed. If the other members of the cluster are healthy, move {directory} away and \
-         restart with the same -name, and with -peers set to one of them: this member then receives the \
-         data from them"
-    )
-}
-
-impl std::error::Error for StorageError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { error, .. } => Some(error),
-            Self::Full { .. }
-            | Self::Damaged { .. }
-            | Self::Newer { .. }
-            | Self::InUse { .. }
-            | Self::NotADirectory { .. }
-            | Self::NotOurs { .. }
-            | Self::CannotCreate { .. }
-            | Self::Foreign { .. }
-            | Self::Impossible { .. }
-            | Self::Failed { .. } => None,
-        }
+    if owner == user {
+        "its permissions do not allow it (to fix this: chmod -R u+rwX".to_owned()
+    } else {
+        format!("it belongs to {owner}, not to {user} (to fix this: chown -R {user}")
     }
 }

@@ -1,14 +1,13 @@
 //! The write-ahead log, snapshot files and the data directory. They contain bytes whose meaning is known
 //! only to `consensus` and `store`.
 //!
-//! In reading order: [`disk`] is the interface of a disk; [`entry`] and [`batch`] are what is written,
-//! `record` and `segment` its format; `state` checks which batches are valid; [`log`] writes and [`recover`]
-//! reads; [`snapshot`] is the image files, `snapshot_file` one of them in memory. [`identity`] is the member file,
-//! [`credentials`] its key, `copies` how both are kept twice, [`notes`] are files with the members of the cluster;
-//! [`intact`] reads what is left of a damaged log, [`successor`] is the identity that replaces a damaged member,
-//! `replacement` does it; `aside` is a member that is set aside, `reserve` the space for these files on a full disk;
-//! `reclaim` frees removed files; `lock`, `access` and `foreign` protect the directory, and
-//! [`data_dir`] is the directory around all of it. Everything is synchronous.
+//! - [`disk`]: file access, real or simulated.
+//! - [`log`]: the write-ahead log, its format and its recovery.
+//! - [`snapshot`]: snapshot files.
+//! - [`identity`]: the member's id and key, and the successor of a damaged member.
+//! - [`data_dir`]: the directory around all of it, with its lock and its checks.
+//!
+//! Everything is synchronous.
 
 mod codec;
 pub mod data_dir;

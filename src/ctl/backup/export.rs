@@ -200,9 +200,9 @@ async fn read(
         ..get.request(key)
     };
     let exported = Timestamp::now();
-    let (answer, event) = session.send(&request(prefix)).await?;
+    let (response, event) = session.send(&request(prefix)).await?;
     let mut omissions = Vec::new();
-    if event.node.dir && answer.is_oxetcd {
+    if event.node.dir && response.is_oxetcd {
         check_rights(session, event.node.shown_key()).await?;
     } else if event.node.dir {
         omissions.push(NO_HIDDEN_KEYS);
@@ -212,7 +212,7 @@ async fn read(
     }
     let mut nodes = Vec::new();
     dump::flatten(&event.node, &mut nodes);
-    if event.node.shown_key() == "/" && !answer.is_oxetcd {
+    if event.node.shown_key() == "/" && !response.is_oxetcd {
         for hidden in HIDDEN {
             match session.send(&request(hidden)).await {
                 Ok((_, event)) => dump::flatten(&event.node, &mut nodes),
@@ -222,7 +222,7 @@ async fn read(
         }
     }
     // To a quorum read, etcd 0.4 answers with the index of the node.
-    let index = answer.index.unwrap_or_default();
+    let index = response.index.unwrap_or_default();
     let dump = Dump {
         format: String::from(FORMAT),
         server: String::from_utf8_lossy(&version.body).trim().to_owned(),

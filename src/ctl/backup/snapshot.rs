@@ -166,7 +166,7 @@ async fn download(
     };
     let mut progress = Progress::new();
     let (mut written, mut result) = (0, Ok(()));
-    let answer = session
+    let response = session
         .client
         .download(&Request::page(page), |piece| {
             written += piece.len() as u64;
@@ -176,20 +176,20 @@ async fn download(
         })
         .await;
     progress.clear();
-    let answer = answer?;
-    if !answer.is_success() {
-        return Err(refusal(&answer));
+    let response = response?;
+    if !response.is_success() {
+        return Err(refusal(&response));
     }
     result.map_err(cannot_write(path))
 }
 
-fn refusal(answer: &Answer) -> Exit {
-    match answer.status {
+fn refusal(response: &Answer) -> Exit {
+    match response.status {
         404 => Exit::refused(format!(
             "{} has no backups; use etcdctl export for servers other than oxetcd",
-            answer.member
+            response.member
         )),
-        _ => Exit::from_answer(answer),
+        _ => Exit::from_answer(response),
     }
 }
 

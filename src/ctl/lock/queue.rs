@@ -10,7 +10,7 @@ use crate::config::env::hostname;
 use crate::ctl::Exit;
 use crate::host::stderr;
 
-/// How long a command may take to end after SIGTERM when its lock is lost; then it gets SIGKILL.
+/// The time for a command to end after SIGTERM when its lock is lost; then it gets SIGKILL.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
 /// The delay before a request is repeated that failed.
@@ -19,13 +19,13 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The delay after a watch that failed.
 const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a new node may take, across the loss of a leader.
+/// The timeout for creating a node, across the loss of a leader.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long one member may take for it: longer than a member waits for a leader.
+/// The timeout of one attempt: longer than a member waits for a leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long the release may take; after it the lock is left to expire.
+/// The timeout of the release; after it the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error codes for a key that does not exist, and for one with another value.
@@ -67,20 +67,22 @@ impl<'c> QueueNode<'c> {
             ttl: Some(ttl),
             ..Put::default()
         };
-        // With one idempotency key for all attempts there is one node, however many answers are lost.
+        // With one idempotency key for all attempts there is one node, however many responses are lost.
         let mut request = put.request_in_order(directory);
         request.idempotency_key = Some(token);
         let started = now();
         let (node, refreshes) = loop {
-            let limit = match client.repeats_writes() {
-                true => ATTEMPT_TIMEOUT,
-                false => CREATE_TIMEOUT,
+            let limit = if client.repeats_writes() {
+                ATTEMPT_TIMEOUT
+            } else {
+                CREATE_TIMEOUT
             };
             let sent = timeout(limit, client.send(&request)).await;
             let may_retry = (now() - started) < CREATE_TIMEOUT;
             match sent {
-                Some(Ok(answer)) if answer.status >= 500 && answer.is_oxetcd && may_retry => {}
-                Some(Ok(answer)) => break (answer.event()?.node, answer.is_oxetcd),
+                Some(Ok(response)) if response.status >= 500 && response.is_oxetcd && may_retry => {
+                }
+                Some(Ok(response)) => break (response.event()?.node, response.is_oxetcd),
                 Some(Err(Error::NoResponse { .. })) | None
                     if client.repeats_writes() && may_retry => {}
                 Some(Err(error)) => return Err(error.into()),
@@ -126,15 +128,15 @@ impl<'c> QueueNode<'c> {
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
-            let answer = match timeout(self.ttl / 3, self.client.send(&list)).await {
-                Some(Ok(answer)) if answer.status < 500 => answer,
+            let response = match timeout(self.ttl / 3, self.client.send(&list)).await {
+                Some(Ok(response)) if response.status < 500 => response,
                 _ => {
                     self.client.prefer_next();
                     sleep(RETRY_AFTER).await;
                     continue;
                 }
             };
-            let nodes = answer.event()?.node.nodes;
+            let nodes = response.event()?.node.nodes;
             if !nodes.iter().any(|node| node.key == self.key) {
                 return Err(self.lost("its node was removed or has expired"));
             }
@@ -151,7 +153,7 @@ impl<'c> QueueNode<'c> {
             let host = first.and_then(|node| node.value.as_deref()?.split_once(" on "));
             let host = host.map_or("another process", |(_, host)| host);
             super::report(&format!("waiting for {}, held by {host}", self.directory));
-            let since = answer.index.map(|index| index.saturating_add(1));
+            let since = response.index.map(|index| index.saturating_add(1));
             tokio::select! {
                 () = wait_for_removal(self.client, &before.key, since) => {}
                 () = sleep_until(self.renew_at) => {}
@@ -190,8 +192,8 @@ impl<'c> QueueNode<'c> {
         while now() < last {
             let started = now();
             let limit = (self.ttl / 6).min(last.saturating_sub(started));
-            if let Some(Ok(answer)) = timeout(limit, self.client.send(&request)).await {
-                match answer.event() {
+            if let Some(Ok(response)) = timeout(limit, self.client.send(&request)).await {
+                match response.event() {
                     Ok(_) => {
                         self.deadline = started + self.ttl;
                         self.renew_at = started + self.ttl / 3;
@@ -225,7 +227,7 @@ impl<'c> QueueNode<'c> {
         let removing = async {
             loop {
                 match timeout(RELEASE_TIMEOUT / 4, self.client.send(&request)).await {
-                    Some(Ok(answer)) if answer.status < 500 => return,
+                    Some(Ok(response)) if response.status < 500 => return,
                     _ => {
                         self.client.prefer_next();
                         sleep(RETRY_AFTER).await;

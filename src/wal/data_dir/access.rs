@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::lock::LOCK_FILE;
 use super::notes::NOTE_FILES;
-use super::owner::{current_uid, is_closed_to};
+use super::owner::is_closed_to;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY, KEY_FILE_NEXT};
 use crate::wal::identity::successor::SUCCESSOR_FILES;
@@ -22,7 +22,7 @@ use crate::wal::snapshot;
 /// - [`StorageError::NotADirectory`]: a part of the path is a file.
 /// - [`StorageError::Io`]: the disk failed.
 pub(crate) fn check_access(path: &Path) -> Result<(), StorageError> {
-    let uid = current_uid();
+    let uid = nix::unistd::geteuid().as_raw();
     for folder in ["", segment::FOLDER, snapshot::FOLDER] {
         let folder = path.join(folder);
         if is_closed_to(&folder, uid) {

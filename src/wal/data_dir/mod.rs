@@ -22,9 +22,11 @@ pub mod notes;
 pub(super) mod owner;
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+
+use ring::rand::{SecureRandom, SystemRandom};
 
 use super::disk::Disk;
 use super::disk::real_disk::RealDisk;
@@ -49,7 +51,7 @@ pub(crate) const MIGRATION_FOLDER: &str = "upgrade.partial";
 /// The folder with the original data after a migration.
 pub(crate) const ORIGINAL_FOLDER: &str = "before-upgrade";
 
-/// How many zeros in a row a source of randomness may return before it is considered broken.
+/// The number of consecutive zeros after which the random source counts as broken.
 const ZEROS_MAX: u32 = 4;
 
 /// A data directory, locked for this process while this value lives.
@@ -57,7 +59,7 @@ const ZEROS_MAX: u32 = 4;
 pub struct DataDir {
     pub(super) disk: RealDisk,
     pub(super) identity: Option<Identity>,
-    /// Those of the member, if there is one.
+    /// The member's credentials, if there is one.
     pub(super) credentials: Option<Credentials>,
     /// The identity that takes the place of a damaged member.
     pub(super) successor: Option<Successor>,
@@ -65,7 +67,7 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// What [`DataDir::destroy`] deleted. `Display` is a summary for a log line.
+/// The files that [`DataDir::destroy`] deleted. `Display` is a summary for a log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Destroyed {
     /// The member of the directory, if its file could be read.
@@ -138,7 +140,7 @@ impl DataDir {
         self.identity.as_ref()
     }
 
-    /// What proves the member's identity to the others; none in an empty directory.
+    /// Returns the member's credentials; none in an empty directory.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
@@ -414,13 +416,12 @@ pub fn random_number() -> Result<u64, StorageError> {
 /// [`StorageError::Io`]: the source of random numbers cannot be read.
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], StorageError> {
     let mut bytes = [0; N];
-    let source = "/dev/urandom";
-    File::open(source)
-        .and_then(|mut file| file.read_exact(&mut bytes))
-        .map_err(|error| StorageError::Io {
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| StorageError::Io {
             operation: "read",
-            path: source.into(),
-            error,
+            path: "the system's random numbers".into(),
+            error: io::Error::last_os_error(),
         })?;
     Ok(bytes)
 }

@@ -4,17 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The effective user id of this process; none if the system does not provide it.
-pub(crate) fn current_uid() -> Option<u32> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
-    // Real, effective, saved, file system.
-    line.split_whitespace().nth(1)?.parse().ok()
-}
+use nix::unistd::{Uid, User, geteuid};
 
 /// The name of the user of this process, as an argument for `chown`.
 pub(crate) fn current_user() -> String {
-    current_uid().map_or_else(|| "USER".into(), user_name)
+    user_name(geteuid().as_raw())
 }
 
 /// The name of the owner of a file, or its number.
@@ -26,8 +20,8 @@ pub(crate) fn owner_name(path: &Path) -> String {
 }
 
 /// Whether `path` belongs to another user than `uid`, and is not writable for others.
-pub(crate) fn is_closed_to(path: &Path, uid: Option<u32>) -> bool {
-    let (Some(uid), Ok(metadata)) = (uid, fs::metadata(path)) else {
+pub(crate) fn is_closed_to(path: &Path, uid: u32) -> bool {
+    let Ok(metadata) = fs::metadata(path) else {
         return false;
     };
     let others_may_write = metadata.mode() & 0o022 != 0;
@@ -35,17 +29,8 @@ pub(crate) fn is_closed_to(path: &Path, uid: Option<u32>) -> bool {
 }
 
 fn user_name(uid: u32) -> String {
-    let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    name_in(&passwd, uid).unwrap_or_else(|| uid.to_string())
-}
-
-fn name_in(passwd: &str, uid: u32) -> Option<String> {
-    passwd.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        let found: u32 = fields.nth(1)?.parse().ok()?;
-        (found == uid && !name.is_empty()).then(|| name.to_string())
-    })
+    let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
+    user.map_or_else(|| uid.to_string(), |user| user.name)
 }
 
 #[cfg(test)]
@@ -54,17 +39,16 @@ mod tests {
 
     #[test]
     fn names_come_from_the_user_table() {
-        let table = "root:x:0:0::/root:/bin/sh\nbad\netcd:x:107:111::/var/lib/etcd:/bin/false\n";
-        assert_eq!(name_in(table, 107).as_deref(), Some("etcd"));
-        assert_eq!(name_in(table, 5), None);
+        assert_eq!(user_name(0), "root");
+        assert_eq!(user_name(4_000_000_123), "4000000123");
     }
 
     #[test]
     fn a_directory_is_open_to_its_owner_only() {
         let directory = tempfile::tempdir().expect("a directory");
-        let ours = current_uid();
+        let ours = geteuid().as_raw();
         assert!(!is_closed_to(directory.path(), ours));
-        let other = ours.map(|uid| uid + 1);
+        let other = ours + 1;
         assert!(is_closed_to(directory.path(), other));
     }
 }

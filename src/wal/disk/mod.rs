@@ -26,49 +26,49 @@ pub trait Disk: Clone + Send + 'static {
     ///
     /// # Errors
     ///
-    /// Those of the file system.
+    /// An I/O error.
     fn make_folder(&self, folder: &str) -> io::Result<()>;
 
-    /// How many bytes this process may still write to the disk.
+    /// Returns the bytes that this process may still write to the disk.
     ///
     /// # Errors
     ///
-    /// Those of the file system.
+    /// An I/O error.
     fn free_bytes(&self) -> io::Result<u64>;
 
     /// The names of the files in a folder, without the folder's name, sorted.
     ///
     /// # Errors
     ///
-    /// Those of the file system; `NotFound` if there is no such folder.
+    /// An I/O error; `NotFound` if there is no such folder.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;
 
     /// Create an empty file, open for reading and writing.
     ///
     /// # Errors
     ///
-    /// Those of the file system; `AlreadyExists` if there is a file with that name.
+    /// An I/O error; `AlreadyExists` if there is a file with that name.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
     /// Open a file for reading and writing.
     ///
     /// # Errors
     ///
-    /// Those of the file system; `NotFound` if there is no such file.
+    /// An I/O error; `NotFound` if there is no such file.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
     /// Rename a file within a folder, replacing a file with the new name.
     ///
     /// # Errors
     ///
-    /// Those of the file system.
+    /// An I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Remove a file.
     ///
     /// # Errors
     ///
-    /// Those of the file system; `NotFound` if there is no such file.
+    /// An I/O error; `NotFound` if there is no such file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Remove a large file without waiting until its space is free.
@@ -84,7 +84,7 @@ pub trait Disk: Clone + Send + 'static {
     ///
     /// # Errors
     ///
-    /// Those of the file system. After an error it is unknown what is durable, and the call must not be
+    /// An I/O error. After an error it is unknown what is durable, and the call must not be
     /// repeated.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
 }
@@ -95,28 +95,28 @@ pub trait DiskFile: Send {
     ///
     /// # Errors
     ///
-    /// Those of the file system.
+    /// An I/O error.
     fn length(&self) -> io::Result<u64>;
 
     /// Read from `offset` into `buffer`. Returns the number of bytes read, 0 at the end.
     ///
     /// # Errors
     ///
-    /// Those of the file system.
+    /// An I/O error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
     /// Write all of `bytes` at `offset`, which is at most the file's length.
     ///
     /// # Errors
     ///
-    /// Those of the file system; then any part may have been written.
+    /// An I/O error; then any part may have been written.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Make all written bytes and the length durable.
     ///
     /// # Errors
     ///
-    /// Those of the file system. After an error it is unknown what is durable, and the call must not be
+    /// An I/O error. After an error it is unknown what is durable, and the call must not be
     /// repeated: the system may have dropped the bytes, and a second call would report success.
     fn sync(&mut self) -> io::Result<()>;
 

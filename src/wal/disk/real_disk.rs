@@ -12,7 +12,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use super::reclaim;
 use super::{Disk, DiskFile};
 
-/// How many spare descriptors there are: a new file and its directory are open at the same time.
+/// The number of spare descriptors: a new file and its directory are open at the same time.
 const SPARE_FILES: usize = 4;
 
 /// Descriptors that are closed when the process may open no more files. Its limit can be lowered while it runs; then clients

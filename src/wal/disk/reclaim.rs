@@ -11,7 +11,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How much is freed in one step, in bytes.
+/// The space freed in one step, in bytes.
 const STEP_BYTES: u64 = 2 << 20;
 
 /// The pause after a step, as a multiple of the time that the step took.
@@ -20,7 +20,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// The longest pause: a step may have waited for a stalled disk.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// How many files may wait. Each holds a file descriptor.
+/// The length of the queue. Each file holds a file descriptor.
 const FILES_MAX: usize = 16;
 
 /// The files that wait for the thread.

@@ -42,7 +42,7 @@ const FILE: TwoCopies = TwoCopies {
     version: KEY_VERSION,
 };
 
-/// What proves the identity of a member to the others.
+/// A member's credentials for its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     /// Its key.

@@ -45,7 +45,7 @@ const FILE: TwoCopies = TwoCopies {
     version: MEMBER_VERSION,
 };
 
-/// How the member of a data directory was created.
+/// The origin of a data directory's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Founding {
     /// With neither a discovery token nor peers.
@@ -67,7 +67,7 @@ pub struct Identity {
     pub cluster: Option<ClusterId>,
     /// Its name when it was created.
     pub name: String,
-    /// How it was created.
+    /// Its origin.
     pub founding: Founding,
     /// The number of starts, including this one; it differs for each start.
     pub boots: u64,

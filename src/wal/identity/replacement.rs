@@ -71,9 +71,10 @@ impl DataDir {
             "remove",
             RESERVE_FILE,
         ))?;
-        let aside = match self.has_member_files() {
-            true => Some(self.set_aside()?),
-            false => None,
+        let aside = if self.has_member_files() {
+            Some(self.set_aside()?)
+        } else {
+            None
         };
         // The data may have been set aside before a crash.
         if let Some(aside) = aside::folders(self.path()).first() {

@@ -34,7 +34,7 @@ const FILE: TwoCopies = TwoCopies {
 /// The new identity of a member whose data is damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// What is damaged, in a sentence.
+    /// A description of the damage.
     pub damage: String,
     /// The member that it replaces, which signed for it.
     pub succession: Succession,

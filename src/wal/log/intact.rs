@@ -1,4 +1,4 @@
-//! What is intact of a damaged log: everything before the damage, on top of the latest snapshot that can be read.
+//! The intact part of a damaged log: everything before the damage, on top of the latest snapshot that can be read.
 
 use super::entry::{Entry, HardState, SnapshotMeta};
 use super::recover::{Replay, first_of_run, segments};
@@ -8,7 +8,7 @@ use crate::wal::error::StorageError;
 use crate::wal::snapshot::snapshot_file::decode_snapshot;
 use crate::wal::snapshot::{self, snapshots};
 
-/// What can be read of a damaged log.
+/// The readable part of a damaged log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Intact {
     /// The latest snapshot whose file is whole.

@@ -69,7 +69,7 @@ pub struct Wal<D: Disk> {
     buffer: Vec<u8>,
 }
 
-/// Where the write of a batch stopped.
+/// The progress of a partly written batch.
 struct Unfinished {
     /// The number of parts that are written.
     written: usize,
@@ -200,7 +200,7 @@ impl<D: Disk> Wal<D> {
         Ok(self.is_oldest_done() || self.preallocated.is_due(self.active.offset))
     }
 
-    /// How many bytes of entries can still be written if the disk is full; none if it is not. A part of the log is kept
+    /// Returns the bytes left for entries if the disk is full; none if it is not. A part of the log is kept
     /// for votes.
     pub fn bytes_left(&self) -> Option<u64> {
         let left = self.active.length - self.active.offset + self.preallocated.ready_bytes();

@@ -9,7 +9,7 @@ use std::io;
 use super::segment::FOLDER;
 use crate::wal::disk::{Disk, DiskFile, is_full, remove_if_there};
 
-/// How many files are kept; further ones are removed.
+/// The number of spare files; further ones are removed.
 pub const PREALLOCATED_MAX: usize = 2;
 
 /// The fewest zeros written in one step, in bytes.
@@ -18,7 +18,7 @@ const FILL_BYTES_MIN: u64 = 256 << 10;
 /// The most zeros written in one step, in bytes: a record may be waiting.
 const FILL_BYTES_MAX: u64 = 4 << 20;
 
-/// What stays free beside a new file, in bytes.
+/// The space that stays free beside a new file, in bytes.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The zeros of one write.
@@ -59,7 +59,7 @@ impl<D: Disk> Preallocated<D> {
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub(crate) fn adopt(&mut self) -> io::Result<()> {
         for file in self.disk.list(FOLDER)? {
             let name = format!("{FOLDER}/{file}");
@@ -78,7 +78,7 @@ impl<D: Disk> Preallocated<D> {
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub(crate) fn take(&mut self, length: u64) -> io::Result<(D::File, String)> {
         let taken = self.try_take(length);
         match &taken {
@@ -149,7 +149,7 @@ impl<D: Disk> Preallocated<D> {
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub(crate) fn recycle(&mut self, segment: &str, length: u64) -> io::Result<bool> {
         let Some(stem) = segment.strip_suffix(".wal") else {
             return Ok(false);
@@ -178,7 +178,7 @@ impl<D: Disk> Preallocated<D> {
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub(crate) fn step(&mut self, used: u64) -> io::Result<()> {
         let (filled, goal) = (self.filled(), self.goal(used));
         let enough = goal

@@ -1,7 +1,6 @@
 //! Reads the log at the start: finds its segments, replays their records, and checks that everything that
 //! was acknowledged is there. Nothing here changes the disk.
 
-use std::fmt;
 use std::io;
 
 use super::batch::{Batch, Part};
@@ -70,27 +69,15 @@ pub(crate) struct ReadLog {
     pub(crate) last: LastSegment,
 }
 
-/// Why a record with a valid checksum cannot be replayed.
+/// An error in a record with a valid checksum.
+#[derive(Debug, thiserror::Error)]
 enum RecordError {
     /// Its payload is not a batch.
+    #[error("malformed record")]
     Malformed,
     /// The batch cannot follow the records before it.
-    State(StateError),
-}
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => f.write_str("malformed record"),
-            Self::State(error) => error.fmt(f),
-        }
-    }
-}
-
-impl From<StateError> for RecordError {
-    fn from(error: StateError) -> Self {
-        Self::State(error)
-    }
+    #[error(transparent)]
+    State(#[from] StateError),
 }
 
 /// Read and check the whole log.
@@ -259,7 +246,7 @@ impl Replay {
         Ok(())
     }
 
-    /// What was replayed, after damage ended it.
+    /// Returns the log as replayed up to the damage.
     pub(crate) fn into_intact(self) -> (HardState, Vec<Entry>) {
         (self.state.hard_state, self.entries)
     }

@@ -81,9 +81,12 @@ impl SegmentHeader {
             return Err(damaged("not a segment of a log"));
         }
         let version = fields.u32().ok_or(damaged("the file is truncated"))?;
-        let invalid = |what| match version > LOG_VERSION {
-            true => HeaderError::Newer(version),
-            false => damaged(what),
+        let invalid = |what| {
+            if version > LOG_VERSION {
+                HeaderError::Newer(version)
+            } else {
+                damaged(what)
+            }
         };
         let length = fields.u32().ok_or(damaged("the file is truncated"))? as usize;
         let sum = fields.u32().ok_or(damaged("the file is truncated"))?;
@@ -125,7 +128,7 @@ impl SegmentHeader {
     }
 }
 
-/// Why a header cannot be decoded.
+/// An error in a segment header.
 enum HeaderError {
     /// It is damaged in this way.
     Damaged(&'static str),

@@ -3,8 +3,6 @@
 //! The same rules are checked when a batch is written and when it is read, so a batch that would be refused
 //! after a restart is never written, and nothing reaches Raft at which it would panic.
 
-use std::fmt;
-
 use super::batch::Part;
 use super::entry::{HardState, SnapshotMeta};
 
@@ -17,106 +15,50 @@ pub(crate) struct State {
     pub(crate) snapshot: Option<SnapshotMeta>,
     /// The last entry's index; the snapshot's if there is no entry, 0 if there is neither.
     pub(crate) last_index: u64,
-    /// Where the terms change: the first known index of each term, and the term. It covers the entries that
+    /// The term boundaries: the first known index of each term, and the term. It covers the entries that
     /// are still in the log and were written or read since the header of some segment.
     terms: Vec<(u64, u64)>,
 }
 
-/// Why a batch cannot follow the state of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A conflict between a batch and the state of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StateError {
-    /// The term decreases.
+    #[error("the term decreases from {old} to {new}")]
     TermDecreases { old: u64, new: u64 },
-    /// A second vote in the same term.
+    #[error("second vote in term {term}: for {new:x} after {old:x}")]
     SecondVote { term: u64, old: u64, new: u64 },
-    /// The commit index decreases.
+    #[error("the commit index decreases from {old} to {new}")]
     CommitDecreases { old: u64, new: u64 },
-    /// The commit index is above the last entry.
+    #[error("the commit index {commit} is above the last entry {last}")]
     CommitAboveLast { commit: u64, last: u64 },
-    /// A committed entry is replaced.
+    #[error("entry {index} is replaced although entries up to {commit} are committed")]
     ReplacesCommitted { index: u64, commit: u64 },
-    /// A snapshot replaces a newer one.
+    #[error("the snapshot at entry {index} replaces a newer one at entry {base}")]
     OlderSnapshot { index: u64, base: u64 },
-    /// A snapshot is of a later term than the member.
+    #[error("snapshot of term {snapshot} in term {term}")]
     SnapshotOfLaterTerm { snapshot: u64, term: u64 },
-    /// A snapshot is above the last entry.
+    #[error("the snapshot at entry {index} is above the last entry {last}")]
     SnapshotAboveLast { index: u64, last: u64 },
-    /// A snapshot has another term than its entry.
+    #[error("the snapshot at entry {index} is of term {snapshot}, the entry of term {entry}")]
     SnapshotTerm {
         index: u64,
         snapshot: u64,
         entry: u64,
     },
-    /// There is a gap between two entries.
+    #[error("entry {index} follows entry {before}")]
     Gap { index: u64, before: u64 },
-    /// An entry is not above the snapshot.
+    #[error("entry {index} is not above the snapshot at entry {base}")]
     BelowSnapshot { index: u64, base: u64 },
-    /// The term of an entry is below that of the entry before it, or above that of the member.
+    #[error(
+        "entry {index} is of term {entry}, the entry before it of term {before}, and the \
+         member is in term {term}"
+    )]
     EntryTerm {
         index: u64,
         entry: u64,
         before: u64,
         term: u64,
     },
-}
-
-impl fmt::Display for StateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TermDecreases { old, new } => {
-                write!(f, "the term decreases from {old} to {new}")
-            }
-            Self::SecondVote { term, old, new } => {
-                write!(f, "second vote in term {term}: for {new:x} after {old:x}")
-            }
-            Self::CommitDecreases { old, new } => {
-                write!(f, "the commit index decreases from {old} to {new}")
-            }
-            Self::CommitAboveLast { commit, last } => {
-                write!(
-                    f,
-                    "the commit index {commit} is above the last entry {last}"
-                )
-            }
-            Self::ReplacesCommitted { index, commit } => write!(
-                f,
-                "entry {index} is replaced although entries up to {commit} are committed"
-            ),
-            Self::OlderSnapshot { index, base } => write!(
-                f,
-                "the snapshot at entry {index} replaces a newer one at entry {base}"
-            ),
-            Self::SnapshotOfLaterTerm { snapshot, term } => {
-                write!(f, "snapshot of term {snapshot} in term {term}")
-            }
-            Self::SnapshotAboveLast { index, last } => write!(
-                f,
-                "the snapshot at entry {index} is above the last entry {last}"
-            ),
-            Self::SnapshotTerm {
-                index,
-                snapshot,
-                entry,
-            } => write!(
-                f,
-                "the snapshot at entry {index} is of term {snapshot}, the entry of term {entry}"
-            ),
-            Self::Gap { index, before } => write!(f, "entry {index} follows entry {before}"),
-            Self::BelowSnapshot { index, base } => {
-                write!(f, "entry {index} is not above the snapshot at entry {base}")
-            }
-            Self::EntryTerm {
-                index,
-                entry,
-                before,
-                term,
-            } => write!(
-                f,
-                "entry {index} is of term {entry}, the entry before it of term {before}, and the \
-                 member is in term {term}"
-            ),
-        }
-    }
 }
 
 impl State {

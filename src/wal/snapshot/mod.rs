@@ -33,13 +33,13 @@ pub(super) const FOLDER: &str = "snap";
 /// The latest version of snapshot files that this program reads. All versions have the same layout.
 pub const SNAPSHOT_VERSION: u32 = ClusterVersion::LATEST.0;
 
-/// How many bytes are written or read at a time.
+/// The size of one read or write.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// How many bytes are written between two syncs: a single large sync at the end would delay those of the log.
+/// The bytes written between two syncs: a single large sync at the end would delay those of the log.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// How many temporary files of one snapshot may be written at the same time; another one is refused.
+/// The limit on concurrent writers of one snapshot; another one is refused.
 const WRITERS_MAX: u32 = 16;
 
 pub(super) const MAGIC: [u8; 8] = *b"oxetcd.s";

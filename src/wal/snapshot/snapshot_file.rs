@@ -1,42 +1,30 @@
 //! A whole snapshot file in memory, or on its way to another host: the same bytes as [`snapshot`](super)
 //! writes.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use super::{MAGIC, SNAPSHOT_VERSION, TRAILER_LENGTH, put_head};
 use crate::wal::codec::{Fields, put_u32, put_u64};
 use crate::wal::log::entry::SnapshotMeta;
 
-/// Why bytes are not a snapshot file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An error in a snapshot file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSnapshot {
     /// They do not begin like one.
+    #[error("not a snapshot file of oxetcd")]
     NotASnapshot,
     /// A later version of this format.
+    #[error(
+        "written by a later version of oxetcd (format {0}, this version reads {SNAPSHOT_VERSION})"
+    )]
     Newer(u32),
     /// They end too early, or more follows.
+    #[error("the file is incomplete")]
     WrongLength,
     /// They are not those that were written.
+    #[error("the file is damaged: its checksum is wrong")]
     Damaged,
 }
-
-impl fmt::Display for InvalidSnapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotASnapshot => f.write_str("not a snapshot file of oxetcd"),
-            Self::Newer(version) => write!(
-                f,
-                "written by a later version of oxetcd (format {version}, this version reads {SNAPSHOT_VERSION})"
-            ),
-            Self::WrongLength => f.write_str("the file is incomplete"),
-            Self::Damaged => f.write_str("the file is damaged: its checksum is wrong"),
-        }
-    }
-}
-
-impl std::error::Error for InvalidSnapshot {}
 
 /// The file of a snapshot, in pieces.
 pub fn encode_snapshot(

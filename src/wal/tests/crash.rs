@@ -7,10 +7,10 @@ use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
 use crate::wal::snapshot::remove_old_snapshots;
 use crate::wal::{Batch, LogOptions, StorageError, Wal};
 
-/// How many seeds run with the tests; each opens a log about six times.
+/// The number of seeds; each opens a log about six times.
 const SEEDS: u64 = 1500;
 
-/// What the next start may find.
+/// The states that the next start may find.
 struct Allowed {
     /// Acknowledged.
     model: Model,

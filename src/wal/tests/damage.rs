@@ -199,7 +199,7 @@ fn three(data: &'static [u8]) -> SimDisk {
 
 const SEGMENT: &str = "wal/0000000000000001.wal";
 
-/// Where the data of entry 1, 2 or 3 is.
+/// Returns the position of the data of entry 1, 2 or 3.
 fn place(bytes: &[u8], data: &[u8], which: usize) -> usize {
     let places = bytes.windows(data.len()).enumerate();
     places

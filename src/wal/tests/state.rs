@@ -1,4 +1,4 @@
-//! Which batches are valid.
+//! Validation of batches.
 
 use crate::wal::log::batch::Part;
 use crate::wal::log::state::State;

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
 use tree::Tree;
 
-/// What was found in a directory.
+/// The content of a data directory.
 struct Found {
     tree: Tree,
     /// The key of the directory that has the clients' keys.
@@ -27,7 +27,7 @@ struct Found {
     /// The program that wrote it, with its version.
     server: String,
     cluster_id: Option<String>,
-    /// What could not be read, as sentences.
+    /// Warnings about unreadable data.
     notes: Vec<String>,
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Tree {
     pub(super) pads_names: bool,
 }
 
-/// What a write puts at a key.
+/// The content of a write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Write {
     pub(super) key: String,
@@ -47,7 +47,7 @@ pub(super) struct Write {
     pub(super) keeps_value: bool,
 }
 
-/// What a key must have; empty and 0 for anything.
+/// The precondition of a write; empty and 0 for anything.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Condition {
     pub(super) value: String,

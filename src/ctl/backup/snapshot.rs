@@ -170,7 +170,7 @@ async fn download(
         .client
         .download(&Request::page(page), |piece| {
             written += piece.len() as u64;
-            progress.show_at_times(|| format!("{} saved", table::format_bytes(written)));
+            progress.show_throttled(|| format!("{} saved", table::format_bytes(written)));
             result = file.write_all(&piece);
             result.is_ok()
         })

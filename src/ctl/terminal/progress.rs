@@ -30,11 +30,11 @@ impl Progress {
 
     /// Show how many are done, unless the line was just updated.
     pub(crate) fn count(&mut self, done: usize, total: usize) {
-        self.show_at_times(|| format!("{done} of {total}"));
+        self.show_throttled(|| format!("{done} of {total}"));
     }
 
     /// Show a text, unless the line was just updated.
-    pub(crate) fn show_at_times(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn show_throttled(&mut self, text: impl FnOnce() -> String) {
         let is_due = |changed: Instant| changed.elapsed() > PERIOD;
         if self.is_terminal && self.changed.is_none_or(is_due) {
             self.show(&text());

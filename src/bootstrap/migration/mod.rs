@@ -13,6 +13,7 @@ mod rules;
 mod swap;
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -148,7 +149,7 @@ impl MemberData {
     }
 
     /// Returns the data in the current formats, and the members at the commit index or at any later entry.
-    fn convert(&self, keys: &Keys) -> Result<(Self, Vec<Member>), String> {
+    fn convert(&self, keys: &Keys) -> Result<(Self, Vec<Member>), Box<dyn Error>> {
         let limits = HistoryLimits::default();
         let image = self
             .image
@@ -158,7 +159,7 @@ impl MemberData {
             .transpose()
             .map_err(|error| format!("snapshot: {error}"))?;
         let mut store = match &image {
-            Some(image) => image::decode(image, limits).map_err(|error| error.to_string())?,
+            Some(image) => image::decode(image, limits)?,
             None => Store::new(limits),
         };
         let mut log = self.log.clone();

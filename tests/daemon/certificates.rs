@@ -231,3 +231,40 @@ fn the_file_for_browsers_opens_the_console() {
     let curl = "curl -sS --noproxy '*' --cacert ca.crt --cert-type P12 --cert client/etcd.p12:$(cat client/etcd.p12.password)";
     expect(&cluster, &format!("{curl} $url/mod/dashboard/"), 0, "<html");
 }
+
+#[test]
+fn a_common_name_with_a_colon_can_have_a_user() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    expect(
+        &cluster,
+        "own ca; issue a $san; issue system:node $san",
+        0,
+        "",
+    );
+    start(&mut cluster, ["a.crt", "a.key", "ca.crt"]);
+    let node =
+        "$ctl -C $url --ca-file ca.crt --cert-file system:node.crt --key-file system:node.key";
+    cluster.wait_for(0, |_| {
+        shell(
+            &cluster,
+            &format!("{node} user add --no-password system:node"),
+        )
+        .0 == 0
+    });
+    for command in [
+        "user grant system:node --roles root",
+        "user add root --no-password",
+        "auth enable",
+        "user list",
+    ] {
+        expect(&cluster, &format!("{node} {command}"), 0, "");
+    }
+    assert_ne!(
+        shell(
+            &cluster,
+            &format!("{} user list", node.replace("system:node", "a"))
+        )
+        .0,
+        0
+    );
+}

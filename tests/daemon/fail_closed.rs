@@ -253,3 +253,64 @@ fn a_credential_that_systemd_did_not_pass_is_an_error() {
         );
     }
 }
+
+#[test]
+fn a_cloud_config_passes_verification_on_or_is_refused() {
+    for (section, expected) in [
+        (
+            "etcd2: {TLS, trusted-ca-file: /ca, client-cert-auth: True}",
+            Ok("ETCD_CA_FILE=/ca"),
+        ),
+        (
+            "etcd2: {TLS, ca-file: /ca, trusted-ca-file: ''}",
+            Ok("ETCD_CA_FILE=/ca"),
+        ),
+        (
+            "etcd: {TLS, trusted-ca-file: /ca, client-cert-auth: true}",
+            Ok("ETCD_TRUSTED_CA_FILE=/ca"),
+        ),
+        (
+            "etcd2: {TLS, client-cert-auth: true}",
+            Err("requires -ca-file"),
+        ),
+        (
+            "etcd2: {peer-client-cert-auth: true}",
+            Err("requires -peer-ca-file"),
+        ),
+        (
+            "etcd2: {listen-client-urls: 'https://0.0.0.0:2379'}",
+            Err("uses https"),
+        ),
+        ("etcd2: {TLS, client-ca: /ca}", Err("security option")),
+        (
+            "etcd: {TLS, client-cert-atuh: true}",
+            Err("security option"),
+        ),
+        (
+            "etcd: {TLS}, etcd2: {TLS, ca-file: /ca}",
+            Err("move this TLS option"),
+        ),
+    ] {
+        let root = tempfile::tempdir().expect("a directory");
+        let section = section.replace("TLS", "name: a, cert-file: /c, key-file: /k");
+        fs::write(
+            root.path().join("f"),
+            format!("#cloud-config\ncoreos: {{{section}}}\n"),
+        )
+        .expect("written");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+        command
+            .current_dir(&root)
+            .args(["--from-file", "f", "--root"])
+            .arg(root.path());
+        let (status, text) = run(command.args(expected.is_err().then_some("--validate")));
+        let drop_in = fs::read_to_string(
+            root.path()
+                .join("run/systemd/system/etcd.service.d/20-cloudinit.conf"),
+        );
+        match expected {
+            Ok(variable) => assert!(drop_in.expect(&text).contains(variable), "{section}"),
+            Err(message) => assert!(status == 1 && text.contains(message), "{section}: {text}"),
+        }
+    }
+}

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::variables::{Kind, Variables, value};
+use super::variables::{Kind, Variables, refuse_unknown, value};
 use crate::cloud_config::node::Entry;
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cluster::Settings;
+use crate::config::etcd2::HONOURED;
 
 /// Options with the same meaning: (name, variable, type).
 const SAME: &[(&str, &str, Kind)] = &[
@@ -30,10 +31,8 @@ const SAME: &[(&str, &str, Kind)] = &[
     ("peer_ca_file", "ETCD_PEER_CA_FILE", Kind::Text),
     ("peer_cert_file", "ETCD_PEER_CERT_FILE", Kind::Text),
     ("peer_key_file", "ETCD_PEER_KEY_FILE", Kind::Text),
-    ("peer_trusted_ca_file", "ETCD_PEER_CA_FILE", Kind::Text),
     ("proxy", "ETCD_PROXY", Kind::Text),
     ("snapshot_count", "ETCD_SNAPSHOTCOUNT", Kind::Integer),
-    ("trusted_ca_file", "ETCD_CA_FILE", Kind::Text),
 ];
 
 /// Options that name URLs or members, and need each other.
@@ -48,13 +47,11 @@ const LINKED: &[&str] = &[
 
 /// Options without an equivalent, which do not matter.
 const WITHOUT_EFFECT: &[&str] = &[
-    "client_cert_auth",
     "discovery_fallback",
     "discovery_proxy",
     "initial_cluster_token",
     "max_snapshots",
     "max_wals",
-    "peer_client_cert_auth",
     "proxy_dial_timeout",
     "proxy_failure_wait",
     "proxy_read_timeout",
@@ -85,6 +82,7 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
             variables.set(variable, value.clone(), entry.position);
             values.extend(value.map(|value| (entry.name.clone(), (value, entry.position))));
         } else if LINKED.contains(&name)
+            || HONOURED.contains(&name)
             || WITHOUT_EFFECT.contains(&name)
             || REFUSED.contains(&name)
         {
@@ -93,13 +91,14 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
         } else {
             let known = SAME.iter().map(|(known, ..)| *known);
             let known: Vec<&str> = known
-                .chain([LINKED, WITHOUT_EFFECT, REFUSED].concat())
+                .chain([LINKED, &HONOURED, WITHOUT_EFFECT, REFUSED].concat())
                 .collect();
-            entry.refuse_misspelled(WHAT, &known, report);
+            refuse_unknown(&entry, WHAT, &known, report);
         }
     }
     report_refused(&values, report);
-    report_without_effect(&values, variables, report);
+    report_without_effect(&values, report);
+    set_authorities(&values, variables, report);
     set_addresses(&values, variables);
     set_peers(&values, variables, report);
     if !is_proxy(&values) {
@@ -129,24 +128,49 @@ fn report_refused(values: &Values, report: &mut Report) {
     }
 }
 
-fn report_without_effect(values: &Values, variables: &mut Variables, report: &mut Report) {
+fn report_without_effect(values: &Values, report: &mut Report) {
     for name in WITHOUT_EFFECT {
         if let Some((_, position)) = values.get(*name) {
             report.note(*position, format!("{name} has no effect"));
         }
     }
-    let requires_certificates = |name: &str| {
-        let value = values.get(name).map(|(value, _)| value.as_str());
-        matches!(value, Some("true" | "yes" | "on" | "1"))
-    };
-    // With a CA, this etcd requires certificates of clients. etcd 2 does so only on request.
-    if let Some((_, position)) = values.get("trusted_ca_file")
-        && !values.contains_key("ca_file")
-        && !requires_certificates("client_cert_auth")
-    {
-        variables.values.remove("ETCD_CA_FILE");
-        let message = "trusted-ca-file has no effect without client-cert-auth: true";
-        report.note(*position, message);
+}
+
+/// Sets the CA of each port. Whatever is not a plain case is passed on, for etcd to honour or refuse.
+fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Report) {
+    for port in ["", "peer_"] {
+        let find = |name: &str| {
+            values
+                .get(&format!("{port}{name}"))
+                .filter(|(value, _)| !value.is_empty())
+        };
+        let mut set = |name: &str, (value, position): &(String, Position)| {
+            variables.set(
+                &format!("ETCD_{port}{name}").to_uppercase(),
+                Some(value.clone()),
+                *position,
+            );
+        };
+        let is_off = |value: &str| {
+            matches!(
+                value.to_lowercase().as_str(),
+                "false" | "f" | "no" | "n" | "off" | "0"
+            )
+        };
+        let demand = find("client_cert_auth").filter(|(value, _)| !is_off(value));
+        match (find("ca_file"), find("trusted_ca_file"), demand) {
+            (Some(_), Some(trusted), _) => set("trusted_ca_file", trusted),
+            // etcd 2 requires certificates of clients only on request.
+            (None, Some((_, position)), None) if port.is_empty() => {
+                report.note(
+                    *position,
+                    "trusted-ca-file has no effect without client-cert-auth: true",
+                );
+            }
+            (None, Some(trusted), _) => set("ca_file", trusted),
+            (None, None, Some(demand)) => set("client_cert_auth", demand),
+            (_, None, _) => {}
+        }
     }
 }
 
@@ -177,7 +201,13 @@ fn set_addresses(values: &Values, variables: &mut Variables) {
             variables.set(addr, Some(address), *position);
         }
         if let Some((urls, position)) = values.get(listen) {
-            let mut all = urls.split(',').map(to_listen_address).collect::<Vec<_>>();
+            let has_certificate = variables
+                .values
+                .contains_key(&addr.replace("ADDR", "CERT_FILE"));
+            let mut all = urls
+                .split(',')
+                .map(|url| to_listen_address(url, has_certificate))
+                .collect::<Vec<_>>();
             // Where the programs on this host look for it.
             let local = ["0.0.0.0", "[::]", "127.0.0.1", "localhost"];
             let local = local.map(|host| format!("{host}{CLIENT_PORT}"));
@@ -204,10 +234,15 @@ fn to_address(url: &str) -> String {
     String::from(address)
 }
 
-/// A URL to listen at as `HOST:PORT`.
-fn to_listen_address(url: &str) -> String {
+/// Returns a URL to listen at as `HOST:PORT`. Without a certificate, `https` stays, so that etcd insists on one.
+fn to_listen_address(url: &str, has_certificate: bool) -> String {
     let address = to_address(url);
-    String::from(address.strip_prefix("https://").unwrap_or(&address))
+    String::from(
+        address
+            .strip_prefix("https://")
+            .filter(|_| has_certificate)
+            .unwrap_or(&address),
+    )
 }
 
 /// Passes `initial-cluster-state: existing` on where the peers do not express it: it forbids founding a cluster.

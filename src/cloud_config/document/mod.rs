@@ -264,6 +264,7 @@ impl Document {
         } else if let Some(variable) = etcd2.values.values().next() {
             let message = "coreos.etcd2 is ignored because the document has coreos.etcd";
             report.note(variable.position, message);
+            variables::refuse_ignored_tls(&etcd2, &self.etcd, report);
         }
     }
 }

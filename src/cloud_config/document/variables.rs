@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
-use crate::config::etcd2;
 use crate::config::options::{Form, OPTIONS, Opt, Section};
+use crate::config::{etcd2, protection};
 
 /// An environment variable of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,15 +129,56 @@ pub(super) fn etcd(node: &Node, variables: &mut Variables, report: &mut Report) 
         } else if let Some(option) = etcd2::find(&entry.name) {
             let (name, use_instead) = (&entry.name, option.use_instead());
             let message = format!("{name} is an option of etcd 2; {use_instead}");
-            match option.is_decisive {
-                true => report.no_start(entry.position, message),
-                false => report.warning(entry.position, message),
+            if option.is_decisive {
+                report.no_start(entry.position, message);
+            } else if !etcd2::HONOURED.contains(&option.name) {
+                report.warning(entry.position, message);
             }
             let value = value(&entry, "coreos.etcd", Kind::Text, report);
             let variable = format!("ETCD_{}", entry.name.to_ascii_uppercase());
             variables.set(&variable, value, entry.position);
         } else {
-            entry.refuse_misspelled("coreos.etcd", &names, report);
+            refuse_unknown(&entry, "coreos.etcd", &names, report);
+        }
+    }
+}
+
+/// Reports an unknown key of a section of etcd, as an error if it is misspelled or asks for protection.
+pub(super) fn refuse_unknown(
+    entry: &Entry<'_>,
+    section: &str,
+    known: &[&str],
+    report: &mut Report,
+) {
+    let value = if let Value::Scalar { text, .. } = &entry.value.value {
+        text
+    } else {
+        "..."
+    };
+    match protection::describe(&entry.name, value) {
+        Some(problem) => report.error(
+            entry.position,
+            format!("{} in {section} {problem}", quoted(&entry.name)),
+        ),
+        None => entry.refuse_misspelled(section, known, report),
+    }
+}
+
+/// Reports the TLS options of an ignored `coreos.etcd2` that `coreos.etcd` lacks.
+pub(super) fn refuse_ignored_tls(ignored: &Variables, used: &Variables, report: &mut Report) {
+    for (name, variable) in &ignored.values {
+        let needed = name
+            .replace("CLIENT_CERT_AUTH", "CA_FILE")
+            .replace("TRUSTED_", "");
+        let is_tls = needed.ends_with("_FILE") && !variable.value.is_empty();
+        if is_tls
+            && used
+                .values
+                .get(&needed)
+                .is_none_or(|used| used.value.is_empty())
+        {
+            let message = "coreos.etcd2 is ignored because the document has coreos.etcd; move this TLS option there";
+            report.error(variable.position, message);
         }
     }
 }

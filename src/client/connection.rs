@@ -6,18 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper_util::rt::TokioIo;
-use tokio::sync::oneshot;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 
-use super::Request;
 use super::error::{Cause, Failure};
 use super::response::{BODY_BYTES_MAX, Response};
 use super::sync::lock;
+use super::{Client, Request};
 use crate::cluster::Address;
+use crate::net::http::{Connection, SendError};
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, Stream, connect};
+use crate::net::{ConnectOptions, ProxyRule};
 
 /// How a connection to a member is opened; after the timeout the next member is tried.
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -31,15 +29,19 @@ const IDLE_MAX: usize = 128;
 /// The timeout of a request that precedes the real one.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Sender = SendRequest<Full<Bytes>>;
-
-/// Receives the error of a connection when it has ended; none if it ended regularly.
-type Ended = oneshot::Receiver<Option<String>>;
+impl Client {
+    /// Connects through the HTTP proxy that `rule` selects; by default there is none.
+    pub(crate) fn with_proxy(mut self, rule: ProxyRule) -> Self {
+        self.pool.proxy = rule;
+        self
+    }
+}
 
 /// Idle connections.
 pub(super) struct Pool {
-    pub(super) idle: Mutex<Vec<(Address, Sender)>>,
+    pub(super) idle: Mutex<Vec<(Address, Connection)>>,
     pub(super) tls: Connector,
+    proxy: ProxyRule,
     /// The longest body that is read.
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
@@ -55,6 +57,7 @@ impl Pool {
             trusted: Mutex::new(trusted),
             idle: Mutex::default(),
             tls: Connector::default(),
+            proxy: ProxyRule::Direct,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: None,
         }
@@ -108,46 +111,23 @@ impl Pool {
         target: &str,
         request: &Request,
     ) -> Result<Response, Failure> {
-        let mut message = self.message(member, target, request)?;
-        // A pooled connection may have been closed; then the request comes back unsent.
-        while let Some(mut sender) = self.take(member) {
-            match sender.try_send_request(message).await {
-                Ok(response) => return self.finish(member, sender, response).await,
-                Err(mut error) => match error.take_message() {
-                    Some(back) => message = back,
-                    None => {
-                        let cause = error.into_error().to_string();
-                        return Err(Failure::sent(Cause::Connection(cause)));
-                    }
-                },
+        loop {
+            let message = self.message(member, target, request)?;
+            let (connection, is_pooled) = match self.take(member) {
+                Some(connection) => (connection, true),
+                None => (self.connect(member).await?, false),
+            };
+            match connection.send(message).await {
+                Ok((response, connection)) => {
+                    let response = Response::read(response, self.body_bytes_max).await?;
+                    self.keep(member, connection);
+                    return Ok(response);
+                }
+                // The server closed it while it was idle.
+                Err(error) if is_pooled && !error.is_sent => {}
+                Err(error) => return Err(to_failure(&error)),
             }
         }
-        let (mut sender, ended) = self.connect(member).await?;
-        match sender.try_send_request(message).await {
-            Ok(response) => self.finish(member, sender, response).await,
-            Err(mut error) => {
-                let sent = error.take_message().is_none();
-                // The error of the connection is more specific than that of the request.
-                let cause = ended.await.ok().flatten();
-                Err(Failure {
-                    sent,
-                    ..Failure::unsent(Cause::Connection(
-                        cause.unwrap_or_else(|| root_cause(&error.into_error())),
-                    ))
-                })
-            }
-        }
-    }
-
-    async fn finish(
-        &self,
-        member: &Address,
-        sender: Sender,
-        response: hyper::Response<Incoming>,
-    ) -> Result<Response, Failure> {
-        let response = Response::read(response, self.body_bytes_max).await?;
-        self.keep(member, sender);
-        Ok(response)
     }
 
     /// Send a request on a new connection, which lives as long as the response's body.
@@ -161,18 +141,14 @@ impl Pool {
         request: &Request,
     ) -> Result<hyper::Response<Incoming>, Failure> {
         let message = self.message(member, &request.target, request)?;
-        let (mut sender, _) = self.connect(member).await?;
-        sender
-            .send_request(message)
-            .await
-            .map_err(|error| Failure::sent(Cause::Connection(error.to_string())))
+        let sent = self.connect(member).await?.send(message).await;
+        sent.map(|(response, _)| response)
+            .map_err(|error| to_failure(&error))
     }
 
-    async fn connect(&self, member: &Address) -> Result<(Sender, Ended), Failure> {
-        let stream = connect(member, &self.tls, OPTIONS)
-            .await
-            .map_err(|error| Failure::unsent(Cause::Connect(error)))?;
-        start_http(stream).await
+    async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
+        let opened = Box::pin(Connection::open(member, &self.tls, &self.proxy, OPTIONS)).await;
+        opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
     }
 
     fn message(
@@ -181,14 +157,9 @@ impl Pool {
         target: &str,
         request: &Request,
     ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
-        let host = match member.is_socket() {
-            true => "localhost".to_owned(),
-            false => member.to_string(),
-        };
         let mut message = hyper::Request::builder()
             .method(request.method.clone())
-            .uri(target)
-            .header(HOST, host);
+            .uri(target);
         if let Some(authorization) = &self.authorization
             && self.trusts(member)
         {
@@ -208,41 +179,26 @@ impl Pool {
             .map_err(|_| Failure::unsent(Cause::Target(target.to_owned())))
     }
 
-    fn take(&self, member: &Address) -> Option<Sender> {
+    fn take(&self, member: &Address) -> Option<Connection> {
         let mut idle = lock(&self.idle);
-        idle.retain(|(_, sender)| !sender.is_closed());
+        idle.retain(|(_, connection)| !connection.is_closed());
         let index = idle
             .iter()
-            .rposition(|(address, sender)| address == member && sender.is_ready())?;
+            .rposition(|(address, connection)| address == member && connection.is_ready())?;
         Some(idle.swap_remove(index).1)
     }
 
-    fn keep(&self, member: &Address, sender: Sender) {
+    fn keep(&self, member: &Address, connection: Connection) {
         let mut idle = lock(&self.idle);
-        if idle.len() < IDLE_MAX && !sender.is_closed() {
-            idle.push((member.clone(), sender));
+        if idle.len() < IDLE_MAX && !connection.is_closed() {
+            idle.push((member.clone(), connection));
         }
     }
 }
 
-async fn start_http(stream: Stream) -> Result<(Sender, Ended), Failure> {
-    let (sender, connection) = handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| Failure::unsent(Cause::Connection(error.to_string())))?;
-    let (sender_of_end, ended) = oneshot::channel();
-    tokio::spawn(async move {
-        let cause = connection.await.err().map(|error| root_cause(&error));
-        // The receiver is usually gone when a connection ends.
-        let _ = sender_of_end.send(cause);
-    });
-    Ok((sender, ended))
-}
-
-/// The innermost error of a chain.
-fn root_cause(error: &hyper::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
+fn to_failure(error: &SendError) -> Failure {
+    Failure {
+        sent: error.is_sent,
+        ..Failure::unsent(Cause::Connection(error.to_string()))
     }
-    cause.to_string()
 }

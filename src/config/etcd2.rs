@@ -88,7 +88,6 @@ const OPTIONS: &[Etcd2Option] = &[
     ),
     other("debug", Setting("verbose", "")),
     other("discovery_fallback", Advice("remove it")),
-    other("discovery_proxy", Advice("remove it")),
     other("election_timeout", Setting("peer_election_timeout", "")),
     other(
         "force_new_cluster",

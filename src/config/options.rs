@@ -9,9 +9,14 @@ impl Key {
     /// that otherwise only `etcd-discovery` has.
     pub(crate) const PROXY: Self = Self::BaseUrl;
 
-    /// The row of this option.
+    /// The key of `-discovery-proxy`. It is reused in the same way.
+    pub(crate) const DISCOVERY_PROXY: Self = Self::Etcd;
+
+    /// Returns the row of this option.
     pub fn option(self) -> &'static Opt {
-        let own = OPTIONS.iter().filter(|option| option.key != Self::PROXY);
+        let own = OPTIONS
+            .iter()
+            .filter(|option| !matches!(option.key, Self::PROXY | Self::DISCOVERY_PROXY));
         let mut rows = own.chain(DISCOVERY_OPTIONS);
         // A test checks that every key has a row.
         rows.find(|option| option.key == self)
@@ -163,6 +168,8 @@ pub static OPTIONS: &[Opt] = &[
         "Ignored: metrics are not sent to Graphite."),
     value(Key::PROXY, &["proxy"], &["ETCD_PROXY"], "MODE", Some("off"), Section::Cluster,
         "Forward client requests to the cluster of -peers or -discovery instead of joining it: on, readonly or off."),
+    value(Key::DISCOVERY_PROXY, &["discovery-proxy"], &["ETCD_DISCOVERY_PROXY"], "URL", None, Section::Cluster,
+        "HTTP proxy for -discovery: http://[USER:PASSWORD@]HOST:PORT (default: HTTP_PROXY or HTTPS_PROXY)."),
 ];
 
 /// The options of `etcd-discovery`.

@@ -30,7 +30,12 @@ fn error(arguments: &[&str]) -> String {
 fn the_table_is_in_the_order_of_its_keys_and_names_nothing_twice() {
     let mut names: Vec<&str> = Vec::new();
     for (index, option) in OPTIONS.iter().enumerate() {
-        assert_eq!(option.key as usize, index, "{}", option.name());
+        let is_shared = option.key > super::Key::GraphiteHost;
+        assert!(
+            is_shared || option.key as usize == index,
+            "{}",
+            option.name()
+        );
         assert!(!option.names.is_empty());
         names.extend(option.names.iter().chain(option.variables));
         assert!(option.help.ends_with('.'), "{}", option.name());

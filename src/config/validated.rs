@@ -96,6 +96,14 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the URL of `-discovery-proxy`.
+    pub(crate) fn discovery_proxy(&self) -> Option<String> {
+        self.values
+            .get(&Key::DISCOVERY_PROXY)
+            .filter(|url| !url.is_empty())
+            .cloned()
+    }
+
     /// Returns the mode of a proxy; `None` for a member.
     pub(crate) fn proxy(&self) -> Option<ProxyMode> {
         proxy::parse_mode(self.values.get(&Key::PROXY)?).ok()?
@@ -108,6 +116,10 @@ impl Config {
         let changed = keys.into_iter().filter_map(|key| {
             let (old, new) = (self.values.get(key), new.values.get(key));
             let flag = OPTIONS.iter().find(|option| option.key == *key)?.flag();
+            if *key == Key::DISCOVERY_PROXY {
+                // Its value may have a password.
+                return (old != new).then_some(flag);
+            }
             (old != new).then(|| format!("{flag} ({} to {})", show(old), show(new)))
         });
         changed.collect()
@@ -171,6 +183,7 @@ impl Merged {
         let (heartbeat_interval, election_timeout) = self.timing()?;
         let snapshot_count = self.require(Key::SnapshotCount, value::parse_positive)?;
         self.check_client_auth()?;
+        self.check_discovery_proxy()?;
         let client_tls = self.tls(Key::CertFile, Key::KeyFile, Key::CaFile)?;
         let peer_tls = self.tls(Key::PeerCertFile, Key::PeerKeyFile, Key::PeerCaFile)?;
         Ok(Config {
@@ -276,6 +289,23 @@ impl Merged {
             value::parse_names(text)
         })?;
         Ok(names.unwrap_or_default())
+    }
+
+    /// Checks the URL of the proxy; the error omits its password.
+    fn check_discovery_proxy(&self) -> Result<(), Error> {
+        let Some((source, url)) = self
+            .find(Key::DISCOVERY_PROXY)
+            .filter(|(_, url)| !url.is_empty())
+        else {
+            return Ok(());
+        };
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let value = format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or(rest));
+        if Address::parse_with_port(&value, 80).is_ok_and(|proxy| !proxy.tls) {
+            return Ok(());
+        }
+        invalid("is not an HTTP proxy", "http://[USER:PASSWORD@]HOST:PORT")
+            .map_err(|error| Error::invalid(source.clone(), value, error))
     }
 
     fn timing(&self) -> Result<(Duration, Duration), Error> {

@@ -82,7 +82,15 @@ pub async fn connect(
         let connected = connected.map_err(|_| ConnectError::Timeout(options.timeout))?;
         return connected.map(Stream::Unix).map_err(to_connect_error);
     }
-    let stream = connect_tcp(to, options).await?;
+    start_tls(to, tls, connect_tcp(to, options).await?).await
+}
+
+/// Performs the TLS handshake if the URL of `to` is `https`.
+pub(super) async fn start_tls(
+    to: &Address,
+    tls: &Connector,
+    stream: TcpStream,
+) -> Result<Stream, ConnectError> {
     if !to.tls {
         return Ok(Stream::Plain(stream));
     }

@@ -9,8 +9,8 @@ use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::{PeerAccess, Secrets};
 use crate::net::links::LinkTls;
-use crate::net::roles;
 use crate::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
+use crate::net::{ProxyRule, roles};
 use crate::transport::PeerPort;
 
 /// The TLS of a server, read before anything is changed. Clones share their state.
@@ -171,5 +171,8 @@ pub(super) fn token_directory(config: &Config) -> Result<Option<TokenDirectory>,
         false => Ok(Connector::default()),
     };
     let tls = tls.map_err(|error| Failure::Options(format!("TLS to {url}: {error}")))?;
-    Ok(Some(TokenDirectory::new(url, tls)))
+    let proxy = config
+        .discovery_proxy()
+        .map_or(ProxyRule::Environment, ProxyRule::Always);
+    Ok(Some(TokenDirectory::new(url, tls).with_proxy(proxy)))
 }

@@ -33,6 +33,7 @@ mod founding;
 mod full_disk;
 mod healing;
 mod http;
+mod http_proxies;
 mod identity;
 mod lifecycle;
 mod lock_processes;

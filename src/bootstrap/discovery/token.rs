@@ -14,8 +14,8 @@ use tracing::{debug, info, warn};
 use crate::client::{Answer, ApiError, Body, Cause, Client, Error, Node, Request};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
 use crate::config::DiscoveryUrl;
-use crate::net::ConnectError;
 use crate::net::tls::Connector;
+use crate::net::{ConnectError, ProxyRule};
 
 /// The time to live of a registration: a week, in seconds.
 pub(super) const TTL_SECONDS: u64 = 7 * 24 * 3600;
@@ -140,6 +140,12 @@ impl TokenDirectory {
             client,
             registered: AtomicBool::new(false),
         }
+    }
+
+    /// Reaches the service through the proxy that `rule` selects.
+    pub(crate) fn with_proxy(mut self, rule: ProxyRule) -> Self {
+        self.client = self.client.with_proxy(rule);
+        self
     }
 
     /// Its URL.

@@ -16,6 +16,7 @@ const SAME: &[(&str, &str, Kind)] = &[
     ("data_dir", "ETCD_DATA_DIR", Kind::Text),
     ("debug", "ETCD_VERBOSE", Kind::Bool),
     ("discovery", "ETCD_DISCOVERY", Kind::Text),
+    ("discovery_proxy", "ETCD_DISCOVERY_PROXY", Kind::Text),
     (
         "election_timeout",
         "ETCD_PEER_ELECTION_TIMEOUT",
@@ -48,7 +49,6 @@ const LINKED: &[&str] = &[
 /// Options without an equivalent, which do not matter.
 const WITHOUT_EFFECT: &[&str] = &[
     "discovery_fallback",
-    "discovery_proxy",
     "initial_cluster_token",
     "max_snapshots",
     "max_wals",

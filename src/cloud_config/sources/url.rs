@@ -8,6 +8,7 @@ use crate::client::{self, Cause, Client, Request};
 use crate::cloud_config::form::DOCUMENT_BYTES_MAX;
 use crate::cluster::Address;
 use crate::host::stderr;
+use crate::net::ProxyRule;
 
 /// Maximum number of attempts. With the delays this takes about a minute: enough for the network to come up,
 /// without blocking the boot for long.
@@ -77,7 +78,9 @@ fn parse(url: &str) -> Result<(Address, String), SourceError> {
 
 /// Fetches a page, with retries unless the response is a client error.
 async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, SourceError> {
-    let client = Client::new(vec![address]).with_body_bytes_max(DOCUMENT_BYTES_MAX);
+    let client = Client::new(vec![address])
+        .with_proxy(ProxyRule::Environment)
+        .with_body_bytes_max(DOCUMENT_BYTES_MAX);
     let mut delay = DELAY;
     let mut attempts = 1;
     loop {

@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::client::Request;
 use crate::cluster::Address;
 use crate::ctl::{Exit, Global, args, session};
+use crate::net::ProxyRule;
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -38,7 +39,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let query =
         args::read_number(matches, "size").map_or_else(String::new, |n| format!("?size={n}"));
     session::runtime()?.block_on(async {
-        let client = session::client(global, vec![service]);
+        let client = session::client(global, vec![service]).with_proxy(ProxyRule::Environment);
         let request = Request::page(&format!("{path}/new{query}"));
         let answer = client
             .send(&request)

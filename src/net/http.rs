@@ -1,0 +1,121 @@
+//! An HTTP/1.1 client connection.
+
+use std::io;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{CACHE_CONTROL, HOST, HeaderValue, PROXY_AUTHORIZATION};
+use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinHandle;
+
+use super::connect::{ConnectError, ConnectOptions, connect, start_tls};
+use super::proxy::ProxyRule;
+use super::tls::Connector;
+use crate::cluster::Address;
+
+/// A connection to one server. It closes once it and the body of its last response are dropped.
+pub(crate) struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    task: JoinHandle<hyper::Result<()>>,
+    /// The headers of every request.
+    headers: HeaderMap,
+    /// The URL of the server, if a proxy needs it in the request line.
+    origin: Option<String>,
+}
+
+/// A request without a response.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", root_cause(.error))]
+pub(crate) struct SendError {
+    /// Whether the server may have received the request.
+    pub(crate) is_sent: bool,
+    pub(crate) error: hyper::Error,
+}
+
+/// Returns the innermost error of a chain.
+pub(crate) fn root_cause(error: &hyper::Error) -> &(dyn std::error::Error + 'static) {
+    let mut cause: &(dyn std::error::Error + 'static) = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause
+}
+
+impl Connection {
+    /// Connects to `server`, with TLS if its URL is `https`.
+    pub(crate) async fn open(
+        server: &Address,
+        tls: &Connector,
+        rule: &ProxyRule,
+        options: ConnectOptions,
+    ) -> Result<Self, ConnectError> {
+        let failed = |error: String| ConnectError::System(io::ErrorKind::Other, error);
+        let proxy = rule.select(server)?;
+        let stream = match &proxy {
+            Some(proxy) => start_tls(server, tls, proxy.connect(server, options).await?).await?,
+            None => connect(server, tls, options).await?,
+        };
+        let host = if server.is_socket() {
+            "localhost".to_owned()
+        } else {
+            server.without_zone().to_string()
+        };
+        let host = HeaderValue::try_from(host).map_err(|error| failed(error.to_string()))?;
+        let mut headers = HeaderMap::from_iter([(HOST, host)]);
+        let mut origin = None;
+        if let Some(proxy) = proxy.filter(|_| !server.tls) {
+            origin = Some(server.url());
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+            headers.extend(
+                proxy
+                    .authorization
+                    .map(|value| (PROXY_AUTHORIZATION, value)),
+            );
+        }
+        let (sender, connection) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        Ok(Self {
+            sender,
+            task: tokio::spawn(connection),
+            headers,
+            origin,
+        })
+    }
+
+    /// Sends a request whose URI is a path. Returns the head of the response, and the connection for reuse.
+    pub(crate) async fn send(
+        mut self,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<(Response<Incoming>, Self), SendError> {
+        request.headers_mut().extend(self.headers.clone());
+        if let Some(origin) = &self.origin
+            && let Ok(url) = format!("{origin}{}", request.uri()).parse()
+        {
+            *request.uri_mut() = url;
+        }
+        let mut error = match self.sender.try_send_request(request).await {
+            Ok(response) => return Ok((response, self)),
+            Err(error) => error,
+        };
+        let is_sent = error.take_message().is_none();
+        // The error of the connection, such as a TLS alert, is more specific than that of the request.
+        drop(self.sender);
+        let ended = self.task.await.ok().and_then(Result::err);
+        Err(SendError {
+            is_sent,
+            error: ended.unwrap_or_else(|| error.into_error()),
+        })
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.sender.is_ready()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+}

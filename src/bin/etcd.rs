@@ -14,7 +14,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     exit::abort_on_panic();
-    let read = || config::read(std::env::args_os().skip(1));
+    let mut variables = config::env::current();
+    if let Some((of_service, note)) = systemd::inspected_environment(&variables) {
+        print_notes(&[note]);
+        variables = of_service;
+    }
+    let read = move || config::read_with(std::env::args_os().skip(1), &variables);
     match read() {
         Ok(Invocation::Help) => print(&help::help()),
         Ok(Invocation::Version) => print(&format!("{}\n", help::version("etcd"))),

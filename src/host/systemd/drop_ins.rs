@@ -118,7 +118,7 @@ fn parse_unit(cgroups: &str) -> Option<String> {
 }
 
 /// Reads the unit file and the drop-ins below `root`.
-fn read_unit(root: &Path, unit: &str) -> Environment {
+pub(super) fn read_unit(root: &Path, unit: &str) -> Environment {
     let (files, mut is_opaque) = find_files(root, unit);
     let texts: Vec<String> = files
         .iter()

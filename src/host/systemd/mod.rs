@@ -4,6 +4,7 @@
 mod drop_ins;
 mod environment;
 pub mod sandbox;
+mod service;
 mod sockets;
 
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 pub use drop_ins::{check_environment, list_changed_variables};
+pub use service::inspected_environment;
 pub use sockets::{SocketError, Sockets};
 
 /// Send a notification. A failure is ignored, and not logged either, since log messages are notifications too.

@@ -1,0 +1,61 @@
+//! The environment that `etcd.service` starts with, for commands that an operator runs beside it.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use super::{drop_ins, environment};
+use crate::config::env::Variables;
+
+const UNIT: &str = "etcd.service";
+const CREDENTIAL_STORE: &str = "/etc/credstore";
+
+/// Returns the variables of the service, and a note for the operator, if this is `etcd -print-config` or `etcd -check`
+/// without any other option on a host that has the unit.
+pub fn inspected_environment(own: &Variables) -> Option<(Variables, String)> {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let [flag] = arguments.as_slice() else {
+        return None;
+    };
+    let is_option = |name: &String| name.starts_with("ETCD_") || name == "CREDENTIALS_DIRECTORY";
+    if !matches!(
+        flag.to_str()?.trim_start_matches('-'),
+        "print-config" | "check"
+    ) || own.keys().any(is_option)
+    {
+        return None;
+    }
+    let mut unit = drop_ins::read_unit(Path::new("/"), UNIT);
+    if unit.variables.is_empty() {
+        return None;
+    }
+    let is_closed = |error: &std::io::Error| error.kind() != ErrorKind::NotFound;
+    let mut is_partial = unit.is_opaque || !unit.undecided.is_empty();
+    is_partial |= fs::read_dir(CREDENTIAL_STORE)
+        .as_ref()
+        .is_err_and(is_closed);
+    for path in &unit.files {
+        match fs::read_to_string(path) {
+            Ok(text) => unit.variables.extend(environment::values_in_file(&text)),
+            Err(error) => is_partial |= is_closed(&error),
+        }
+    }
+    unit.variables.retain(|name, _| name.starts_with("ETCD_"));
+    unit.variables.insert(
+        "CREDENTIALS_DIRECTORY".to_owned(),
+        CREDENTIAL_STORE.to_owned(),
+    );
+    let caveat = if is_partial {
+        "; some are missing, since they need root or only systemd can expand them"
+    } else {
+        ""
+    };
+    let note = format!("using the variables of {UNIT} and the files of {CREDENTIAL_STORE}{caveat}");
+    Some((
+        unit.variables
+            .into_iter()
+            .map(|(name, value)| (name, value.into()))
+            .collect(),
+        note,
+    ))
+}

@@ -1,0 +1,33 @@
+# Security options in the packaged unit.
+#
+# shellcheck shell=bash
+
+# refuses_to_start HOST TEXT: check that a restart of etcd ends with status 78 and this text.
+refuses_to_start() {
+  host_run "$1" 'systemctl daemon-reload; ! systemctl restart etcd 2>/dev/null'
+  is 78 host_run "$1" systemctl show -P ExecMainStatus etcd
+  within 10 host_run "$1" "journalctl -u etcd -o cat | grep -F '$2'"
+}
+
+case_protection() {
+  install_on_disk h1
+  host_boot h1
+  within 30 is_active h1 etcd
+
+  host_run h1 'groupadd apps; echo ETCD_UNIX_SOCKET_GROUP=apps >/etc/default/etcd'
+  refuses_to_start h1 SupplementaryGroups=apps
+  host_run h1 "set -e; $(print_block docs/security.md "The unix socket" 1)" >/dev/null
+  is apps host_run h1 stat -c %G /run/etcd/client.sock
+
+  # The certificate is a credential, and the CA is in the configuration file.
+  host_run h1 'set -e; cd /root; etcdctl tls init . --hosts n1=127.0.0.1; cp n1/etcd.cert n1/etcd.key /etc/credstore
+    install -m 644 ca.crt /etc/etcd; echo ETCD_CA_FILE=/etc/etcd/ca.crt >/etc/etcd/etcd.conf; systemctl restart etcd
+    systemctl reload etcd
+    curl -fsS --cacert ca.crt --cert client/etcd.cert --key client/etcd.key https://127.0.0.1:4001/version
+    ! curl -sk https://127.0.0.1:4001/version' >/dev/null
+  is 4 host_run h1 'etcd -print-config | grep -cE "^(data_dir = ./var/lib/etcd|unix_socket_group = .apps|cert_file = )"'
+
+  # As before systemd 251, which does not search the credential store.
+  host_run h1 'printf "[Service]\nLoadCredential=\n" >/etc/systemd/system/etcd.service.d/old.conf; : >/etc/etcd/etcd.conf'
+  refuses_to_start h1 'systemd 251'
+}

@@ -6,17 +6,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{HOST, HeaderMap};
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::oneshot;
+use hyper::{HeaderMap, Request, StatusCode};
 use tokio::time::timeout;
 
 use super::timeouts::scaled;
 use crate::cluster::Address;
+use crate::net::http::{Connection, root_cause};
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, connect};
+use crate::net::{ConnectOptions, ProxyRule};
 
 /// The largest body of an answer in bytes; a longer one is a [`Failure::Answer`].
 pub const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -71,7 +68,12 @@ pub async fn request(
     time_limit: Duration,
 ) -> Result<Answer, Failure> {
     let exchange = async {
-        let response = open(tls, to, request).await?;
+        let connection = Connection::open(to, tls, &ProxyRule::Direct, connect_options()).await;
+        let connection = connection.map_err(|error| Failure::Unreachable(error.into()))?;
+        let (response, _) = connection
+            .send(request)
+            .await
+            .map_err(|failed| to_failure(&failed.error))?;
         let (head, body) = response.into_parts();
         let body = read_body(body, ANSWER_BYTES_MAX).await?;
         Ok(Answer {
@@ -87,43 +89,6 @@ pub async fn request(
                 "waiting for the answer",
             )))
         })
-}
-
-/// Send one request on a new connection. The caller reads the body of the answer.
-async fn open(
-    tls: &Connector,
-    to: &Address,
-    mut request: Request<Full<Bytes>>,
-) -> Result<Response<Incoming>, Failure> {
-    let stream = connect(to, tls, connect_options())
-        .await
-        .map_err(|error| Failure::Unreachable(error.into()))?;
-    let host = to.to_string().parse();
-    let host = host.map_err(|_| Failure::Answer(format!("{to} is not a valid Host header")))?;
-    request.headers_mut().insert(HOST, host);
-    exchange(stream, request).await
-}
-
-async fn exchange<S>(
-    stream: S,
-    request: Request<Full<Bytes>>,
-) -> Result<Response<Incoming>, Failure>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| to_failure(&error))?;
-    let (end, ended) = oneshot::channel();
-    // Ends when the answer has been read, or both are dropped.
-    tokio::spawn(async move {
-        let _ = end.send(connection.await.err());
-    });
-    match sender.send_request(request).await {
-        Ok(response) => Ok(response),
-        // The error of the connection is more precise, for example if TLS was refused.
-        Err(error) => Err(to_failure(&ended.await.ok().flatten().unwrap_or(error))),
-    }
 }
 
 /// Read a body of at most `bytes_max` bytes.
@@ -149,11 +114,7 @@ async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Failur
 
 /// A closed connection is [`Failure::Unreachable`], anything else is not valid HTTP.
 fn to_failure(error: &hyper::Error) -> Failure {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    if let Some(error) = cause.downcast_ref::<io::Error>() {
+    if let Some(error) = root_cause(error).downcast_ref::<io::Error>() {
         return Failure::Unreachable(io::Error::new(error.kind(), error.to_string()));
     }
     if error.is_incomplete_message() || error.is_canceled() || error.is_closed() {

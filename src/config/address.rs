@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use super::value::{InvalidValue, invalid};
 use crate::cluster::Address;
 
-/// Where a port listens.
+/// The listen addresses of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
     /// All interfaces, IPv4 and IPv6.

@@ -4,30 +4,18 @@
 //! [`normalize`] does it for a whole command line with subcommands, guided by its clap definition.
 
 use std::ffi::OsString;
-use std::fmt;
 
 use clap::{Arg, ArgAction, Command};
 
 /// A switch with a value that is neither true nor false.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{switch}: {value:?} is not a boolean; expected true or false")]
 pub struct InvalidSwitch {
     /// The switch, with its dashes.
     pub switch: String,
     /// The value.
     pub value: String,
 }
-
-impl fmt::Display for InvalidSwitch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { switch, value } = self;
-        write!(
-            f,
-            "{switch}: {value:?} is not a boolean; expected true or false"
-        )
-    }
-}
-
-impl std::error::Error for InvalidSwitch {}
 
 /// The name of a flag without its dashes, and the value after `=`; none for an argument that is not a flag.
 pub fn split_flag(argument: &str) -> Option<(&str, Option<&str>)> {

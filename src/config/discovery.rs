@@ -14,7 +14,7 @@ const SECRET_LENGTH_MIN: usize = 16;
 
 const KEY_EXPECTED: &str = "a key of 16 characters or more, the same on all hosts";
 
-/// What to use in place of a token of the public service.
+/// The replacement for a token of the public service.
 pub(super) const OWN_TOKEN: &str = "a token of a discovery service of your own (etcdctl discovery new), or -peers: the \
      public service discovery.etcd.io is gone";
 
@@ -29,7 +29,7 @@ pub struct DiscoveryUrl {
     /// The path of the token's directory, percent-encoded as given: starts with a slash and does not end with
     /// one.
     pub path: String,
-    /// What follows `#`: a key that the hosts share, and the service never sees; empty without one.
+    /// The text after `#`: a key that the hosts share, and the service never sees; empty without one.
     pub key: String,
 }
 

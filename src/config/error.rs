@@ -1,16 +1,16 @@
 //! Errors of the configuration.
 
-use std::fmt;
 use std::io;
 
 use super::etcd2;
 use super::source::Source;
 use super::value::InvalidValue;
 
-/// Why a configuration is not valid. Each is shown on one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An invalid configuration. Each message is one line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A flag that does not exist.
+    #[error("unknown flag {}{}", quote(.given), advise_flag(.given, .nearest.as_deref()))]
     UnknownFlag {
         /// The flag, as given.
         given: String,
@@ -18,6 +18,7 @@ pub enum Error {
         nearest: Option<String>,
     },
     /// The last argument is a flag that requires a value.
+    #[error("{flag} requires a value: {flag} {placeholder} (or {flag}= for an empty value)")]
     ValueMissing {
         /// The flag, with its dash.
         flag: String,
@@ -25,6 +26,7 @@ pub enum Error {
         placeholder: &'static str,
     },
     /// An argument that is neither a flag nor the value of one.
+    #[error("unexpected argument {}{}", quote(.argument), suggest(.switch.as_ref().map(|switch| format!("{switch}={argument}"))))]
     UnexpectedArgument {
         /// The argument.
         argument: String,
@@ -32,26 +34,31 @@ pub enum Error {
         switch: Option<String>,
     },
     /// A value that is not UTF-8.
+    #[error("{0}: the value is not valid UTF-8")]
     NotUtf8(Source),
     /// A value that cannot be parsed, is out of range, or conflicts with another.
+    #[error("{source}: {} {what}; expected {expected}", quote(.value))]
     Invalid {
-        /// Where the value comes from.
-        source: Source,
+        /// The origin of the value.
+        // The raw name tells thiserror that this is not the cause of the error.
+        r#source: Source,
         /// The value.
         value: String,
-        /// What is wrong with it; follows the value in a sentence.
+        /// The problem; follows the value in a sentence.
         what: String,
-        /// What a valid value looks like.
+        /// A description of valid values.
         expected: &'static str,
     },
     /// A configuration file that cannot be read.
+    #[error("cannot read the configuration file {}: {why}", quote(.path))]
     File {
         /// The path of the file.
         path: String,
-        /// Why not.
+        /// The cause.
         why: FileError,
     },
     /// A configuration file that is not valid TOML.
+    #[error("{path}:{line}:{column}: {message}")]
     Syntax {
         /// The path of the file.
         path: String,
@@ -63,17 +70,21 @@ pub enum Error {
         message: String,
     },
     /// No name is configured, and there is no usable host name.
+    #[error("no member name: this host has no host name; set a name with -name NAME or ETCD_NAME")]
     NameMissing,
 }
 
-/// Why a configuration file cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A failure to read a configuration file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
     /// The error of the system.
+    #[error("{message}{hint}", message = .1, hint = advise_file(*.0))]
     Io(io::ErrorKind, String),
     /// The file is longer than this number of bytes.
+    #[error("longer than {0} bytes")]
     TooLong(u64),
     /// The file is not UTF-8.
+    #[error("not valid UTF-8")]
     NotUtf8,
 }
 
@@ -89,78 +100,33 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownFlag { given, nearest } => {
-                write!(f, "unknown flag {}", quote(given))?;
-                let name = given.trim_start_matches('-').replace('-', "_");
-                if let Some(option) = etcd2::find(&name) {
-                    return write!(f, ", an option of etcd 2; {}", option.use_flag_instead());
-                }
-                match nearest {
-                    Some(nearest) => write!(f, "; did you mean {nearest}?"),
-                    None => write!(f, "; run with -h for the list of flags"),
-                }
-            }
-            Self::ValueMissing { flag, placeholder } => write!(
-                f,
-                "{flag} requires a value: {flag} {placeholder} (or {flag}= for an empty value)"
-            ),
-            Self::UnexpectedArgument { argument, switch } => {
-                write!(f, "unexpected argument {}", quote(argument))?;
-                match switch {
-                    Some(switch) => write!(f, "; did you mean {switch}={argument}?"),
-                    None => write!(f, "; run with -h for the list of flags"),
-                }
-            }
-            Self::NotUtf8(source) => write!(f, "{source}: the value is not valid UTF-8"),
-            Self::Invalid {
-                source,
-                value,
-                what,
-                expected,
-            } => write!(f, "{source}: {} {what}; expected {expected}", quote(value)),
-            Self::File { path, why } => write!(
-                f,
-                "cannot read the configuration file {}: {why}",
-                quote(path)
-            ),
-            Self::Syntax {
-                path,
-                line,
-                column,
-                message,
-            } => write!(f, "{path}:{line}:{column}: {message}"),
-            Self::NameMissing => write!(
-                f,
-                "no member name: this host has no host name; set a name with -name NAME or ETCD_NAME"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
-
 impl From<io::Error> for FileError {
     fn from(error: io::Error) -> Self {
         Self::Io(error.kind(), error.to_string())
     }
 }
 
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(io::ErrorKind::PermissionDenied, message) => {
-                write!(f, "{message} (must be readable by the user etcd runs as)")
-            }
-            Self::Io(io::ErrorKind::NotFound, message) => {
-                write!(f, "{message} (check -config or ETCD_CONFIG)")
-            }
-            Self::Io(_, message) => f.write_str(message),
-            Self::TooLong(bytes_max) => write!(f, "longer than {bytes_max} bytes"),
-            Self::NotUtf8 => f.write_str("not valid UTF-8"),
-        }
+fn advise_flag(given: &str, nearest: Option<&str>) -> String {
+    match etcd2::find(&given.trim_start_matches('-').replace('-', "_")) {
+        Some(option) => format!(", an option of etcd 2; {}", option.use_flag_instead()),
+        None => suggest(nearest.map(String::from)),
+    }
+}
+
+fn suggest(meant: Option<String>) -> String {
+    match meant {
+        Some(meant) => format!("; did you mean {meant}?"),
+        None => String::from("; run with -h for the list of flags"),
+    }
+}
+
+fn advise_file(kind: io::ErrorKind) -> &'static str {
+    if kind == io::ErrorKind::PermissionDenied {
+        " (must be readable by the user etcd runs as)"
+    } else if kind == io::ErrorKind::NotFound {
+        " (check -config or ETCD_CONFIG)"
+    } else {
+        ""
     }
 }
 

@@ -1,21 +1,21 @@
 //! Options that etcd 2 has and etcd 0.4 has not, and what to use instead.
 
-use Instead::{Advice, OneOf, Setting};
+use Replacement::{Advice, OneOf, Setting};
 
 /// An option of etcd 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Etcd2Option {
     /// The variable without `ETCD_`, in lower case.
     pub name: &'static str,
-    instead: Instead,
+    instead: Replacement,
     /// Whether it decides which cluster a member belongs to, or where it is: a member that ignored it would found a
     /// cluster of its own.
     pub is_decisive: bool,
 }
 
-/// What replaces an option of etcd 2.
+/// The replacement for an option of etcd 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Instead {
+enum Replacement {
     /// The setting with this name, and what to know about it.
     Setting(&'static str, &'static str),
     /// One of the settings with these names.
@@ -25,12 +25,12 @@ enum Instead {
 }
 
 impl Etcd2Option {
-    /// What to do, for a message about a setting.
+    /// Returns the advice for a message about a setting.
     pub fn use_instead(&self) -> String {
         self.advice(str::to_owned)
     }
 
-    /// What to do, for a message about a flag.
+    /// Returns the advice for a message about a flag.
     pub fn use_flag_instead(&self) -> String {
         self.advice(|name| format!("-{}", name.replace('_', "-")))
     }
@@ -38,15 +38,15 @@ impl Etcd2Option {
     fn advice(&self, written: impl Fn(&str) -> String) -> String {
         let named = |name: &str| format!("{} (ETCD_{})", written(name), name.to_uppercase());
         match self.instead {
-            Instead::Setting(name, about) => format!("use {}{about}", named(name)),
-            Instead::OneOf(names) => format!("use {}", names.map(named).join(" or ")),
-            Instead::Advice(advice) => advice.to_owned(),
+            Replacement::Setting(name, about) => format!("use {}{about}", named(name)),
+            Replacement::OneOf(names) => format!("use {}", names.map(named).join(" or ")),
+            Replacement::Advice(advice) => advice.to_owned(),
         }
     }
 }
 
 /// A row that decides about the cluster or the addresses.
-const fn decisive(name: &'static str, instead: Instead) -> Etcd2Option {
+const fn decisive(name: &'static str, instead: Replacement) -> Etcd2Option {
     Etcd2Option {
         name,
         instead,
@@ -55,7 +55,7 @@ const fn decisive(name: &'static str, instead: Instead) -> Etcd2Option {
 }
 
 /// A row whose value may be ignored.
-const fn other(name: &'static str, instead: Instead) -> Etcd2Option {
+const fn other(name: &'static str, instead: Replacement) -> Etcd2Option {
     Etcd2Option {
         name,
         instead,

@@ -46,7 +46,7 @@ pub fn read(path: &str) -> Result<Layer, Error> {
 ///
 /// # Errors
 ///
-/// Those of [`read`].
+/// The same as for [`read`].
 pub fn read_system() -> Result<Layer, Error> {
     // A broken link or a closed directory is an error: the file may ask for protection.
     match Path::new(SYSTEM_PATH).symlink_metadata() {

@@ -29,7 +29,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Layer, Erro
 ///
 /// # Errors
 ///
-/// Those of [`read`].
+/// The same as for [`read`].
 pub(super) fn read_table(
     options: &'static [Opt],
     arguments: impl IntoIterator<Item = OsString>,

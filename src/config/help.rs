@@ -16,7 +16,7 @@ const WIDTH: usize = 88;
 /// Indentation of descriptions, in columns.
 const INDENT: usize = 8;
 
-/// What each program prints for `-version`: the line of 0.4.6, which scripts parse.
+/// Returns the output of `-version`: the line of 0.4.6, which scripts parse.
 pub fn version(program: &str) -> String {
     format!("{program} version {API_VERSION}")
 }

@@ -8,7 +8,7 @@ use super::value::{self, invalid};
 /// The largest `-max-value-bytes`: a write with a value and a previous value fits into an entry of the log.
 const VALUE_BYTES_MAX: usize = 30 << 20;
 
-/// What clients may send and use.
+/// The resource limits of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientLimits {
     /// Number of connections.

@@ -60,7 +60,7 @@ pub use unknown::Unknown;
 pub use validated::{Config, UnixSocket, Verbosity};
 pub use value::{Console, InvalidValue, Ready};
 
-/// What the command line requests.
+/// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Invocation {
     /// Run a member.

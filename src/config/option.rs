@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Which option. The number of a key of `etcd` is the index of its row in [`super::options::OPTIONS`].
+/// The identifier of an option. The number of a key of `etcd` is the index of its row in [`super::options::OPTIONS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Key {
     /// The member's name.
@@ -123,7 +123,7 @@ pub enum Key {
     MaxResultBuffer,
     /// 0.4's profiler.
     CpuProfile,
-    /// 0.4's page of raw metrics.
+    /// 0.4's endpoint for raw metrics.
     Trace,
     /// 0.4's metrics sink.
     GraphiteHost,
@@ -224,7 +224,7 @@ pub struct FileKey {
 /// One option: a row of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Opt {
-    /// Which one it is.
+    /// Its identifier.
     pub key: Key,
     /// Its flags, without dashes: the first is the one shown, the others are aliases.
     pub names: &'static [&'static str],
@@ -236,7 +236,7 @@ pub struct Opt {
     pub default: Option<&'static str>,
     /// The section of the help.
     pub section: Section,
-    /// What it sets, its unit, and its default if that is derived; one or two sentences.
+    /// The help text: what it sets, its unit, and its default if that is derived; one or two sentences.
     pub help: &'static str,
 }
 

@@ -7,7 +7,7 @@ use super::options::Key;
 use super::source::Source;
 use super::value::InvalidValue;
 
-/// Where the beginning of a placeholder is, and its end.
+/// The delimiters of placeholders.
 const BRACKETS: [(&str, &str); 4] = [("<", ">"), ("{{", "}}"), ("${", "}"), ("%(", ")")];
 
 /// The first placeholder in a text: `<token>`, `{{ token }}`, `${TOKEN}`, `%(token)` or `__TOKEN__`.

@@ -25,17 +25,17 @@ pub struct ServiceConfig {
     pub tls: Option<TlsFiles>,
     /// The base of token URLs, without a trailing slash; none for the URL of the port.
     pub base_url: Option<String>,
-    /// Where the tokens are stored.
+    /// The storage of the tokens.
     pub store: TokenStore,
-    /// What clients may store.
+    /// The limits on tokens.
     pub token_limits: TokenLimits,
-    /// What clients may send and use.
+    /// The resource limits of clients.
     pub client_limits: ClientLimits,
     /// The lowest level that is logged.
     pub verbosity: Verbosity,
 }
 
-/// What clients may store.
+/// The limits on tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TokenLimits {
     /// Number of tokens created from one address within an hour.
@@ -46,7 +46,7 @@ pub struct TokenLimits {
     pub bytes: usize,
 }
 
-/// Where the tokens are stored.
+/// The storage of the tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenStore {
     /// In a data directory: the service embeds the only member of a cluster.
@@ -66,7 +66,7 @@ pub struct Cluster {
     pub identity: Option<TlsFiles>,
 }
 
-/// What the command line requests.
+/// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Invocation {
     /// Run the service.

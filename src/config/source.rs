@@ -1,10 +1,10 @@
-//! Where a value comes from.
+//! The origin of a value.
 
 use std::fmt;
 
 use super::options::Key;
 
-/// Where a value comes from, as error messages name it.
+/// The origin of a value, as error messages name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A flag, with its dash.

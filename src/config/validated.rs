@@ -72,7 +72,7 @@ pub struct Config {
     pub unix_socket: Option<UnixSocket>,
     /// Host names that local clients may use besides those of this host; `*` for any.
     pub allowed_hosts: Vec<String>,
-    /// What the console offers.
+    /// The mode of the console.
     pub console: Console,
     /// Maximum number of events in the history, above zero.
     pub watch_history: usize,
@@ -84,7 +84,7 @@ pub struct Config {
     pub http_read_timeout: Option<Duration>,
     /// Timeout for writing a response; none for no limit.
     pub http_write_timeout: Option<Duration>,
-    /// What clients may send and use.
+    /// The resource limits of clients.
     pub client_limits: ClientLimits,
     /// The lowest level that is logged.
     pub verbosity: Verbosity,

@@ -1,6 +1,5 @@
 //! Parsing and validating the text of a value.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,22 +15,15 @@ pub(super) const LIST_MAX: usize = 1000;
 /// Maximum duration of an option; a longer one is an error.
 pub(super) const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Why a value is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An invalid value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}; expected {expected}")]
 pub struct InvalidValue {
-    /// What is wrong; follows the value in a sentence.
+    /// The problem; follows the value in a sentence.
     pub what: String,
-    /// What a valid value looks like.
+    /// A description of valid values.
     pub expected: &'static str,
 }
-
-impl fmt::Display for InvalidValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; expected {}", self.what, self.expected)
-    }
-}
-
-impl std::error::Error for InvalidValue {}
 
 impl From<InvalidAddress> for InvalidValue {
     fn from(error: InvalidAddress) -> Self {
@@ -62,7 +54,7 @@ pub enum Ready {
     Quorum,
 }
 
-/// What the console offers.
+/// The mode of the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Console {
     /// To show keys.

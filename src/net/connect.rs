@@ -1,6 +1,5 @@
 //! Opening a connection, with TLS if the address says so.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use crate::cluster::Address;
 /// The number of unanswered keepalive probes after which the kernel closes a connection.
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// How a connection is opened.
+/// The timeout and keepalive of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectOptions {
     /// Timeout for name lookup and TCP handshake together; the TLS handshake has its own.
@@ -26,34 +25,25 @@ pub struct ConnectOptions {
     pub keepalive: Option<Duration>,
 }
 
-/// Why no connection was opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A failure to connect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The host name has no address; the resolver's message.
+    #[error("cannot resolve host {0:?}: {1}")]
     NameNotFound(String, String),
     /// The host refused the connection: no process listens on the port.
+    #[error("connection refused")]
     Refused,
     /// No connection within this time.
+    #[error("no connection within {} s", .0.as_secs_f64())]
     Timeout(Duration),
     /// Another error of the system, such as an unreachable network.
+    #[error("cannot connect: {1}")]
     System(io::ErrorKind, String),
     /// TCP is connected, and the TLS handshake failed.
+    #[error("connected, but the TLS handshake failed: {1}")]
     Tls(io::ErrorKind, String),
 }
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NameNotFound(host, error) => write!(f, "cannot resolve host {host:?}: {error}"),
-            Self::Refused => write!(f, "connection refused"),
-            Self::Timeout(limit) => write!(f, "no connection within {} s", limit.as_secs_f64()),
-            Self::System(_, error) => write!(f, "cannot connect: {error}"),
-            Self::Tls(_, error) => write!(f, "connected, but the TLS handshake failed: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {}
 
 impl From<ConnectError> for io::Error {
     fn from(error: ConnectError) -> Self {
@@ -71,7 +61,7 @@ impl From<ConnectError> for io::Error {
 ///
 /// # Errors
 ///
-/// Those of [`connect_tcp`], and [`ConnectError::Tls`] if the handshake failed or timed out.
+/// The same as for [`connect_tcp`], and [`ConnectError::Tls`] if the handshake failed or timed out.
 pub async fn connect(
     to: &Address,
     tls: &Connector,

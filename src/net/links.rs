@@ -6,7 +6,7 @@
 //!
 //! A link ends when a reload removes the CA that its certificates were verified with.
 //!
-//! A link is recognised by its application protocol, [`PROTOCOL`], so that the peer port serves pages too.
+//! A link is recognised by its application protocol, [`PROTOCOL`], so that the peer port serves HTTP too.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -49,7 +49,7 @@ const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// The name in certificates made here. Nobody verifies it.
 const OWN_NAME: &str = "oxetcd";
 
-/// How many bytes are read from a socket at once: the TLS library would read a large message in many small pieces.
+/// The size of the read buffer: the TLS library would read a large message in many small pieces.
 const READ_BYTES: usize = 64 << 10;
 
 /// A socket below TLS.
@@ -200,7 +200,7 @@ pub async fn read_client_hello(stream: TcpStream) -> io::Result<Incoming> {
         .map_err(super::explain::io_error)
 }
 
-/// Whether the client wants to open a link, and not to request a page.
+/// Whether the client wants to open a link, and not to send an HTTP request.
 pub fn is_link(incoming: &Incoming) -> bool {
     let hello = incoming.client_hello();
     let mut protocols = hello.alpn().into_iter().flatten();

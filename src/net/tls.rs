@@ -43,7 +43,7 @@ pub struct Acceptor {
     reloads: watch::Sender<u64>,
 }
 
-/// What a port accepts connections with.
+/// The loaded settings of a server.
 #[derive(Clone)]
 struct Accepting {
     acceptor: TlsAcceptor,
@@ -63,7 +63,7 @@ pub struct Connector {
     reloads: watch::Sender<u64>,
 }
 
-/// What connections are opened with.
+/// The loaded settings of a client.
 #[derive(Clone)]
 struct Connecting {
     connector: TlsConnector,
@@ -75,7 +75,7 @@ struct Connecting {
 pub struct Prepared(Box<dyn FnOnce() + Send>);
 
 impl Prepared {
-    /// What takes effect by calling `apply`.
+    /// Wraps the function that activates the certificates.
     pub(super) fn new(apply: impl FnOnce() + Send + 'static) -> Self {
         Self(Box::new(apply))
     }
@@ -89,55 +89,40 @@ impl Prepared {
 /// The CA certificates for verifying servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Those in this file.
+    /// The CAs in this file.
     Only(PathBuf),
-    /// Those of the system, and those in these files.
+    /// The CAs of the system, and those in these files.
     SystemAnd(Vec<PathBuf>),
 }
 
-/// Why certificates or keys cannot be used. The message names the file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An unusable certificate or key. The message names the file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
+    #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, String),
     /// A file has other content.
+    #[error("{0}: {1}")]
     Content(PathBuf, &'static str),
     /// The private key does not match the certificate.
+    #[error("the private key in {1} does not match the certificate in {0}")]
     Mismatch(PathBuf, PathBuf),
     /// The certificate is not valid at this time.
+    #[error("the certificate in {0} {1}")]
     Outdated(PathBuf, String),
     /// The TLS library does not support the content of a file.
+    #[error("cannot use {0}: {1}")]
     Unusable(PathBuf, String),
     /// The system has no CA certificates.
+    #[error(
+        "no CA certificates on this system to verify an https server: install the package \
+         ca-certificates, or set a CA file"
+    )]
     NoCaCertificates,
     /// The TLS library refuses its own settings, or a certificate made here.
+    #[error("cannot set up TLS: {0}")]
     Library(String),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(path, why) => write!(f, "cannot read {}: {why}", path.display()),
-            Self::Content(path, what) => write!(f, "{}: {what}", path.display()),
-            Self::Mismatch(cert, key) => write!(
-                f,
-                "the private key in {} does not match the certificate in {}",
-                key.display(),
-                cert.display()
-            ),
-            Self::Outdated(path, why) => write!(f, "the certificate in {} {why}", path.display()),
-            Self::Unusable(path, why) => write!(f, "cannot use {}: {why}", path.display()),
-            Self::NoCaCertificates => write!(
-                f,
-                "no CA certificates on this system to verify an https server: install the package \
-                 ca-certificates, or set a CA file"
-            ),
-            Self::Library(why) => write!(f, "cannot set up TLS: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl Error {
     /// The file that cannot be used.
@@ -179,7 +164,7 @@ impl Acceptor {
     ///
     /// # Errors
     ///
-    /// Those of [`Acceptor::prepare`]; the previous certificates stay in use.
+    /// The same as for [`Acceptor::prepare`]; the previous certificates stay in use.
     pub fn reload(&self) -> Result<(), Error> {
         self.prepare().map(Prepared::apply)
     }
@@ -325,7 +310,7 @@ impl Connector {
     ///
     /// # Errors
     ///
-    /// Those of [`Connector::prepare`]; the previous certificates stay in use.
+    /// The same as for [`Connector::prepare`]; the previous certificates stay in use.
     pub fn reload(&self) -> Result<(), Error> {
         self.prepare().map(Prepared::apply)
     }

@@ -1,6 +1,5 @@
 //! The two ports: bound first, opened once there is something to serve, and kept open when that changes.
 
-use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use crate::host::Failure;
 use crate::http::{self, Endpoint, Protocols};
 use crate::limits::Budget;
 
-/// How many connections may wait at a port to be accepted.
+/// The length of a port's accept queue.
 const BACKLOG: u32 = 1024;
 
 /// One port.
@@ -42,83 +41,55 @@ enum State {
     Failed,
 }
 
-/// Why a port cannot be used.
-#[derive(Debug)]
+/// A failure to bind or open a port.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum PortError {
     /// It cannot be bound.
+    #[error("cannot listen on {listen}: {}", explain_bind(.error, .flag))]
     Bind {
-        /// What the option asks for.
         listen: Listen,
-        /// The option.
         flag: &'static str,
-        /// Why.
         error: io::Error,
     },
     /// The host in the option cannot be resolved.
+    #[error("{flag}: cannot resolve the host {host}: {error}")]
     UnknownHost {
-        /// The host.
         host: String,
-        /// The option.
         flag: &'static str,
-        /// Why.
         error: io::Error,
     },
     /// It is bound and cannot be opened.
+    #[error("cannot listen on {at}: {error}")]
     Open {
         /// The address, or the option.
         at: String,
-        /// Why.
         error: io::Error,
     },
     /// The socket from the service manager cannot be used.
+    #[error("cannot use the inherited socket for {flag}: {error}")]
     Inherited {
-        /// The option.
         flag: &'static str,
-        /// Why.
         error: io::Error,
     },
     /// The port that the system chose is unknown.
+    #[error("cannot read the port of a socket: {0}")]
     UnknownPort(io::Error),
 }
 
-impl fmt::Display for PortError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bind {
-                listen,
-                flag,
-                error,
-            } if error.kind() == io::ErrorKind::AddrNotAvailable => write!(
-                f,
-                "cannot listen on {listen}: this host does not have that address (set {flag} to one of its addresses, \
-                 or listen on all of them with 0.0.0.0 in {})",
-                match flag.strip_suffix("-addr") {
-                    // It has no address to advertise.
-                    None | Some("-metrics") => flag.to_string(),
-                    Some(prefix) => format!("{prefix}-bind-addr"),
-                }
-            ),
-            Self::Bind {
-                listen,
-                flag,
-                error,
-            } => write!(
-                f,
-                "cannot listen on {listen}: {error} (is another etcd running? choose another address with {flag})"
-            ),
-            Self::UnknownHost { host, flag, error } => {
-                write!(f, "{flag}: cannot resolve the host {host}: {error}")
-            }
-            Self::Open { at, error } => write!(f, "cannot listen on {at}: {error}"),
-            Self::Inherited { flag, error } => {
-                write!(f, "cannot use the inherited socket for {flag}: {error}")
-            }
-            Self::UnknownPort(error) => write!(f, "cannot read the port of a socket: {error}"),
-        }
+fn explain_bind(error: &io::Error, flag: &str) -> String {
+    if error.kind() != io::ErrorKind::AddrNotAvailable {
+        return format!("{error} (is another etcd running? choose another address with {flag})");
     }
+    let bind_flag = match flag.strip_suffix("-addr") {
+        // It has no address to advertise.
+        None | Some("-metrics") => flag.to_owned(),
+        Some(prefix) => format!("{prefix}-bind-addr"),
+    };
+    format!(
+        "this host does not have that address (set {flag} to one of its addresses, or listen on all of them with \
+         0.0.0.0 in {bind_flag})"
+    )
 }
-
-impl std::error::Error for PortError {}
 
 impl From<PortError> for Failure {
     fn from(error: PortError) -> Self {
@@ -159,7 +130,7 @@ impl Port {
         })
     }
 
-    /// What its clients may use.
+    /// Returns the resource budget of its clients.
     pub(super) fn budget(&self) -> Arc<Budget> {
         self.budget.clone()
     }

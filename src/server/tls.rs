@@ -166,9 +166,10 @@ pub(super) fn token_directory(config: &Config) -> Result<Option<TokenDirectory>,
     let files = [&config.client_tls, &config.peer_tls];
     let files = files.into_iter().flatten();
     let cas = files.filter_map(|files| files.ca.clone()).collect();
-    let tls = match url.service.tls {
-        true => Connector::open(Trust::SystemAnd(cas), None),
-        false => Ok(Connector::default()),
+    let tls = if url.service.tls {
+        Connector::open(Trust::SystemAnd(cas), None)
+    } else {
+        Ok(Connector::default())
     };
     let tls = tls.map_err(|error| Failure::Options(format!("TLS to {url}: {error}")))?;
     let proxy = config

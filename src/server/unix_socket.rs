@@ -1,6 +1,5 @@
 //! The unix socket for clients on this host (`-unix-socket`).
 
-use std::fmt;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -12,55 +11,37 @@ use nix::unistd::{Group, chown};
 use crate::config::UnixSocket;
 use crate::host::Failure;
 
-/// Why the socket cannot be opened.
-#[derive(Debug)]
+/// A failure to open the socket.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum SocketError {
     /// Another process listens there.
+    #[error("another process listens on {0} (is another etcd running?)")]
     InUse(PathBuf),
     /// There is a file of another kind.
+    #[error("{0} exists and is not a socket")]
     NotASocket(PathBuf),
     /// There is no group of this name.
+    #[error("group {0} does not exist")]
     UnknownGroup(String),
     /// The socket cannot be given to this group.
+    #[error(
+        "cannot give the socket to the group {0}: {1}; etcd must be in that group. For etcd.service, run \
+         systemctl edit etcd and add the lines [Service], SupplementaryGroups={0}, PrivateUsers=no and \
+         SystemCallFilter=@chown"
+    )]
     Group(String, nix::Error),
     /// The system refuses it.
+    #[error("cannot listen on {0}: {1}")]
     System(PathBuf, io::Error),
 }
 
-impl fmt::Display for SocketError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("-unix-socket: ")?;
-        match self {
-            Self::InUse(path) => write!(
-                f,
-                "another process listens on {} (is another etcd running?)",
-                path.display()
-            ),
-            Self::NotASocket(path) => {
-                write!(f, "{} exists and is not a socket", path.display())
-            }
-            Self::UnknownGroup(name) => write!(f, "group {name} does not exist"),
-            Self::Group(name, error) => write!(
-                f,
-                "cannot give the socket to the group {name}: {error}; etcd must be in that group. For etcd.service, run \
-                 systemctl edit etcd and add the lines [Service], SupplementaryGroups={name}, PrivateUsers=no and \
-                 SystemCallFilter=@chown"
-            ),
-            Self::System(path, error) => {
-                write!(f, "cannot listen on {}: {error}", path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for SocketError {}
-
 impl From<SocketError> for Failure {
     fn from(error: SocketError) -> Self {
+        let message = format!("-unix-socket: {error}");
         if matches!(error, SocketError::UnknownGroup(_) | SocketError::Group(..)) {
-            Self::Options(error.to_string())
+            Self::Options(message)
         } else {
-            Self::Other(error.to_string())
+            Self::Other(message)
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::ctl::{Exit, Global, session};
 /// The exit status of these commands for any error.
 const FAILED: u8 = 1;
 
-/// An error of the pages for users and roles.
+/// An error of the endpoints for users and roles.
 #[derive(Deserialize)]
 struct ErrorJson {
     message: String,
@@ -63,11 +63,11 @@ pub(crate) fn read_name(matches: &ArgMatches) -> &str {
     name.map_or("", String::as_str)
 }
 
-/// Send a request for the page `path` below `/v2/auth`.
+/// Sends a request to `path` below `/v2/auth`.
 ///
 /// # Errors
 ///
-/// Those of the client.
+/// The errors of the client.
 pub(crate) async fn send(
     session: &Session,
     method: Method,
@@ -91,7 +91,7 @@ pub(crate) fn path(kind: &str, name: &str) -> String {
 ///
 /// # Errors
 ///
-/// The message in the answer.
+/// The message in the response.
 pub(crate) fn expect(answer: &Answer) -> Result<(), Exit> {
     if answer.is_success() {
         return Ok(());
@@ -103,22 +103,22 @@ pub(crate) fn expect(answer: &Answer) -> Result<(), Exit> {
     Err(fail(message))
 }
 
-/// The JSON of a successful answer.
+/// Parses the JSON of a successful response.
 ///
 /// # Errors
 ///
-/// The message in the answer; it is not the expected JSON.
+/// The message in the response; it is not the expected JSON.
 pub(crate) fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, Exit> {
     expect(answer)?;
     let parsed = serde_json::from_slice(&answer.body);
     parsed.map_err(|error| fail(format!("{}: invalid response: {error}", answer.member)))
 }
 
-/// Print what the server answered: `text`, or its JSON.
+/// Prints the response: `text`, or its JSON.
 ///
 /// # Errors
 ///
-/// The answer is not JSON, or stdout cannot be written.
+/// The response is not JSON, or stdout cannot be written.
 pub(crate) fn print_answer(session: &Session, answer: &Answer, text: &str) -> Result<(), Exit> {
     Ok(session.output.print_result(text, &parse(answer)?)?)
 }

@@ -1,7 +1,6 @@
 //! A CA in a directory, and the certificates that it signs, each in a directory of its holder. No file is
 //! overwritten, and none is readable by other users.
 
-use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -39,7 +38,7 @@ pub(crate) struct Subject {
     hosts: Vec<String>,
 }
 
-/// What happened to a certificate.
+/// The outcome for one certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// It is new.
@@ -50,50 +49,34 @@ pub(crate) enum Outcome {
     Kept,
 }
 
-/// Why a certificate cannot be created.
-#[derive(Debug)]
+/// A failure to create a certificate.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// A file or the directory cannot be read or written.
+    #[error("{0}: {1}")]
     File(PathBuf, io::Error),
     /// A certificate exists without its key.
+    #[error("{0} exists without {1}: restore the key, or remove the certificate")]
     NoKey(PathBuf, PathBuf),
     /// A key cannot be used.
+    #[error("{0}: not a usable key: {1}")]
     Key(PathBuf, rcgen::Error),
     /// The CA certificate is not of the CA key, or from another program.
+    #[error(
+        "{0} was not created by etcdctl tls init with the key beside it: use another directory"
+    )]
     OtherAuthority(PathBuf),
     /// The library rejects a name.
+    #[error("no certificate for {0}: {1}")]
     Certificate(String, rcgen::Error),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path, error) => write!(f, "{}: {error}", path.display()),
-            Self::NoKey(certificate, key) => write!(
-                f,
-                "{} exists without {}: restore the key, or remove the certificate",
-                certificate.display(),
-                key.display()
-            ),
-            Self::Key(path, error) => write!(f, "{}: not a usable key: {error}", path.display()),
-            Self::OtherAuthority(path) => write!(
-                f,
-                "{} was not created by etcdctl tls init with the key beside it: use another directory",
-                path.display()
-            ),
-            Self::Certificate(name, error) => write!(f, "no certificate for {name}: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl Subject {
     /// Parse the host of a member: `HOST` or `NAME=HOST`.
     ///
     /// # Errors
     ///
-    /// What is wrong with the text.
+    /// A description of the problem.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (name, host) = text.split_once('=').unwrap_or((text, text));
         let name = check_name(name)?;
@@ -116,7 +99,7 @@ impl Subject {
     ///
     /// # Errors
     ///
-    /// What is wrong with the text.
+    /// A description of the problem.
     pub(crate) fn parse_client(text: &str) -> Result<Self, String> {
         let (name, hosts) = (check_name(text)?, Vec::new());
         Ok(Self { name, hosts })
@@ -184,13 +167,9 @@ impl Authority {
         let key = KeyPair::generate().map_err(failed)?;
         let signed = params.signed_by(&key, &self.issuer).map_err(failed)?;
         let verifier = Connector::open(Trust::Only(certificate.to_owned()), None);
-        match verifier
-            .map_err(|_| other())?
-            .is_trusted(host, &[signed.der().clone()])
-        {
-            true => Ok(()),
-            false => Err(other()),
-        }
+        let is_trusted =
+            verifier.is_ok_and(|verifier| verifier.is_trusted(host, &[signed.der().clone()]));
+        is_trusted.then_some(()).ok_or_else(other)
     }
 
     /// Create the certificate of a subject, and its key if there is none. An existing certificate is kept, unless

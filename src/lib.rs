@@ -19,6 +19,7 @@
 //! - [`metrics`]: the table of metrics, and the types that count.
 //! - [`host`]: signals, the service manager, logging, and exit statuses.
 //! - [`config`]: one table of options; from flags, variables and a file to a validated [`config::Config`].
+//! - `backoff`: the delays between retries.
 //! - `user_file`: reads the files that users write.
 //! - [`backup`]: reads the file of a backup, and restores it.
 //! - [`client`]: the HTTP client of the v2 API.
@@ -48,6 +49,7 @@
 //!    joining and leaving is written once, in `cluster`.
 
 pub mod access;
+mod backoff;
 pub mod backup;
 pub mod bootstrap;
 pub mod client;

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use crate::backoff::Backoff;
 use crate::cluster::{Address, ClusterId, MemberSpec};
 use crate::config::{Config, Listen};
 use crate::host::{Failure, systemd};
@@ -65,7 +66,7 @@ impl Survey<'_> {
         }
         let local = self.access.identify(directory, self.spec)?;
         self.access.port.join_as(local.clone());
-        let (mut pause, mut reported) = (PAUSE_MIN, String::new());
+        let (mut backoff, mut reported) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), String::new());
         loop {
             let states = join_all(addresses.iter().map(|address| probe(&local, address))).await;
             let has_cluster =
@@ -84,8 +85,7 @@ impl Survey<'_> {
                 systemd::status(&format!("no cluster yet, waiting for {waiting_for}"));
                 reported = waiting_for;
             }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(backoff.next_delay()).await;
         }
         let Some(caller) = listen_for_members(self.config, self.access, None).await? else {
             return Ok(Verdict::Found);

@@ -17,6 +17,7 @@ use super::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
 use super::timeouts::scaled;
 use super::wire::Malformed;
 use super::{Inbox, Local, Purpose, Report, Stats, stats};
+use crate::backoff::Backoff;
 use crate::cluster::{Address, MemberId, PublicKey};
 use crate::consensus::message::Body;
 use crate::host::log_limit::RepeatFilter;
@@ -110,13 +111,14 @@ impl Peer {
 
     /// Connect, send, and reconnect, until the peer is removed.
     pub(super) async fn run(mut self) {
-        let mut pause = PAUSE_MIN;
+        // The limit depends on the address, which may change.
+        let mut backoff = Backoff::new(PAUSE_MIN, Duration::MAX);
         loop {
             let started = Instant::now();
             match self.attempt().await {
                 End::Over => return,
                 End::Moved => {
-                    pause = PAUSE_MIN;
+                    backoff.reset();
                     continue;
                 }
                 End::Lost(reason) => self.report_lost(&reason),
@@ -131,12 +133,15 @@ impl Peer {
                 }
             }
             if started.elapsed() >= STEADY_AFTER {
-                pause = PAUSE_MIN;
+                backoff.reset();
             }
+            let pause = backoff
+                .next_delay()
+                .min(redial_interval(&self.target.borrow().address));
             tokio::select! {
-                () = sleep(pause) => pause = redial_interval(&self.target.borrow().address).min(pause * 2),
+                () = sleep(pause) => {}
                 moved = self.target.changed() => match moved {
-                    Ok(()) => pause = PAUSE_MIN,
+                    Ok(()) => backoff.reset(),
                     Err(_) => return,
                 },
             }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::token::{Backoff, Claim, STARTING_MAX, TokenDirectory, TokenError};
+use super::token::{Claim, STARTING_MAX, ServiceRetry, TokenDirectory, TokenError};
+use crate::backoff::Backoff;
 use crate::bootstrap::found::{Foundation, found_cluster};
 use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
 use crate::bootstrap::local::{Contacts, Started, get_or_create_id, history_limits, keep_token};
@@ -79,7 +80,7 @@ impl Search<'_> {
 
     async fn register(&self) -> Result<Registered, Failure> {
         let has_peers = self.config.peers.iter().any(|peer| !self.spec.is_at(peer));
-        let mut backoff = Backoff::default();
+        let mut backoff = ServiceRetry::default();
         loop {
             match self.tokens.register(&self.spec).await {
                 Ok(before) => {
@@ -99,7 +100,7 @@ impl Search<'_> {
     /// Whether this member is the first with its token. One with an id that `is_new` is only if it creates `_state`.
     async fn is_first(&self, id: MemberId, is_new: bool) -> Result<bool, Failure> {
         let mut may_have_claimed = !is_new;
-        let mut backoff = Backoff::default();
+        let mut backoff = ServiceRetry::default();
         loop {
             let is_first = match self.tokens.claim(id).await {
                 Ok(Claim::Existed) if may_have_claimed => self.tokens.is_claimed_by(id).await,
@@ -121,7 +122,7 @@ impl Search<'_> {
     }
 
     async fn read_size(&self) -> Result<Option<u64>, Failure> {
-        let mut backoff = Backoff::default();
+        let mut backoff = ServiceRetry::default();
         loop {
             match self.tokens.read_size().await {
                 Ok(size) => return Ok(size),
@@ -156,7 +157,7 @@ impl Search<'_> {
         known: &[Address],
     ) -> Result<Started, Failure> {
         let started = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, self.config.retry_interval.max(PAUSE_MIN));
         let mut last_reason = String::new();
         loop {
             let (peers, may_be_starting) = self.find_peers(before.as_deref()).await?;
@@ -189,14 +190,13 @@ impl Search<'_> {
                 info!(name = %self.spec.name, reason, "waiting to be admitted");
                 last_reason = reason;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(self.config.retry_interval.max(PAUSE_MIN));
+            sleep(backoff.next_delay()).await;
         }
     }
 
     /// The peers to ask, and whether one of them may still be starting.
     async fn find_peers(&self, before: Option<&str>) -> Result<(Vec<Address>, bool), Failure> {
-        let mut backoff = Backoff::default();
+        let mut backoff = ServiceRetry::default();
         let others = loop {
             match self.tokens.list_others(&self.spec).await {
                 Ok(others) => break others,
@@ -213,7 +213,11 @@ impl Search<'_> {
     }
 
     /// Wait after an error that may be over later; fail with any other.
-    async fn pause_or_fail(&self, backoff: &mut Backoff, error: TokenError) -> Result<(), Failure> {
+    async fn pause_or_fail(
+        &self,
+        backoff: &mut ServiceRetry,
+        error: TokenError,
+    ) -> Result<(), Failure> {
         if !error.is_temporary() {
             return Err(error.to_string().into());
         }

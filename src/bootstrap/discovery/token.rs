@@ -11,6 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::backoff::Backoff;
 use crate::client::{Answer, ApiError, Body, Cause, Client, Error, Node, Request};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
 use crate::config::DiscoveryUrl;
@@ -112,22 +113,22 @@ pub struct Registration {
     pub age: Duration,
 }
 
-/// Backoff between attempts to reach the service, each twice as long as the last, and logged.
-pub(super) struct Backoff(Duration);
+/// ServiceRetry between attempts to reach the service, each twice as long as the last, and logged.
+pub(super) struct ServiceRetry(Backoff);
 
-impl Default for Backoff {
+impl Default for ServiceRetry {
     fn default() -> Self {
-        Self(PAUSE_MIN)
+        Self(Backoff::new(PAUSE_MIN, PAUSE_MAX))
     }
 }
 
-impl Backoff {
+impl ServiceRetry {
     /// Log the reason, and wait.
     pub(super) async fn pause(&mut self, url: &DiscoveryUrl, reason: &str) {
-        let retry_in = format!("{}s", self.0.as_secs());
+        let delay = self.0.next_delay();
+        let retry_in = format!("{}s", delay.as_secs());
         warn!(%url, %retry_in, reason, "discovery service unavailable");
-        tokio::time::sleep(self.0).await;
-        self.0 = PAUSE_MAX.min(self.0 * 2);
+        tokio::time::sleep(delay).await;
     }
 }
 
@@ -312,7 +313,7 @@ impl TokenDirectory {
     /// Keep the member registered for as long as this runs. One that is not registered yet sends all requests of a
     /// start, as 0.4 does when it restarts.
     pub async fn keep_registered(&self, spec: &MemberSpec, id: Option<MemberId>) {
-        let mut backoff = Backoff::default();
+        let mut backoff = ServiceRetry::default();
         while !self.registered.load(Ordering::Relaxed) {
             match self.send_start_requests(spec, id).await {
                 Ok(()) => info!(url = %self.url, "registered with the discovery service"),

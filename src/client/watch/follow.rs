@@ -11,6 +11,7 @@ use super::channel::{Closed, Sender};
 use super::heartbeat::{self, First, HEARTBEAT_TIMEOUT, Heartbeat, MemberStatus};
 use super::split::{Split, trim};
 use super::{Change, WatchEvent, WatchSubject};
+use crate::backoff::Backoff;
 use crate::client::error::{Cause, Failure};
 use crate::client::response::{BODY_BYTES_MAX, Response};
 use crate::client::{Answer, Client, Error, Request};
@@ -72,7 +73,7 @@ pub(super) async fn follow(client: Arc<Client>, subject: WatchSubject, sender: S
 impl Follow {
     async fn run(&mut self) -> Option<Error> {
         let mut index = self.client.preferred();
-        let mut delay = RETRY_AFTER;
+        let mut backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX);
         loop {
             let mut tried = Vec::new();
             while let Some(member) = next_member(&self.client.members(), index, &tried) {
@@ -85,7 +86,7 @@ impl Follow {
                     End::Lost(cause) => {
                         if self.established {
                             tried.clear();
-                            delay = RETRY_AFTER;
+                            backoff.reset();
                         }
                         tried.push((member, cause));
                         index = index.wrapping_add(1);
@@ -102,8 +103,7 @@ impl Follow {
             if self.sender.send(WatchEvent::Lost { cause }).await.is_err() {
                 return None;
             }
-            sleep(delay).await;
-            delay = (delay * 2).min(RETRY_AFTER_MAX);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::error::SourceError;
 use super::loaded::Loaded;
+use crate::backoff::Backoff;
 use crate::client::{self, Cause, Client, Request};
 use crate::cloud_config::form::DOCUMENT_BYTES_MAX;
 use crate::cluster::Address;
@@ -81,7 +82,7 @@ async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, Sourc
     let client = Client::new(vec![address])
         .with_proxy(ProxyRule::Environment)
         .with_body_bytes_max(DOCUMENT_BYTES_MAX);
-    let mut delay = DELAY;
+    let mut backoff = Backoff::new(DELAY, DELAY_MAX);
     let mut attempts = 1;
     loop {
         let url = String::from(url);
@@ -104,8 +105,7 @@ async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, Sourc
             return Err(SourceError::GaveUp { attempts, error });
         }
         stderr::line(format_args!("etcd-cloudinit: {error}; retrying"));
-        tokio::time::sleep(delay).await;
-        delay = DELAY_MAX.min(delay * 2);
+        tokio::time::sleep(backoff.next_delay()).await;
         attempts += 1;
     }
 }

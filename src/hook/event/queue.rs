@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::backoff::Backoff;
 use crate::client::watch::Change;
 
 /// The number of changes that may wait or run; then no more are taken until one is settled.
@@ -191,8 +192,7 @@ impl Queue {
         if entry.failures >= retries {
             return Completion::Failed(entry.items.clone());
         }
-        let doubled = RETRY_AFTER.saturating_mul(2_u32.saturating_pow(entry.failures));
-        let pause = doubled.min(RETRY_AFTER_MAX);
+        let pause = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(entry.failures);
         entry.failures += 1;
         entry.not_before = now + pause;
         self.fronts.insert(entry.age, key.to_owned());

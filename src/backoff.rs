@@ -1,0 +1,57 @@
+//! Exponential backoff, without a clock.
+
+use std::time::Duration;
+
+/// A delay that doubles after each failure, up to a limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backoff {
+    first: Duration,
+    max: Duration,
+    failures: u32,
+}
+
+impl Backoff {
+    pub(crate) const fn new(first: Duration, max: Duration) -> Self {
+        Self {
+            first,
+            max,
+            failures: 0,
+        }
+    }
+
+    /// Returns the delay after a failure that follows `earlier` others.
+    pub(crate) fn delay_after(self, earlier: u32) -> Duration {
+        self.first
+            .saturating_mul(2_u32.saturating_pow(earlier))
+            .min(self.max)
+    }
+
+    /// Counts a failure, and returns the delay before the next attempt.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        let delay = self.delay_after(self.failures);
+        self.failures = self.failures.saturating_add(1);
+        delay
+    }
+
+    /// Starts again at the first delay.
+    pub(crate) fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_double_up_to_the_limit() {
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+        assert_eq!(
+            [(); 5].map(|()| backoff.next_delay().as_secs()),
+            [1, 2, 4, 5, 5]
+        );
+        assert_eq!(backoff.delay_after(u32::MAX).as_secs(), 5);
+        backoff.reset();
+        assert_eq!(backoff.next_delay().as_secs(), 1);
+    }
+}

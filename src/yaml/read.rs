@@ -87,7 +87,7 @@ fn find_missing_space(text: &str, line: usize) -> Option<(usize, &str)> {
 
 /// The first document, and whether another one follows.
 fn read_twice(text: &str) -> Result<(Node, bool), serde_yaml::Error> {
-    let masked = tag::mask_core_tags(text);
+    let masked = mask_long_numbers(&tag::mask_core_tags(text));
     let mut documents = serde_yaml::Deserializer::from_str(&masked);
     let null = Node {
         position: Position::default(),
@@ -112,6 +112,21 @@ fn read_twice(text: &str) -> Result<(Node, bool), serde_yaml::Error> {
         lines: &lines,
     };
     Ok((seed.deserialize(again)?, more))
+}
+
+/// Turns very long numbers into texts of the same length: the first pass learns only the size of a text.
+fn mask_long_numbers(text: &str) -> String {
+    const DIGITS_MAX: usize = 64;
+    let mut digits = 0;
+    let mask = |letter: char| {
+        digits = if letter.is_ascii_hexdigit() {
+            digits + 1
+        } else {
+            0
+        };
+        if digits == DIGITS_MAX { 'z' } else { letter }
+    };
+    text.chars().map(mask).collect()
 }
 
 /// The position of the first character that YAML allows only as an escape; the library reports none.
@@ -256,7 +271,8 @@ impl<'de> Visitor<'de> for ShapeSeed<'_> {
 
     /// An application tag, such as `!secret`: it is ignored.
     fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Shape, A::Error> {
-        let (_, inner) = tagged.variant::<String>()?;
+        let (tag, inner) = tagged.variant::<String>()?;
+        self.0.take(tag.len())?;
         inner.newtype_variant_seed(self)
     }
 }

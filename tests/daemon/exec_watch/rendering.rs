@@ -255,6 +255,15 @@ fn oversize_files_are_refused_briefly_in_bounded_memory() {
             (0..20_000).map(|n| format!("k{n}: 1\n")).collect(),
             "unknown key",
         ),
+        (
+            CHECK,
+            format!(
+                "a: &a 0.{}\nb: [{}]",
+                "1".repeat(200_000),
+                "*a,".repeat(20_000)
+            ),
+            "aliases",
+        ),
         (CHECK, "#".repeat(2 << 20), "1 MiB"),
         (
             CONVERT,

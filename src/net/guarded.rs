@@ -46,13 +46,11 @@ impl<S> Guarded<S> {
             self.end = None;
             self.has_ended = true;
         }
-        match self.has_ended {
-            true => Err(io::Error::new(
-                io::ErrorKind::ConnectionAborted,
-                "the certificate is no longer trusted",
-            )),
-            false => Ok(()),
+        if self.has_ended {
+            let why = "the certificate is no longer trusted";
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
         }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Passwords: hashing is slow on purpose, so a verified password is remembered for a while.
+//! Passwords: hashing is slow on purpose, so a verified password is cached for a while.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -14,16 +14,16 @@ use tokio::sync::{AcquireError, OnceCell, Semaphore};
 
 use crate::access::User;
 
-/// How many passwords are hashed at once: each takes 19 MiB and some 20 ms of a processor.
+/// The number of concurrent hashes: each takes 19 MiB and some 20 ms of CPU time.
 const HASHES_MAX: usize = 2;
 
-/// How long a request waits for its turn.
+/// The timeout for getting a permit.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a verified password is remembered after it was last used.
-const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// The time for which a verified password stays cached after its last use.
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// A hash that no password has. It is verified for a name without a user, so that the time of the answer does not tell
+/// A hash that no password has. It is verified for a name without a user, so that the response time does not tell
 /// which names exist.
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz$\
                       AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
@@ -34,9 +34,9 @@ pub(crate) struct Busy;
 
 /// Hashes and verifies passwords.
 pub(crate) struct Passwords {
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// One permit per address, so one client cannot starve others.
-    turns_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
+    permits_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
     /// The verifications in progress.
     running: Mutex<HashMap<Login, Weak<Verification>>>,
     /// By user.
@@ -63,8 +63,8 @@ struct Verified {
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(HASHES_MAX)),
-            turns_of_addresses: Mutex::default(),
+            permits: Arc::new(Semaphore::new(HASHES_MAX)),
+            permits_of_addresses: Mutex::default(),
             running: Mutex::default(),
             verified: Mutex::default(),
             keys: [RandomState::new(), RandomState::new()],
@@ -85,7 +85,7 @@ impl Passwords {
             hash.map(|hash| hash.to_string())
         };
         // It fails only for parameters that are not valid, and with the default ones for a password above 4 GiB.
-        self.take_turn(None, hash).await?.map_err(|_| Busy)
+        self.run_limited(None, hash).await?.map_err(|_| Busy)
     }
 
     /// Whether this is the password of the user called `name`; false without a user. A client at `address` shows it.
@@ -101,7 +101,7 @@ impl Passwords {
         address: Option<IpAddr>,
     ) -> Result<bool, Busy> {
         let digest = self.digest(&password);
-        let is_cached = || user.is_some_and(|user| self.is_remembered(name, user, digest));
+        let is_cached = || user.is_some_and(|user| self.is_cached(name, user, digest));
         if is_cached() {
             return Ok(true);
         }
@@ -147,7 +147,7 @@ impl Passwords {
                 hash.and_then(|hash| Argon2::default().verify_password(password.as_bytes(), &hash));
             verified.is_ok()
         };
-        let is_valid = self.take_turn(address, verify).await?;
+        let is_valid = self.run_limited(address, verify).await?;
         let Some(user) = user.filter(|_| is_valid) else {
             return Ok(false);
         };
@@ -157,18 +157,18 @@ impl Passwords {
             used: Instant::now(),
         };
         let mut all = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, other| other.used.elapsed() < REMEMBERED_FOR);
+        all.retain(|_, other| other.used.elapsed() < CACHE_TTL);
         all.insert(name.to_owned(), verified);
         Ok(true)
     }
 
     /// Whether the password was verified, and has not changed since.
-    fn is_remembered(&self, name: &str, user: &User, digest: [u64; 2]) -> bool {
+    fn is_cached(&self, name: &str, user: &User, digest: [u64; 2]) -> bool {
         let mut all = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         let verified = all.get_mut(name).filter(|verified| {
             verified.digest == digest
                 && verified.number == user.password_number
-                && verified.used.elapsed() < REMEMBERED_FOR
+                && verified.used.elapsed() < CACHE_TTL
         });
         let Some(verified) = verified else {
             return false;
@@ -183,35 +183,35 @@ impl Passwords {
         self.keys.each_ref().map(|key| key.hash_one(password))
     }
 
-    /// Do slow work on another thread, in turn.
-    async fn take_turn<T: Send + 'static>(
+    /// Runs slow work on another thread, once it has the permits.
+    async fn run_limited<T: Send + 'static>(
         &self,
         address: Option<IpAddr>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
-        let own = address.map(|address| self.turns_of(address));
-        let turn = async {
+        let own = address.map(|address| self.permits_of(address));
+        let permit = async {
             let own = match own {
                 Some(own) => Some(own.acquire_owned().await?),
                 None => None,
             };
-            Ok::<_, AcquireError>((own, self.turns.clone().acquire_owned().await?))
+            Ok::<_, AcquireError>((own, self.permits.clone().acquire_owned().await?))
         };
-        let turn = tokio::time::timeout(WAIT_MAX, turn).await;
-        let turn = turn.map_err(|_| Busy)?.map_err(|_| Busy)?;
-        // The turn is kept by the thread: the request may be dropped before the work is done.
+        let permit = tokio::time::timeout(WAIT_MAX, permit).await;
+        let permit = permit.map_err(|_| Busy)?.map_err(|_| Busy)?;
+        // The permit is kept by the thread: the request may be dropped before the work is done.
         let work = move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         };
         tokio::task::spawn_blocking(work).await.map_err(|_| Busy)
     }
 
-    fn turns_of(&self, address: IpAddr) -> Arc<Semaphore> {
-        let all = &self.turns_of_addresses;
+    fn permits_of(&self, address: IpAddr) -> Arc<Semaphore> {
+        let all = &self.permits_of_addresses;
         let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
         // Those that nobody uses any more.
-        all.retain(|_, turns| Arc::strong_count(turns) > 1);
+        all.retain(|_, permits| Arc::strong_count(permits) > 1);
         let own = all.entry(address);
         own.or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
     }
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(verify(None, "secret").await, Ok(false));
         assert_eq!(verify(Some(&user), "secret").await, Ok(true));
         user.password = "not a hash".to_owned();
-        assert_eq!(verify(Some(&user), "secret").await, Ok(true), "remembered");
+        assert_eq!(verify(Some(&user), "secret").await, Ok(true), "cached");
         assert_eq!(verify(Some(&user), "wrong").await, Ok(false));
         user.password_number = 2;
         assert_eq!(verify(Some(&user), "secret").await, Ok(false), "changed");
@@ -282,8 +282,8 @@ mod tests {
             )
         });
         // Closed once the first login has its permit, so a second hash would fail.
-        passwords.turns.forget_permits(HASHES_MAX - 1);
-        let close = async { passwords.turns.close() };
+        passwords.permits.forget_permits(HASHES_MAX - 1);
+        let close = async { passwords.permits.close() };
         let (results, ()) =
             futures_util::future::join(futures_util::future::join_all(logins), close).await;
         assert_eq!(results, [Ok(true); 400]);

@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::backoff::Backoff;
+
 /// The delay before the first retry; it doubles with each.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -113,8 +115,7 @@ impl Schedule {
     pub(super) fn fail(&mut self, digest: &str, now: Instant) -> (u32, Duration) {
         let before = self.failed.take().filter(|failed| failed.digest == digest);
         let tries = before.map_or(0, |failed| failed.tries).saturating_add(1);
-        let doubled = RETRY_AFTER.saturating_mul(2_u32.saturating_pow(tries - 1));
-        let delay = doubled.min(RETRY_AFTER_MAX);
+        let delay = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(tries - 1);
         self.failed = Some(Failed {
             digest: digest.to_owned(),
             tries,

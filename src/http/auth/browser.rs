@@ -12,7 +12,7 @@ use super::denied::Denied;
 use crate::http::v2::params::Rejection;
 use crate::http::{ConnectionPolicy, Source};
 
-/// Why a request is not served.
+/// A request that fails these checks.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Invalid {
     /// It is not valid HTTP/1.1.

@@ -1,4 +1,4 @@
-//! Who sent a request.
+//! Authentication of requests.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -46,7 +46,7 @@ const PROXY_SUFFIXES: &[&str] = &[
     "forwarded_for",
 ];
 
-/// Why the caller of a request is not known.
+/// A failed authentication.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Unidentified {
     /// The user name or the password is wrong.

@@ -1,6 +1,5 @@
-//! Why a caller may not do what it asks for, and what would be needed.
+//! Authorization failures, with their remedies.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -10,41 +9,28 @@ use tracing::warn;
 use crate::host::log_limit::LogLimit;
 use crate::http::Source;
 
-/// How much of a path is logged.
+/// The number of characters of a path that are logged.
 const PATH_LENGTH_MAX: usize = 200;
 
-/// Why a request is refused because of its caller. Nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The refusal of a request because of its caller. Nothing was changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Denied {
     /// Access control is enabled, and the caller's user or the role `guest` is not entitled to this, or the
     /// password is wrong.
+    #[error("Insufficient credentials")]
     Credentials,
     /// Access control is disabled, and the caller is not on the host of a member.
+    #[error(
+        "only a caller on the host of a member may do this: run etcdctl there, or enable access control \
+         and use the credentials of root"
+    )]
     Remote,
     /// The request is for a host name that is not one of this host.
+    #[error("{0:?} is not a name of this host: use its address, or add the name to -allowed-hosts")]
     Host(String),
     /// The request comes from a web page whose origin is not allowed.
+    #[error("web pages of {0:?} may not change anything: add the origin to -cors to allow it")]
     Origin(String),
-}
-
-impl fmt::Display for Denied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Credentials => f.write_str("Insufficient credentials"),
-            Self::Remote => f.write_str(
-                "only a caller on the host of a member may do this: run etcdctl there, or enable access control \
-                 and use the credentials of root",
-            ),
-            Self::Host(host) => write!(
-                f,
-                "{host:?} is not a name of this host: use its address, or add the name to -allowed-hosts"
-            ),
-            Self::Origin(origin) => write!(
-                f,
-                "web pages of {origin:?} may not change anything: add the origin to -cors to allow it"
-            ),
-        }
-    }
 }
 
 impl Denied {

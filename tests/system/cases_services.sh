@@ -20,7 +20,7 @@ case_announce_and_lock() {
 
   host_run h1 "$(print_block docs/services.md "The announce unit" 1)"
   within 20 has_status h1 etcd-announce@web "announcing $key"
-  is 10.0.0.5:8080 host_run h1 etcdctl get "$key"
+  is "$(host_address h5):8080" host_run h1 etcdctl get "$key"
   host_run h1 systemctl stop web
   is "" host_run h1 etcdctl ls /services/web
   is success host_run h1 systemctl show -P Result etcd-announce@web

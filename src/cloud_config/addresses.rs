@@ -1,7 +1,6 @@
 //! The addresses of the host that a document refers to: `$private_ipv4`, `$public_ipv4`, `$private_ipv6` and
 //! `$public_ipv6`.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The kind of an address.
@@ -46,6 +45,13 @@ impl Kind {
         }
     }
 
+    fn family(self) -> &'static str {
+        match self {
+            Self::PrivateIpv4 | Self::PublicIpv4 => "IPv4",
+            Self::PrivateIpv6 | Self::PublicIpv6 => "IPv6",
+        }
+    }
+
     fn matches(self, address: IpAddr) -> bool {
         match self {
             Self::PrivateIpv4 | Self::PublicIpv4 => address.is_ipv4(),
@@ -61,28 +67,12 @@ pub struct Addresses {
 }
 
 /// The error for a text that is not an address of its kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} is {text:?}, expected an {} address", .kind.variable(), .kind.family())]
 pub struct InvalidAddress {
     kind: Kind,
     text: String,
 }
-
-impl fmt::Display for InvalidAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let family = match self.kind {
-            Kind::PrivateIpv4 | Kind::PublicIpv4 => "an IPv4",
-            Kind::PrivateIpv6 | Kind::PublicIpv6 => "an IPv6",
-        };
-        write!(
-            f,
-            "{} is {:?}, expected {family} address",
-            self.kind.variable(),
-            self.text
-        )
-    }
-}
-
-impl std::error::Error for InvalidAddress {}
 
 impl Addresses {
     /// The address of a kind, if it is known.

@@ -1,6 +1,5 @@
 //! The form of a document: gzip or text, and the kind that its first line names.
 
-use std::fmt;
 use std::io::Read;
 
 use flate2::read::MultiGzDecoder;
@@ -23,21 +22,14 @@ pub enum Form {
 }
 
 /// Why a gzip file cannot be decompressed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum GunzipError {
     /// It is damaged or cut short.
+    #[error("not valid gzip: {0}")]
     Invalid(std::io::Error),
     /// Decompressed, it has more than this many bytes.
+    #[error("larger than {0} bytes decompressed")]
     TooLarge(usize),
-}
-
-impl fmt::Display for GunzipError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(error) => write!(f, "not valid gzip: {error}"),
-            Self::TooLarge(bytes_max) => write!(f, "larger than {bytes_max} bytes decompressed"),
-        }
-    }
 }
 
 /// The form of a document; `None`, with an error in the report, if it is none of [`Form`].

@@ -3,42 +3,22 @@
 //! `Environment=` of systemd.exec(5) takes words, optionally quoted, with C escapes, in which specifiers that
 //! begin with `%` are expanded. `EnvironmentFile=` has the quotes of a shell and no specifiers.
 
-use std::fmt;
-
 /// Maximum length of an assignment `NAME=VALUE`, in bytes: the kernel does not pass on a longer one (execve(2),
 /// `MAX_ARG_STRLEN`), and the service would not start.
 const ASSIGNMENT_BYTES_MAX: usize = 128 * 1024 - 1;
 
 /// Why a value cannot be that of an environment variable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitValue {
     /// It contains a NUL byte.
+    #[error("contains a NUL byte")]
     Nul,
     /// It contains a code point that is not a character, and systemd ignores such values.
+    #[error("contains the noncharacter U+{:04X}, and systemd ignores such values", u32::from(*.0))]
     Noncharacter(char),
     /// With its name it is longer than the kernel allows.
+    #[error("is longer than {ASSIGNMENT_BYTES_MAX} bytes including its name")]
     TooLong,
-}
-
-impl fmt::Display for UnfitValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nul => f.write_str("contains a NUL byte"),
-            Self::Noncharacter(c) => {
-                let code = u32::from(*c);
-                write!(
-                    f,
-                    "contains the noncharacter U+{code:04X}, and systemd ignores such values"
-                )
-            }
-            Self::TooLong => {
-                write!(
-                    f,
-                    "is longer than {ASSIGNMENT_BYTES_MAX} bytes including its name"
-                )
-            }
-        }
-    }
 }
 
 /// Why a value cannot be that of an environment variable; `None` if it can.

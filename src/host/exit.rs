@@ -1,21 +1,23 @@
 //! Why a program fails, and its exit status, by which a service manager decides whether to restart it.
 
-use std::fmt;
-
 use crate::config;
 use crate::wal::StorageError;
 
 /// Why a program cannot start or continue: a message, and the kind of failure.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// An option is not valid: a restart fails again until the configuration is changed.
+    #[error("{0}")]
     Options(String),
     /// The data directory is damaged, of a newer version, belongs to another member, or is not a directory: a
     /// restart fails again and writes nothing.
+    #[error("{0}")]
     Directory(String),
     /// The environment differs from the files of the unit: the service manager must reload them.
+    #[error("{0}")]
     Environment(String),
     /// Any other failure; a later restart may succeed.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -40,19 +42,6 @@ impl Failure {
         }
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Options(why)
-            | Self::Directory(why)
-            | Self::Environment(why)
-            | Self::Other(why) => f.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<String> for Failure {
     fn from(why: String) -> Self {

@@ -1,15 +1,16 @@
 //! The errors of applying a plan.
 
-use std::fmt;
 use std::io;
 use std::process::ExitStatus;
 
 /// Why a plan was not applied, or not completely.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The lock that excludes other runs cannot be taken.
+    #[error("cannot lock out other runs: {0}")]
     Lock(io::Error),
     /// A path cannot be resolved, or no file can be written there. Nothing was changed.
+    #[error("cannot write {path}: {error}")]
     Path {
         /// The path.
         path: String,
@@ -17,6 +18,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A file cannot be written.
+    #[error("cannot write {path}: {error}")]
     Write {
         /// The path.
         path: String,
@@ -24,6 +26,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A file cannot be removed.
+    #[error("cannot remove {path}: {error}")]
     Remove {
         /// The path.
         path: String,
@@ -31,6 +34,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A unit cannot be masked.
+    #[error("cannot mask {unit}: {error}")]
     Mask {
         /// The unit.
         unit: String,
@@ -38,6 +42,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A unit cannot be unmasked.
+    #[error("cannot unmask {unit}: {error}")]
     Unmask {
         /// The unit.
         unit: String,
@@ -45,6 +50,7 @@ pub enum Error {
         error: io::Error,
     },
     /// The owner of a file cannot be set: it does not exist, or root privileges are missing.
+    #[error("cannot set the owner of {path} to {owner}: no such user or group, or not permitted")]
     Owner {
         /// The path.
         path: String,
@@ -52,6 +58,7 @@ pub enum Error {
         owner: String,
     },
     /// The SSH keys of a user cannot be added.
+    #[error("cannot add SSH keys of {user}: {error}")]
     Keys {
         /// The user.
         user: String,
@@ -59,6 +66,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A command cannot be started, or waited for.
+    #[error("cannot run {command}: {error}")]
     Start {
         /// The command.
         command: String,
@@ -66,6 +74,7 @@ pub enum Error {
         error: io::Error,
     },
     /// A command failed.
+    #[error("{command} failed: {status}")]
     Command {
         /// The command.
         command: String,
@@ -73,47 +82,15 @@ pub enum Error {
         status: ExitStatus,
     },
     /// This host does not have a unit, so its commands were left out.
+    #[error("this host has no unit {0}")]
     NoUnit(String),
     /// The output cannot be printed.
+    #[error("cannot print: {0}")]
     Print(io::Error),
     /// The record of queued commands cannot be written.
+    #[error("cannot record the queued commands: {0}")]
     SaveQueued(io::Error),
     /// SSH keys of a user or commands for units failed; everything else was done.
+    #[error("applied except for: {}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("; "))]
     Incomplete(Vec<Error>),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lock(error) => write!(f, "cannot lock out other runs: {error}"),
-            Self::Path { path, error } | Self::Write { path, error } => {
-                write!(f, "cannot write {path}: {error}")
-            }
-            Self::Remove { path, error } => write!(f, "cannot remove {path}: {error}"),
-            Self::Mask { unit, error } => write!(f, "cannot mask {unit}: {error}"),
-            Self::Unmask { unit, error } => write!(f, "cannot unmask {unit}: {error}"),
-            Self::Owner { path, owner } => write!(
-                f,
-                "cannot set the owner of {path} to {owner}: no such user or group, or not permitted"
-            ),
-            Self::Keys { user, error } => write!(f, "cannot add SSH keys of {user}: {error}"),
-            Self::Start { command, error } => write!(f, "cannot run {command}: {error}"),
-            Self::Command { command, status } => write!(f, "{command} failed: {status}"),
-            Self::NoUnit(unit) => write!(f, "this host has no unit {unit}"),
-            Self::Print(error) => write!(f, "cannot print: {error}"),
-            Self::SaveQueued(error) => {
-                write!(f, "cannot record the queued commands: {error}")
-            }
-            Self::Incomplete(errors) => {
-                f.write_str("applied except for: ")?;
-                for (index, error) in errors.iter().enumerate() {
-                    let separator = if index == 0 { "" } else { "; " };
-                    write!(f, "{separator}{error}")?;
-                }
-                Ok(())
-            }
-        }
-    }
-}
-
-impl std::error::Error for Error {}

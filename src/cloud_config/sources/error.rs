@@ -1,6 +1,5 @@
 //! The errors of loading a document.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
@@ -8,9 +7,10 @@ use crate::client;
 use crate::cluster::InvalidAddress;
 
 /// Why a document cannot be loaded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// A file cannot be opened or read.
+    #[error("cannot read {path}: {error}")]
     Read {
         /// The file.
         path: PathBuf,
@@ -18,6 +18,7 @@ pub enum SourceError {
         error: io::Error,
     },
     /// The metadata of a config drive is not JSON.
+    #[error("{path} is not valid JSON: {error}")]
     Json {
         /// The file.
         path: PathBuf,
@@ -25,23 +26,30 @@ pub enum SourceError {
         error: serde_json::Error,
     },
     /// cloud-init has stored no user-data in this directory.
+    #[error("no user-data of cloud-init in {0}")]
     NoUserData(PathBuf),
     /// A URL does not begin with `http://` or `https://`.
+    #[error("{url}: expected http:// or https://")]
     Scheme {
         /// The URL.
         url: String,
     },
     /// A URL has a user name or password, which cannot be sent.
+    #[error("{url}: user name and password are not supported; remove them from the URL")]
     Credentials {
         /// The URL without them.
         url: String,
     },
     /// A URL has a character that is not allowed in one.
+    #[error(
+        "{url:?} contains a character that is not allowed in a URL; encode it, such as a space as %20"
+    )]
     Character {
         /// The URL.
         url: String,
     },
     /// The host or port of a URL is invalid.
+    #[error("{url} {error}")]
     Address {
         /// The URL without its path.
         url: String,
@@ -49,8 +57,10 @@ pub enum SourceError {
         error: InvalidAddress,
     },
     /// The runtime for the HTTP client cannot be started.
+    #[error("cannot start the HTTP client: {0}")]
     Runtime(io::Error),
     /// The server did not respond.
+    #[error("cannot fetch {url}: {error}")]
     Fetch {
         /// The URL.
         url: String,
@@ -58,6 +68,7 @@ pub enum SourceError {
         error: client::Error,
     },
     /// The server responded with an error.
+    #[error("cannot fetch {url}: the response status is {status}")]
     Status {
         /// The URL.
         url: String,
@@ -65,6 +76,7 @@ pub enum SourceError {
         status: u16,
     },
     /// The last of several attempts failed.
+    #[error("{error}; gave up after {attempts} attempts")]
     GaveUp {
         /// The number of attempts.
         attempts: u32,
@@ -72,37 +84,3 @@ pub enum SourceError {
         error: Box<SourceError>,
     },
 }
-
-impl fmt::Display for SourceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read { path, error } => write!(f, "cannot read {}: {error}", path.display()),
-            Self::Json { path, error } => {
-                write!(f, "{} is not valid JSON: {error}", path.display())
-            }
-            Self::NoUserData(directory) => {
-                write!(f, "no user-data of cloud-init in {}", directory.display())
-            }
-            Self::Scheme { url } => write!(f, "{url}: expected http:// or https://"),
-            Self::Credentials { url } => write!(
-                f,
-                "{url}: user name and password are not supported; remove them from the URL"
-            ),
-            Self::Character { url } => write!(
-                f,
-                "{url:?} contains a character that is not allowed in a URL; encode it, such as a space as %20"
-            ),
-            Self::Address { url, error } => write!(f, "{url} {error}"),
-            Self::Runtime(error) => write!(f, "cannot start the HTTP client: {error}"),
-            Self::Fetch { url, error } => write!(f, "cannot fetch {url}: {error}"),
-            Self::Status { url, status } => {
-                write!(f, "cannot fetch {url}: the response status is {status}")
-            }
-            Self::GaveUp { attempts, error } => {
-                write!(f, "{error}; gave up after {attempts} attempts")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SourceError {}

@@ -1,6 +1,5 @@
 //! Socket activation: sockets that the service manager opened and this process inherited.
 
-use std::fmt;
 use std::io;
 use std::net::TcpListener;
 
@@ -19,29 +18,15 @@ pub struct Sockets {
 }
 
 /// Why an inherited socket cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     /// It is not a listening TCP socket.
+    #[error("cannot use the inherited socket {0}: {1}")]
     NotListening(String, io::Error),
     /// There are two sockets of this name.
+    #[error("two inherited sockets are named {0}; the socket units must define one")]
     Duplicate(String),
 }
-
-impl fmt::Display for SocketError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotListening(name, error) => {
-                write!(f, "cannot use the inherited socket {name}: {error}")
-            }
-            Self::Duplicate(name) => write!(
-                f,
-                "two inherited sockets are named {name}; the socket units must define one"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for SocketError {}
 
 impl From<SocketError> for Failure {
     fn from(error: SocketError) -> Self {

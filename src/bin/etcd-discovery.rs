@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Version) => print(&format!("{}\n", help::version("etcd-discovery"))),
         Ok(Invocation::Run(config)) => {
             let _logging = Logging::start(config.verbosity);
-            memory::return_freed();
+            memory::spawn_purge_thread();
             match discovery::run(*config) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(failure) => {

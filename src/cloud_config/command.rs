@@ -67,9 +67,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             );
             // The reader may have closed the pipe.
             let _ = error.print();
-            match is_help {
-                true => ExitCode::SUCCESS,
-                false => ExitCode::from(USAGE),
+            if is_help {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::from(USAGE)
             }
         }
     }
@@ -295,14 +296,16 @@ impl Options {
     }
 
     fn print(&self, name: &str, report: &Report) -> ExitCode {
-        let text = match self.json {
-            true => format!("{}\n", report.to_json(name)),
-            false => report.to_text(name),
+        let text = if self.json {
+            format!("{}\n", report.to_json(name))
+        } else {
+            report.to_text(name)
         };
         let printed = std::io::stdout().write_all(text.as_bytes());
-        match report.is_clean() && printed.is_ok() {
-            true => ExitCode::SUCCESS,
-            false => ExitCode::from(REJECTED),
+        if report.is_clean() && printed.is_ok() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::from(REJECTED)
         }
     }
 }

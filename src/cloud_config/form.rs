@@ -21,7 +21,7 @@ pub enum Form {
     Empty,
 }
 
-/// Why a gzip file cannot be decompressed.
+/// An error in decompressing gzip.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GunzipError {
     /// It is damaged or cut short.
@@ -34,15 +34,16 @@ pub(super) enum GunzipError {
 
 /// The form of a document; `None`, with an error in the report, if it is none of [`Form`].
 pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
-    let content = match is_gzip(bytes) {
-        true => match gunzip(bytes, DOCUMENT_BYTES_MAX) {
+    let content = if is_gzip(bytes) {
+        match gunzip(bytes, DOCUMENT_BYTES_MAX) {
             Ok(content) => content,
             Err(error) => {
                 let message = format!("cannot decompress the document: {error}");
                 return report.reject(Position::default(), message);
             }
-        },
-        false => bytes.to_vec(),
+        }
+    } else {
+        bytes.to_vec()
     };
     if content.len() > DOCUMENT_BYTES_MAX {
         let message = format!("the document is larger than {DOCUMENT_BYTES_MAX} bytes");
@@ -91,13 +92,14 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
 
 /// Whether the first line is that of a cloud-config, valid or not.
 pub(super) fn is_cloud_config(bytes: &[u8]) -> bool {
-    let content = match is_gzip(bytes) {
+    let content = if is_gzip(bytes) {
         // `detect` reports the error.
-        true => match gunzip(bytes, DOCUMENT_BYTES_MAX) {
+        match gunzip(bytes, DOCUMENT_BYTES_MAX) {
             Ok(content) => content,
             Err(_) => return true,
-        },
-        false => bytes.to_vec(),
+        }
+    } else {
+        bytes.to_vec()
     };
     let first = content.split(|byte| *byte == b'\n').next();
     first.is_some_and(|line| line.trim_ascii_end() == HEADER.as_bytes())
@@ -134,9 +136,10 @@ pub(super) fn gunzip(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, GunzipEr
         .take(limit)
         .read_to_end(&mut content)
         .map_err(GunzipError::Invalid)?;
-    match content.len() > bytes_max {
-        true => Err(GunzipError::TooLarge(bytes_max)),
-        false => Ok(content),
+    if content.len() > bytes_max {
+        Err(GunzipError::TooLarge(bytes_max))
+    } else {
+        Ok(content)
     }
 }
 

@@ -7,7 +7,7 @@
 /// `MAX_ARG_STRLEN`), and the service would not start.
 const ASSIGNMENT_BYTES_MAX: usize = 128 * 1024 - 1;
 
-/// Why a value cannot be that of an environment variable.
+/// A value that an environment variable cannot hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitValue {
     /// It contains a NUL byte.
@@ -21,7 +21,7 @@ pub enum UnfitValue {
     TooLong,
 }
 
-/// Why a value cannot be that of an environment variable; `None` if it can.
+/// Checks that a value fits in an environment variable; `None` if it does.
 pub fn find_unfit(name: &str, value: &str) -> Option<UnfitValue> {
     if value.contains('\0') {
         return Some(UnfitValue::Nul);

@@ -1,9 +1,9 @@
-//! Why a program fails, and its exit status, by which a service manager decides whether to restart it.
+//! Fatal errors of a program and their exit statuses, by which a service manager decides whether to restart it.
 
 use crate::config;
 use crate::wal::StorageError;
 
-/// Why a program cannot start or continue: a message, and the kind of failure.
+/// A fatal error: a message, and the kind of failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// An option is not valid: a restart fails again until the configuration is changed.

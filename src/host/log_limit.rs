@@ -59,7 +59,7 @@ impl RateLimit {
 /// The shortest time between two lines about one key.
 const KEY_PERIOD: Duration = Duration::from_secs(60);
 
-/// How many keys are remembered; lines about others are suppressed while all of them are recent.
+/// Maximum number of tracked keys; lines about others are suppressed while all of them are recent.
 const KEYS_MAX: usize = 256;
 
 /// Allows one line per key and minute, and counts the suppressed ones. A key is the [`network`] of a host, for example.

@@ -194,9 +194,10 @@ impl fmt::Display for Line {
         for (field, value) in &self.fields {
             let separator = if self.message.is_empty() { "" } else { " " };
             write!(f, "{separator}{}=", field.name())?;
-            match value.is_empty() || value.contains(char::is_whitespace) {
-                true => write!(f, "{value:?}")?,
-                false => f.write_str(value)?,
+            if value.is_empty() || value.contains(char::is_whitespace) {
+                write!(f, "{value:?}")?
+            } else {
+                f.write_str(value)?
             }
         }
         Ok(())

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use tracing::warn;
 
+pub use self::spawn_purge_thread as return_freed;
+
 /// Interval at which memory is returned. The allocator keeps freed memory for at least a second, for reuse.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Return freed memory to the system from now on. The allocator does so only when it is used, and when a thread ends:
+/// Spawns a thread that returns freed memory. The allocator does so only when it is used, and when a thread ends:
 /// without this, a service that is idle after many connections would keep their memory.
-pub fn return_freed() {
+pub fn spawn_purge_thread() {
     let spawned = thread::Builder::new().name("memory".to_owned()).spawn(|| {
         loop {
             thread::sleep(INTERVAL);

@@ -1,4 +1,4 @@
-//! What this process uses of its host.
+//! Resource usage of this process.
 
 use std::fs;
 use std::path::Path;
@@ -8,10 +8,10 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::statvfs::statvfs;
 use nix::sys::time::TimeValLike;
 
-/// What a process uses.
+/// Resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
-    /// Processor time.
+    /// CPU time.
     pub cpu: Duration,
     /// Memory, in bytes.
     pub memory: u64,
@@ -30,7 +30,7 @@ pub struct DiskSpace {
     pub size: u64,
 }
 
-/// What this process uses. A value that the system does not tell is 0.
+/// Returns the resource usage of this process. An unavailable value is 0.
 pub fn usage() -> ProcessUsage {
     let cpu = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| {
         let time = usage.user_time() + usage.system_time();

@@ -31,7 +31,7 @@ impl Deref for Target {
     }
 }
 
-/// What to do if a directory does not exist.
+/// The handling of a missing directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
     /// Report it.
@@ -53,10 +53,10 @@ pub fn open_target(
 ) -> io::Result<Option<Target>> {
     let path = path.as_ref();
     let mut rest = components(path);
-    let name = match rest.is_empty() {
-        true => return Err(io::Error::other("the root directory is not a file")),
-        false => rest.remove(0),
-    };
+    if rest.is_empty() {
+        return Err(io::Error::other("the root directory is not a file"));
+    }
+    let name = rest.remove(0);
     let mut above = Vec::new();
     let mut directory = File::open(root)?;
     let mut links = 0;

@@ -22,14 +22,14 @@ const TEXT_BYTES_MAX: u64 = 1 << 20;
 pub(super) type Ids = (Option<u32>, Option<u32>);
 
 /// A file to write.
-pub(super) struct Wanted<'c> {
+pub(super) struct FileSpec<'c> {
     pub(super) content: &'c [u8],
     pub(super) mode: u32,
     /// `None` to keep the owner that a new file has.
     pub(super) owner: Option<Ids>,
 }
 
-impl Wanted<'_> {
+impl FileSpec<'_> {
     /// Whether the file has this content, mode and owner already.
     pub(super) fn is_current(&self, target: &Path) -> bool {
         let Ok(found) = fs::symlink_metadata(target) else {
@@ -124,7 +124,7 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// How a file was written.
+/// The outcome of writing a file.
 pub(super) struct Written {
     /// Whether its owner could be set.
     pub(super) owned: bool,
@@ -315,8 +315,8 @@ pub(super) fn mask(target: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn wanted(content: &[u8], mode: u32) -> Wanted<'_> {
-        Wanted {
+    fn spec(content: &[u8], mode: u32) -> FileSpec<'_> {
+        FileSpec {
             content,
             mode,
             owner: None,
@@ -335,15 +335,15 @@ mod tests {
     fn a_file_is_replaced_and_no_temporary_file_is_left() {
         let directory = tempfile::tempdir().expect("a directory");
         let target = directory.path().join("a/b/file");
-        let file = wanted(b"x", 0o4755);
+        let file = spec(b"x", 0o4755);
         assert!(!file.is_current(&target));
         assert!(file.write(&target).expect("a file").owned);
         assert!(file.is_current(&target));
-        assert!(!wanted(b"y", 0o4755).is_current(&target));
-        assert!(!wanted(b"x", 0o755).is_current(&target));
+        assert!(!spec(b"y", 0o4755).is_current(&target));
+        assert!(!spec(b"x", 0o755).is_current(&target));
         // A temporary file of an interrupted run is replaced.
         fs::write(directory.path().join("a/b").join(TEMPORARY), "half").expect("a file");
-        wanted(b"new", 0o600).write(&target).expect("a file");
+        spec(b"new", 0o600).write(&target).expect("a file");
         assert_eq!(names(&directory.path().join("a/b")), ["file"]);
         assert_eq!(fs::read(&target).expect("a file"), b"new");
     }
@@ -354,7 +354,7 @@ mod tests {
         let target = directory.path().join("pipe");
         nix::unistd::mkfifo(&target, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
         assert!(read(&target, 1).is_err());
-        wanted(b"x", 0o644).write(&target).expect("a file");
+        spec(b"x", 0o644).write(&target).expect("a file");
         assert_eq!(read(&target, 10).expect("a file"), b"x");
     }
 
@@ -363,7 +363,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let target = directory.path().join("taken");
         fs::create_dir_all(target.join("inside")).expect("a directory");
-        assert!(wanted(b"x", 0o644).write(&target).is_err());
+        assert!(spec(b"x", 0o644).write(&target).is_err());
         assert_eq!(names(directory.path()), ["taken"]);
         assert!(check_writable(directory.path(), "/taken").is_err());
         assert!(check_writable(directory.path(), "/taken/inside/new").is_ok());
@@ -378,12 +378,12 @@ mod tests {
         fs::write(&target, "a longer text").expect("a file");
         let inode = |target: &Path| fs::metadata(target).expect("a file").ino();
         let before = inode(&target);
-        let written = wanted(b"short", 0o640)
+        let written = spec(b"short", 0o640)
             .write_in_place(&target)
             .expect("a file");
         assert!(written.in_place && written.owned);
         assert_eq!(inode(&target), before);
-        assert!(wanted(b"short", 0o640).is_current(&target));
+        assert!(spec(b"short", 0o640).is_current(&target));
     }
 
     #[test]
@@ -395,7 +395,7 @@ mod tests {
         );
         fs::write(&target, "old").expect("a file");
         symlink(&target, &link).expect("a link");
-        wanted(b"x", 0o644).write(&link).expect("a file");
+        spec(b"x", 0o644).write(&link).expect("a file");
         assert_eq!(fs::read(&target).expect("a file"), b"old");
         mask(&link).expect("a link");
         assert!(is_mask(&link) && !is_empty(&link));

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::ExitStatus;
 
-/// Why a plan was not applied, or not completely.
+/// An error in applying a plan.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The lock that excludes other runs cannot be taken.

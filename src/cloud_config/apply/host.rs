@@ -15,7 +15,7 @@ use crate::cloud_config::paths;
 use crate::cloud_config::plan::{Changes, Command, Plan, Step, remaining_commands};
 use crate::host::stderr;
 
-/// What is changed, and what is printed.
+/// The mode of a run: changes are made or printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// The running host is changed.
@@ -87,9 +87,12 @@ impl<'o> Host<'o> {
             let line = text.lines().next().unwrap_or_default().trim();
             (!line.is_empty() && line != "uninitialized").then(|| String::from(line))
         };
-        let kernel = || match self.is_running {
-            true => line("/proc/sys/kernel/hostname"),
-            false => None,
+        let kernel = || {
+            if self.is_running {
+                line("/proc/sys/kernel/hostname")
+            } else {
+                None
+            }
         };
         HostState {
             machine_id: line("/etc/machine-id"),
@@ -149,7 +152,7 @@ impl<'o> Host<'o> {
             return writeln!(self.out, "write {path}");
         }
         let mode = fs::metadata(&target).map_or(0o644, |file| file.mode() & 0o777);
-        disk::Wanted {
+        disk::FileSpec {
             content: new.as_bytes(),
             mode,
             owner: None,
@@ -205,9 +208,10 @@ impl<'o> Host<'o> {
                 .map_err(Error::SaveQueued)?;
         }
         self.remove_mark()?;
-        match self.errors.is_empty() {
-            true => Ok(()),
-            false => Err(Error::Incomplete(std::mem::take(&mut self.errors))),
+        if self.errors.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Incomplete(std::mem::take(&mut self.errors)))
         }
     }
 

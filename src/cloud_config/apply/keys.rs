@@ -12,7 +12,7 @@ use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use super::disk::{self, Ids, Wanted};
+use super::disk::{self, FileSpec, Ids};
 use super::root;
 
 /// Maximum size of a file of keys, in bytes.
@@ -124,7 +124,7 @@ impl SshDirectory {
     ///
     /// The file cannot be created, written, renamed or synced. The old one is kept.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
-        let wanted = Wanted {
+        let spec = FileSpec {
             content,
             mode: 0o600,
             owner,
@@ -141,7 +141,7 @@ impl SshDirectory {
             flags,
             Mode::S_IRUSR | Mode::S_IWUSR,
         )?;
-        let done = wanted.fill(&File::from(temporary)).and_then(|owned| {
+        let done = spec.fill(&File::from(temporary)).and_then(|owned| {
             renameat(&self.file, disk::TEMPORARY, &self.file, KEYS)?;
             Ok(owned)
         });
@@ -158,7 +158,7 @@ impl SshDirectory {
     }
 }
 
-/// How entries are opened: without following links, and without waiting for the writer of a pipe.
+/// The flags for opening entries: without following links, and without waiting for the writer of a pipe.
 const READ_FLAGS: OFlag = OFlag::O_RDONLY
     .union(OFlag::O_NOFOLLOW)
     .union(OFlag::O_NONBLOCK)

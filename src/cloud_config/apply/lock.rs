@@ -20,9 +20,10 @@ const DIRECTORY: &str = "run/etcd-cloudinit";
 /// The lock file cannot be created, opened or locked.
 pub(super) fn take(root: &Path, is_host: bool) -> io::Result<File> {
     // Below another root no lock file is left over: the root directory is the lock.
-    let file = match is_host {
-        true => open(root)?,
-        false => File::open(root)?,
+    let file = if is_host {
+        open(root)?
+    } else {
+        File::open(root)?
     };
     match file.try_lock() {
         Ok(()) => {}
@@ -68,9 +69,10 @@ mod tests {
                     sender.send("second").expect("a receiver");
                     drop(second);
                 });
-                let other = match is_host {
-                    true => open(root.path()),
-                    false => File::open(root.path()),
+                let other = if is_host {
+                    open(root.path())
+                } else {
+                    File::open(root.path())
                 };
                 let taken = other.expect("it is there").try_lock();
                 assert!(matches!(taken, Err(TryLockError::WouldBlock)));

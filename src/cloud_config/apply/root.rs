@@ -43,9 +43,10 @@ fn resolve_links(root: &Path, path: &str, last: Last) -> io::Result<PathBuf> {
             continue;
         }
         let full = root.join(&below).join(&part);
-        let link = match rest.is_empty() && last == Last::Kept {
-            true => None,
-            false => read_link(&full)?,
+        let link = if rest.is_empty() && last == Last::Kept {
+            None
+        } else {
+            read_link(&full)?
         };
         let Some(target) = link else {
             below.push(part);

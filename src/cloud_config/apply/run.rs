@@ -61,12 +61,13 @@ fn run_one(command: &Command) -> Result<(), Error> {
         let _ = stdin.write_all(command.input.as_bytes());
     }
     let status = child.wait().map_err(start)?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(Error::Command {
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Error::Command {
             command: shown,
             status,
-        }),
+        })
     }
 }
 

@@ -21,7 +21,7 @@ impl Host<'_> {
         let (path, is_done) = match step {
             Step::Write(file) => {
                 let target = self.target(&file.path)?;
-                let is_current = |target: Target| self.wanted(file).is_current(&target);
+                let is_current = |target: Target| self.spec(file).is_current(&target);
                 (&file.path, target.is_some_and(is_current))
             }
             Step::Mask { path, .. } => {
@@ -54,9 +54,10 @@ impl Host<'_> {
                 let is_set = self
                     .text("/etc/hostname")
                     .is_some_and(|text| text.trim() == name);
-                match is_set && self.mode == Mode::Host {
-                    true => Ok(()),
-                    false => self.run(&Command::new(["hostnamectl", "set-hostname", name])),
+                if is_set && self.mode == Mode::Host {
+                    Ok(())
+                } else {
+                    self.run(&Command::new(["hostnamectl", "set-hostname", name]))
                 }
             }
             Step::Run(command) => self.run(command),
@@ -93,7 +94,7 @@ impl Host<'_> {
     ///
     /// [`Error::Write`].
     pub(super) fn write_mark(&self) -> Result<(), Error> {
-        let mark = disk::Wanted {
+        let mark = disk::FileSpec {
             content: b"",
             mode: 0o644,
             owner: None,
@@ -122,9 +123,9 @@ impl Host<'_> {
     }
 
     /// A file as it is to be written. An owner whose name is unknown is not set.
-    fn wanted<'f>(&self, file: &'f File) -> disk::Wanted<'f> {
+    fn spec<'f>(&self, file: &'f File) -> disk::FileSpec<'f> {
         let owner = file.owner.as_ref();
-        disk::Wanted {
+        disk::FileSpec {
             content: &file.content,
             mode: file.mode,
             owner: owner.and_then(|owner| self.accounts().ids(owner)),
@@ -132,9 +133,9 @@ impl Host<'_> {
     }
 
     fn write(&mut self, file: &File, changes: &mut Changes) -> Result<(), Error> {
-        let wanted = self.wanted(file);
+        let spec = self.spec(file);
         let target = self.target(&file.path)?;
-        if target.is_some_and(|target| wanted.is_current(&target)) {
+        if target.is_some_and(|target| spec.is_current(&target)) {
             return Ok(());
         }
         let length = file.content.len();
@@ -144,7 +145,7 @@ impl Host<'_> {
         ))?;
         if self.mode != Mode::Dry {
             let target = self.new_target(&file.path)?;
-            let written = wanted.write(&target).map_err(|error| Error::Write {
+            let written = spec.write(&target).map_err(|error| Error::Write {
                 path: file.path.clone(),
                 error,
             })?;
@@ -155,7 +156,7 @@ impl Host<'_> {
                 ));
             }
             if let Some(owner) = &file.owner
-                && (wanted.owner.is_none() || !written.owned)
+                && (spec.owner.is_none() || !written.owned)
             {
                 self.report_owner(&file.path, &owner.to_text());
             }

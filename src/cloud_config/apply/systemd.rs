@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use super::disk::Wanted;
+use super::disk::FileSpec;
 
 /// The verbs and units that earlier runs queued, one JSON array per line. `/run` is cleared at boot.
 const QUEUED: &str = "run/etcd-cloudinit/queued";
@@ -62,14 +62,14 @@ pub(super) fn load_queued(root: &Path) -> BTreeSet<(String, String)> {
 pub(super) fn save_queued(root: &Path, queued: &BTreeSet<(String, String)>) -> io::Result<()> {
     let line = |(verb, unit): &(String, String)| format!("{}\n", serde_json::json!([verb, unit]));
     let text: String = queued.iter().map(line).collect();
-    let wanted = Wanted {
+    let spec = FileSpec {
         content: text.as_bytes(),
         mode: 0o644,
         owner: None,
     };
     let target = root.join(QUEUED);
-    if !wanted.is_current(&target) {
-        wanted.write(&target)?;
+    if !spec.is_current(&target) {
+        spec.write(&target)?;
     }
     Ok(())
 }

@@ -111,14 +111,15 @@ fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>> {
             return report.reject(position, "content cannot be decoded");
         }
     };
-    let mut bytes = match base64 {
-        true => match decode_base64(&String::from_utf8_lossy(written)) {
+    let mut bytes = if base64 {
+        match decode_base64(&String::from_utf8_lossy(written)) {
             Ok(bytes) => bytes,
             Err(error) => {
                 return report.reject(position, format!("content is not valid base64: {error}"));
             }
-        },
-        false => written.clone(),
+        }
+    } else {
+        written.clone()
     };
     if compressed {
         bytes = match gunzip(&bytes, CONTENT_BYTES_MAX) {
@@ -226,9 +227,10 @@ fn owner(
 fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<Owner> {
     let is_user = |name: &str| accounts.user(name).is_some() || new_user(name, document).is_some();
     let has_dot = accounts.are_known() && !text.contains(':') && !is_user(text);
-    let text = match has_dot {
-        true => text.replacen('.', ":", 1),
-        false => String::from(text),
+    let text = if has_dot {
+        text.replacen('.', ":", 1)
+    } else {
+        String::from(text)
     };
     let parsed = Owner::parse(&text)?;
     let Some(name) = text.strip_suffix(':') else {

@@ -1,6 +1,6 @@
 //! Verifies that everything in a document can be applied, before anything is changed.
 //!
-//! What cannot be applied is an error, and then there is no [`Checked`]. What coreos-cloudinit applied although
+//! A part that cannot be applied is an error, and then there is no [`Checked`]. One that coreos-cloudinit applied although
 //! it will probably not have the intended effect is a warning.
 
 mod checked;

@@ -33,9 +33,10 @@ impl Plan {
                 .filter_map(|(_, name)| Some(quote::file_line(name, values.get(*name)?)))
                 .collect();
             let path = String::from(FLANNEL_OPTIONS);
-            let mode = match values.keys().any(|name| is_secret(name)) {
-                true => 0o600,
-                false => MODE,
+            let mode = if values.keys().any(|name| is_secret(name)) {
+                0o600
+            } else {
+                MODE
             };
             self.steps.push(Step::Write(File {
                 path,
@@ -57,8 +58,9 @@ fn notify_by_path(path: &str) -> Notify {
         let first = below.split('/').next().unwrap_or_default();
         return Notify::UnitFile(String::from(first.strip_suffix(".d").unwrap_or(first)));
     }
-    match path.starts_with("/etc/systemd/network/") || path.starts_with("/run/systemd/network/") {
-        true => Notify::Networkd,
-        false => Notify::Nothing,
+    if path.starts_with("/etc/systemd/network/") || path.starts_with("/run/systemd/network/") {
+        Notify::Networkd
+    } else {
+        Notify::Nothing
     }
 }

@@ -92,7 +92,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// What a change by this step affects.
+    /// Returns the unit or daemon that a change by this step affects.
     pub fn notify(&self) -> Option<Notify> {
         match self {
             Self::Write(File { notify, .. }) | Self::Remove { notify, .. } => Some(notify.clone()),

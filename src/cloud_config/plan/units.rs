@@ -13,9 +13,10 @@ impl Plan {
     pub(super) fn add_unit(&mut self, unit: &Unit) {
         let name = &unit.name;
         let is_network = unit.is_network();
-        let notify = match is_network {
-            true => Notify::Networkd,
-            false => Notify::UnitFile(name.clone()),
+        let notify = if is_network {
+            Notify::Networkd
+        } else {
+            Notify::UnitFile(name.clone())
         };
         let path = unit.path();
         match &unit.content {

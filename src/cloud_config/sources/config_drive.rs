@@ -17,9 +17,10 @@ use crate::cloud_config::merge::Metadata;
 /// - [`SourceError::Json`]: the metadata is not JSON.
 pub(super) fn load(directory: &str, root: &Path) -> Result<Loaded, SourceError> {
     let below: PathBuf = root.join(directory.trim_start_matches('/'));
-    let directory = match below.is_dir() {
-        true => below,
-        false => PathBuf::from(directory),
+    let directory = if below.is_dir() {
+        below
+    } else {
+        PathBuf::from(directory)
     };
     let latest = directory.join("openstack/latest");
     let path = latest.join("user_data");
@@ -27,9 +28,10 @@ pub(super) fn load(directory: &str, root: &Path) -> Result<Loaded, SourceError> 
         name: path.display().to_string(),
         ..Loaded::default()
     };
-    loaded.bytes = match latest.is_dir() {
-        true => read_if_exists(&path)?,
-        false => Some(read(&path)?),
+    loaded.bytes = if latest.is_dir() {
+        read_if_exists(&path)?
+    } else {
+        Some(read(&path)?)
     };
     let value = read_json(&latest.join("meta_data.json"))?;
     let ec2 = read_json(&directory.join("ec2/latest/meta-data.json"))?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::client;
 use crate::cluster::InvalidAddress;
 
-/// Why a document cannot be loaded.
+/// An error in loading a document.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// A file cannot be opened or read.

@@ -59,9 +59,10 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let limit = u64::try_from(DOCUMENT_BYTES_MAX)
         .unwrap_or(u64::MAX)
         .saturating_add(1);
-    match path == Path::new("-") {
-        true => io::stdin().lock().take(limit).read_to_end(&mut bytes)?,
-        false => File::open(path)?.take(limit).read_to_end(&mut bytes)?,
+    if path == Path::new("-") {
+        io::stdin().lock().take(limit).read_to_end(&mut bytes)?
+    } else {
+        File::open(path)?.take(limit).read_to_end(&mut bytes)?
     };
     Ok(bytes)
 }

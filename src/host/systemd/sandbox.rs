@@ -1,4 +1,4 @@
-//! What the settings of `etcd.service` keep the daemon from reading and writing, in words for an error message.
+//! Error hints for the paths that the sandbox of `etcd.service` hides or makes read-only.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 /// The directory that the service may write to.
 pub const DATA_DIRECTORY: &str = "/var/lib/etcd";
 
-/// Why `etcd.service` cannot see a path, and what to do; none if it can.
+/// Explains why `etcd.service` cannot see a path, and what to do; none if it can.
 pub fn explain_hidden(path: &Path) -> Option<String> {
     let directory = HIDDEN
         .iter()
@@ -19,7 +19,7 @@ pub fn explain_hidden(path: &Path) -> Option<String> {
     ))
 }
 
-/// Why `etcd.service` cannot write to a path, and what to do; none if it can, or if this process is not a service.
+/// Explains why `etcd.service` cannot write to a path, and what to do; none if it can, or if this process is not a service.
 pub fn explain_read_only(path: &Path) -> Option<String> {
     if !is_service() || path.starts_with(DATA_DIRECTORY) {
         return None;

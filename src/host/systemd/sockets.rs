@@ -17,7 +17,7 @@ pub struct Sockets {
     pub peer: Option<TcpListener>,
 }
 
-/// Why an inherited socket cannot be used.
+/// An unusable inherited socket.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     /// It is not a listening TCP socket.

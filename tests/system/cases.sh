@@ -184,6 +184,10 @@ case_documents() {
 # line or the option.
 case_written_documents() {
   local file options status want
+  # The cluster of the document for a worker.
+  install_on_disk h2
+  print_peers_config 2 | sed /ETCD_PEERS/d >"$(host_disk h2)/etc/default/etcd"
+  host_start h2
   boot_new h1
   install h1
   host_run h1 'systemctl start etcd-discovery; mkdir -p /etc/systemd/system/etcd-cloudinit.service.d'
@@ -194,6 +198,7 @@ case_written_documents() {
       >"$(host_disk h1)/etc/systemd/system/etcd-cloudinit.service.d/all.conf"
     # The other members of the document do not exist.
     status=$(sed "s,https://discovery.example.test/[0-9a-f]*,$(host_run h1 curl -sf http://127.0.0.1:8087/new),
+      s,initial-cluster: a=.*,initial-cluster: h2=http://$(host_address h2):7001,
       s,worker1=http://10.0.0.11:2380\\,,,; s,\\,worker3=.*,,; s,peers: 10.0.0.2.*,peers: \"\",; s,10.0.0.1:,$(host_address h1):," "$file" | apply h1)
     want=active
     case $(sed -n 's/^#> \(apply\|validate\) 1/\1/p' "$file" | head -1) in

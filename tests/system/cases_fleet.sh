@@ -1,0 +1,98 @@
+# Cases of tests/system/run: the example of docs/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
+#
+# shellcheck shell=bash
+
+# fleet_serves HOST...: whether nginx has exactly these backends, and gets responses from all of them.
+fleet_serves() {
+  local host configured responses
+  configured=$(sed -n 's/^ *server \(.*\):8080;/\1/p' "$(host_disk h6)/etc/nginx/nginx.conf" | sort)
+  [ "$configured" = "$(for host; do host_address "$host"; done)" ] || { echo "backends: $configured"; return 1; }
+  responses=$(host_run h6 curl -s -m 3 'http://127.0.0.1/?[1-4]' | grep -oE '^h[0-9]|50[0-9]' | sort -u | xargs)
+  [ "$responses" = "${*:-502}" ]
+}
+
+# The hosts share this folder. The job locks the file `job` in it, and logs its start or an overlap to `log`.
+fleet_shared() { echo "$HOSTS_STATE/h1/shared"; }
+fleet_job_host() { tail -n 1 "$(fleet_shared)/log"; }
+fleet_job_runs_on() { [ "$(fleet_job_host)" = "$1" ] && host_run "$1" pgrep -fx 'sleep infinity' >/dev/null; }
+
+# fleet_make_disks: create the six disks, with the user-data that the documentation makes.
+fleet_make_disks() {
+  local number=0 role file work
+  for role in 1 2 3 4 5 6; do install_on_disk "h$role"; done
+  work=$(host_disk h1)/root
+  for file in cloud-config/fleet-*.yaml; do
+    sed "s/10\.0\.0\./$HOSTS_NET.1/g
+      s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$file" >"$work/${file##*/}"
+  done
+  chroot "$(host_disk h1)" sh -ec "cd /root; $(print_block docs/fleet.md "Make the user-data" 1)" >/dev/null
+  mkdir "$(fleet_shared)"
+  for role in n1 n2 n3 worker worker balancer; do
+    number=$((number + 1))
+    rm "$(host_disk "h$number")/etc/credstore/etcd.peer-secret"
+    seed "h$number" <"$work/$role.user-data"
+    [ "$role" != worker ] || mount --bind --mkdir "$(fleet_shared)" "$(host_disk "h$number")/shared"
+  done
+}
+
+# fleet_crash_leader: crash the host of the leader.
+fleet_crash_leader() {
+  local host
+  for host in h1 h2 h3; do
+    if [[ $(print_property "$host" etcd StatusText) = "leader of"* ]]; then
+      host_crash "$host"
+      return
+    fi
+  done
+  return 1
+}
+
+case_fleet() {
+  local host first second
+  HOSTS_BASE=$(hosts_cloud_base)
+  export HOSTS_BASE
+  fleet_make_disks
+  for host in h1 h2 h3; do host_start "$host"; done
+  for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
+  host_run h1 "set -e; cd /root; $(print_block docs/fleet.md "Start the members" 1)" >/dev/null
+  for host in h4 h5 h6; do host_start "$host"; done
+  within 120 fleet_serves h4 h5
+  host_run h6 "set -e; $(print_block docs/fleet.md "Start workers and the load balancer" 1)" >/dev/null
+  host_run h4 "curl -sk https://$(host_address h1):4001/version" && fail "a client without a certificate was served"
+  is 401 host_run h4 curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:4001/v2/keys/services/web
+  host_run h6 etcdctl set /services/web/x 127.0.0.1:1 2>/dev/null && fail "the load balancer may write"
+
+  host_run h4 systemctl stop web
+  within 30 fleet_serves h5
+  host_run h4 systemctl start web
+  within 30 fleet_serves h4 h5
+
+  within 30 test -s "$(fleet_shared)/log"
+  first=$(fleet_job_host)
+  second=h$((9 - ${first#h}))
+  host_crash "$first"
+  within 40 fleet_serves "$second"
+  within 40 fleet_job_runs_on "$second"
+  host_start "$first"
+  within 90 fleet_serves h4 h5
+
+  host_cut "$second"
+  within 40 fleet_serves "$first"
+  within 40 fleet_job_runs_on "$first"
+  host_heal "$second"
+  within 60 fleet_serves h4 h5
+
+  within 10 fleet_crash_leader
+  # Longer than the TTL, so that the keys and the lock were renewed at the new leader.
+  sleep 12
+  fleet_serves h4 h5 || fail "a backend was lost with the leader"
+  fleet_job_runs_on "$first" || fail "the job was lost with the leader"
+  host_run "$first" systemctl stop web job
+  within 40 fleet_serves "$second"
+  within 40 fleet_job_runs_on "$second"
+  host_run "$second" systemctl stop web
+  within 30 fleet_serves
+  host_run "$first" systemctl start web
+  within 30 fleet_serves "$first"
+  is "$first $second $first $second" xargs -a "$(fleet_shared)/log"
+}

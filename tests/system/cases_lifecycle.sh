@@ -43,6 +43,8 @@ END
         StartLimitIntervalSec=0
         [Service]
         ExecStart=/usr/bin/etcdctl lock /locks/singleton --ttl 10 -- flock /run/singleton sleep infinity
+        Type=notify
+        KillMode=mixed
         Restart=always
         RestartSec=1
 END
@@ -147,6 +149,18 @@ life_check_silence() {
     grep -cE "^oxetcd_(hook_waiting.*|backup_failing) 1" /var/lib/prometheus/node-exporter/etcd-hooks.prom'
 }
 
+# life_check_worker: on a host that is no member, root gets in by the client configuration, and other users do not.
+life_check_worker() {
+  print_section docs/etcdctl.md "Client configuration" |
+    sed -n "/^#cloud-config/,/password_file/{s/10\.0\.0\./$HOSTS_NET.1/g;p}" >"$(host_disk h4)/root/worker.yaml"
+  life_run n1 'etcdctl user add web:secret; etcdctl role add web; etcdctl role grant web --path /step --read
+    etcdctl user grant web --roles web'
+  life_run h4 'etcd-cloudinit --from-file worker.yaml; cp -r tls/client /etc/etcd; cd /etc/etcd/client
+    chmod go+rX . *; umask 077; echo secret >password'
+  is restored host_run h4 etcdctl get /step
+  life_says h4 ' 110: ' 'runuser -u nobody -- etcdctl get /step'
+}
+
 case_lifecycle() {
   local name later first
   install_on_disk h4
@@ -204,6 +218,7 @@ case_lifecycle() {
   for name in n2 n3; do life_run "$name" "$(print_block docs/backup.md "Restore a cluster" 3)"; done
   life_each life_has_handled 'delete /orders/late'
   life_check restored users
+  life_check_worker
 
   life_says n1 '^problem +backups .*overdue' 'touch -d "2 days ago" /var/lib/etcd-backup/.last-success; etcdctl doctor'
 }

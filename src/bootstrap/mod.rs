@@ -37,6 +37,7 @@ use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
+use crate::transport::timeouts::scaled;
 use crate::wal::{DataDir, Founding, Identity, Note};
 use discovery::search::Search;
 use force_new_cluster::{PENDING, continue_with_intact, is_unfinished};
@@ -88,7 +89,14 @@ pub async fn start(
                 access: access.clone(),
                 peers: config.peers.clone(),
             };
-            return heal(directory, (&damage, START_TIMEOUT), spec, &contacts, limits).await;
+            return heal(
+                directory,
+                (&damage, scaled(START_TIMEOUT)),
+                spec,
+                &contacts,
+                limits,
+            )
+            .await;
         }
     };
     let local_state = describe(&directory, state.as_ref(), config.force)?;

@@ -8,6 +8,7 @@ use super::error::Error;
 use super::layer::Layer;
 use super::options::Key;
 use super::source::Source;
+use super::tls::TlsFiles;
 
 /// The credential with a configuration file, which is used in place of the system's.
 pub const CONFIG: &str = "etcd.conf";
@@ -18,6 +19,9 @@ pub(crate) const PEER_SECRET: &str = "etcd.peer-secret";
 /// The variable that names a file with the paths in the credential store. The unit writes it, since the service cannot
 /// look into the store.
 const STORE_LIST: &str = "OXETCD_CREDSTORE_LIST";
+
+/// The stand-in for the path of a credential that was not passed.
+const UNSEEN: &str = "(credential not passed)";
 
 /// Options that must come from the same source, each with the names of its credential, the most specific one first: a
 /// certificate must not get another one's key. A CA is a group of its own, so that no certificate displaces it.
@@ -136,19 +140,51 @@ fn names(groups: &[Group]) -> Vec<&'static str> {
     groups.concat().iter().map(|(_, names)| names[0]).collect()
 }
 
-fn check_store(variables: &Variables, names: &[&str]) -> Result<(), Error> {
+/// Returns the credentials that the service has and this process cannot see, with [`UNSEEN`] as their path: systemd runs
+/// the check of a reload without them.
+pub(super) fn read_unseen(variables: &Variables) -> Layer {
+    let list = list_store(variables);
+    let is_unseen =
+        |name: &str| list.contains(&format!("/{name}\n")) && !is_passed(variables, name);
+    let mut layer = Layer::default();
+    for (key, names) in GROUPS.concat() {
+        if let Some(name) = names.iter().find(|name| is_unseen(name)) {
+            layer.set(
+                key,
+                Source::Credential(String::from(*name)),
+                UNSEEN.to_owned(),
+            );
+        }
+    }
+    layer
+}
+
+/// Tells whether a port uses a credential of [`read_unseen`].
+pub(super) fn has_unseen(files: &TlsFiles) -> bool {
+    [&files.cert, &files.key]
+        .into_iter()
+        .chain(&files.ca)
+        .any(|path| path.as_os_str() == UNSEEN)
+}
+
+fn list_store(variables: &Variables) -> String {
     // A drop-in may have removed the command that writes the list.
     let list = variables
         .get(STORE_LIST)
         .and_then(|path| std::fs::read_to_string(path).ok());
-    let is_passed =
-        |name: &str| directory(variables).is_some_and(|directory| directory.join(name).exists());
-    for path in list.unwrap_or_default().lines() {
+    list.unwrap_or_default()
+}
+
+fn is_passed(variables: &Variables, name: &str) -> bool {
+    directory(variables).is_some_and(|directory| directory.join(name).exists())
+}
+
+fn check_store(variables: &Variables, names: &[&str]) -> Result<(), Error> {
+    for path in list_store(variables).lines() {
         let file = path.rsplit('/').next().unwrap_or(path);
-        let Some(name) = names
-            .iter()
-            .find(|name| is_meant(file, name) && !is_passed(name) && !is_passed(file))
-        else {
+        let Some(name) = names.iter().find(|name| {
+            is_meant(file, name) && !is_passed(variables, name) && !is_passed(variables, file)
+        }) else {
             continue;
         };
         let (what, expected) = if file == *name {

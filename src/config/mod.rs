@@ -115,14 +115,19 @@ pub fn read_with(
     if flags.get(Key::Version, value::parse_bool)? == Some(true) {
         return Ok(Invocation::Version);
     }
-    // The check of a reload may run without the credentials.
-    if flags.get(Key::Check, value::parse_bool)? != Some(true) {
+    let unseen = if flags.get(Key::Check, value::parse_bool)? == Some(true) {
+        credentials::read_unseen(variables)
+    } else {
         credentials::check_passed(variables)?;
-    }
+        Layer::default()
+    };
     let layers = read_layers(flags, variables)?;
     let hostname = env::hostname();
     let derived = own_address::derive(&Merged::new(&[], layers.clone()), hostname.as_deref());
-    let merged = Merged::new(options::OPTIONS, layers.into_iter().chain([derived]));
+    let merged = Merged::new(
+        options::OPTIONS,
+        layers.into_iter().chain([unseen, derived]),
+    );
     let mut notes = merged.notes();
     let config = merged.validate(hostname.as_deref())?;
     notes.extend(config.client_address_warning());
@@ -130,8 +135,12 @@ pub fn read_with(
         let text = print::print(&merged, &config);
         return Ok(Invocation::PrintConfig { text, notes });
     }
-    let config = Box::new(config);
+    let mut config = Box::new(config);
     if merged.require(Key::Check, value::parse_bool)? {
+        // The member checks these itself when it reloads.
+        for port in [&mut config.client_tls, &mut config.peer_tls] {
+            port.take_if(|files| credentials::has_unseen(files));
+        }
         return Ok(Invocation::Check { config, notes });
     }
     Ok(Invocation::Run { config, notes })

@@ -140,16 +140,22 @@ impl Administration {
         F: Future<Output = Result<T, Refusal>>,
     {
         let end = Instant::now() + scaled(LEADER_TIMEOUT);
+        let mut may_be_proposed = false;
         loop {
             // Boxed: a link takes kilobytes, for which the future of each HTTP request would have room.
-            match Box::pin(attempt()).await {
-                Ok(done) => return Ok(done),
-                Err(refusal) if !refusal.is_temporary() => return Err(refusal),
-                Err(refusal) if is_forwarded || Instant::now() >= end => {
-                    return Err(Refusal::Unavailable(refusal.to_string()));
+            let refusal = match Box::pin(attempt()).await {
+                Err(refusal) if refusal.is_temporary() => refusal,
+                decided => return decided,
+            };
+            may_be_proposed |= !matches!(refusal, Refusal::NotLeader { .. } | Refusal::Busy);
+            if is_forwarded || Instant::now() >= end {
+                let mut reason = refusal.to_string();
+                if may_be_proposed && !reason.contains("may still") {
+                    reason.push_str("; the change may still happen");
                 }
-                Err(_) => sleep(ATTEMPT_INTERVAL).await,
+                return Err(Refusal::Unavailable(reason));
             }
+            sleep(ATTEMPT_INTERVAL).await;
         }
     }
 

@@ -132,7 +132,8 @@ pub async fn start(
 /// # Errors
 ///
 /// [`Failure::Directory`] if it holds any other member and `-force` is not set.
-pub(crate) fn open_for_proxy(config: &Config) -> Result<DataDir, Failure> {
+pub(crate) fn open_for_proxy(config: &Config, access: &PeerAccess) -> Result<DataDir, Failure> {
+    migration::run(config, &config.peer.advertised.url(), access)?;
     let mut directory = open_directory(&config.data_dir)?;
     let is_unused = match recover(&mut directory, history_limits(config), config.force)? {
         LogCondition::Whole(None) => true,

@@ -16,6 +16,7 @@ use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
 use crate::http::proxy::{ProxyApi, Route};
 use crate::http::{self, Protocols};
+use crate::transport::timeouts;
 use crate::{bootstrap, limits};
 use tracker::Tracker;
 
@@ -36,6 +37,7 @@ impl Proxy {
     /// [`Failure`]: a TLS file or a port cannot be used, or the data directory is a member's.
     pub(super) async fn bind(mut config: Config, sockets: Sockets) -> Result<Self, Failure> {
         config.peer_tls = config.peer_tls.or_else(|| config.client_tls.clone());
+        timeouts::configure(config.election_timeout);
         let tls = Tls::open(&config)?;
         let budget = limits::client_port(&config.client_limits, limits::raise_open_files() / 2);
         let protocols = Protocols {
@@ -61,7 +63,7 @@ impl Proxy {
         );
         let tracker = Tracker::new(
             &config,
-            bootstrap::open_for_proxy(&config)?,
+            bootstrap::open_for_proxy(&config, &tls.access)?,
             tls.access.pages.clone(),
         )?;
         let (stop, stopped) = watch::channel(false);

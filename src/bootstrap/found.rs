@@ -17,7 +17,7 @@ use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
 use crate::wal::{DataDir, Founding, SnapshotMeta, random_number, write_snapshot};
 
 /// The origin and the initial settings of a new cluster.
-pub(super) struct Foundation {
+pub(super) struct InitialCluster {
     pub(super) founding: Founding,
     pub(super) settings: Settings,
 }
@@ -31,11 +31,11 @@ pub(super) struct Foundation {
 pub(super) fn found_cluster(
     mut directory: DataDir,
     spec: MemberSpec,
-    foundation: Foundation,
+    initial: InitialCluster,
     limits: HistoryLimits,
 ) -> Result<PreparedMember, Failure> {
     systemd::check_environment()?;
-    let Foundation { founding, settings } = foundation;
+    let InitialCluster { founding, settings } = initial;
     // An id that claimed its token may have been stopped before it founded the cluster; any other id with a cluster
     // was admitted there.
     if let Some(identity) = directory.identity()
@@ -147,10 +147,10 @@ pub(super) async fn found_or_join(
     let settings = config
         .cluster_size
         .map(|size| config.settings.with_active_size(size));
-    let foundation = Foundation {
+    let initial = InitialCluster {
         founding: Founding::Alone,
         settings: settings.unwrap_or(config.settings),
     };
-    let member = found_cluster(directory, spec, foundation, limits)?;
+    let member = found_cluster(directory, spec, initial, limits)?;
     Ok(Started::Member(Box::new(member)))
 }

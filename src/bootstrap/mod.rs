@@ -41,7 +41,7 @@ use crate::transport::timeouts::scaled;
 use crate::wal::{DataDir, Founding, Identity, Note};
 use discovery::search::Search;
 use force_new_cluster::{PENDING, continue_with_intact, is_unfinished};
-use found::{Foundation, found_cluster};
+use found::{InitialCluster, found_cluster};
 use heal::START_TIMEOUT;
 use join::join_or_stand_by;
 use local::{LogCondition, RecoveredState, describe, read_standby_file, recover};
@@ -169,9 +169,10 @@ fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
 /// Open the data directory, with a hint if the service's sandbox makes it read-only.
 fn open_directory(path: &Path) -> Result<DataDir, Failure> {
     DataDir::open(path).map_err(|error| {
-        let hint = match error.is_refused() {
-            true => sandbox::explain_read_only(path),
-            false => None,
+        let hint = if error.is_refused() {
+            sandbox::explain_read_only(path)
+        } else {
+            None
         };
         match hint {
             Some(hint) => Failure::Directory(format!("{error} ({hint})")),
@@ -359,11 +360,11 @@ impl Executor<'_> {
                 Ok(Started::Member(Box::new(member)))
             }
             (Start::Restart | Start::Found, _) => {
-                let foundation = Foundation {
+                let initial = InitialCluster {
                     founding: Founding::Alone,
                     settings: config.settings,
                 };
-                let member = found_cluster(directory, spec, foundation, limits)?;
+                let member = found_cluster(directory, spec, initial, limits)?;
                 Ok(Started::Member(Box::new(member)))
             }
             (Start::Discover, _) => {
@@ -427,9 +428,10 @@ fn prepare(
         DataDirAction::Force { .. } => {
             drop(state);
             let has_cluster = directory.identity().is_some_and(|it| it.cluster.is_some());
-            let aside = match has_cluster {
-                true => Some(directory.set_aside()?),
-                false => directory.retire_member()?,
+            let aside = if has_cluster {
+                Some(directory.set_aside()?)
+            } else {
+                directory.retire_member()?
             };
             if let Some(aside) = aside {
                 info!(path = %aside.display(), "data set aside");

@@ -21,22 +21,15 @@ pub struct Address {
     pub tls: bool,
 }
 
-/// Why a text is not an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An invalid address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}; expected {expected}")]
 pub struct InvalidAddress {
-    /// What is wrong; follows the text in a sentence.
+    /// The fault; follows the text in a sentence.
     pub what: String,
     /// An example of a valid address.
     pub expected: &'static str,
 }
-
-impl fmt::Display for InvalidAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; expected {}", self.what, self.expected)
-    }
-}
-
-impl std::error::Error for InvalidAddress {}
 
 fn invalid<T>(what: impl Into<String>, expected: &'static str) -> Result<T, InvalidAddress> {
     Err(InvalidAddress {

@@ -15,7 +15,7 @@ use crate::consensus::{Change, Handle, Refused, Role};
 use crate::transport::Local;
 use crate::transport::timeouts::scaled;
 
-/// How long a request waits for a leader that can carry it out; a leader that is to be removed first transfers
+/// The time that a request waits for a leader that can carry it out; a leader that is to be removed first transfers
 /// leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,7 +67,7 @@ impl Administration {
     ///
     /// # Errors
     ///
-    /// Those of [`Administration::remove`].
+    /// The errors of [`Administration::remove`].
     pub async fn remove_id(&self, id: MemberId) -> Result<(), Refusal> {
         self.catch_up().await?;
         let member = self.find_member(|member| member.id == id);

@@ -23,7 +23,7 @@ use crate::transport::{KnownMembers, Local};
 /// The time between two attempts to record this member's addresses.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a request waits for a living member of the same name to prove dead: longer than the two election timeouts
+/// The time that a request waits for a living member of the same name to prove dead: longer than the two election timeouts
 /// which that takes with the usual settings, also on a busy host, and shorter than the host waits for the answer.
 const NAMESAKE_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -56,7 +56,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Those of [`Handle::change`], and [`Refusal::NotReached`]. For the name of a living member only after it has had
+    /// The errors of [`Handle::change`], and [`Refusal::NotReached`]. For the name of a living member only after it has had
     /// the time to prove dead.
     pub async fn join(&self, member: Member) -> Result<JoinAnswer, Refusal> {
         let request = JoinRequest {

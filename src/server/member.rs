@@ -166,17 +166,17 @@ impl Member {
         self.handle.clone()
     }
 
-    /// What its client port serves.
+    /// Returns the handler of its client port.
     pub(super) fn client_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Client, self.pages.clone())
     }
 
-    /// What a port for monitoring serves.
+    /// Returns the handler of its monitoring port.
     pub(super) fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Monitoring, self.pages.clone())
     }
 
-    /// What its peer port serves.
+    /// Returns the handler of its peer port.
     pub(super) fn peer_endpoint(&self) -> Endpoint {
         let pages = PeerPages::Member(self.membership.clone());
         Endpoint::Member(Port::Peer(pages), self.pages.clone())
@@ -479,24 +479,18 @@ fn is_snapshot(message: &Message) -> bool {
     matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot)
 }
 
-/// Why a snapshot of the leader is not usable.
+/// An unusable snapshot from the leader.
+#[derive(Debug, thiserror::Error)]
 enum SnapshotError {
     /// The message does not describe a snapshot.
+    #[error("the message does not describe a snapshot")]
     NoSnapshot,
     /// Its file cannot be read.
+    #[error("{0}")]
     Storage(StorageError),
     /// Its contents cannot be decoded.
+    #[error("{0}")]
     Image(ImageError),
-}
-
-impl std::fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NoSnapshot => f.write_str("the message does not describe a snapshot"),
-            Self::Storage(error) => error.fmt(f),
-            Self::Image(error) => error.fmt(f),
-        }
-    }
 }
 
 fn read_snapshot(

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::token::{Claim, STARTING_MAX, ServiceRetry, TokenDirectory, TokenError};
 use crate::backoff::Backoff;
-use crate::bootstrap::found::{Foundation, found_cluster};
+use crate::bootstrap::found::{InitialCluster, found_cluster};
 use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
 use crate::bootstrap::local::{Contacts, Started, get_or_create_id, history_limits, keep_token};
 use crate::bootstrap::survey::{Survey, Verdict};
@@ -139,13 +139,13 @@ impl Search<'_> {
 
     fn found(self, directory: DataDir, size: Option<u64>) -> Result<Started, Failure> {
         let settings = self.config.settings;
-        let foundation = Foundation {
+        let initial = InitialCluster {
             founding: Founding::Discovery,
             settings: size.map_or(settings, |size| settings.with_active_size(size)),
         };
         info!(name = %self.spec.name, "first member with its discovery token");
         let limits = history_limits(self.config);
-        let member = found_cluster(directory, self.spec, foundation, limits)?;
+        let member = found_cluster(directory, self.spec, initial, limits)?;
         Ok(Started::Member(Box::new(member)))
     }
 

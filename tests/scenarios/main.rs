@@ -40,9 +40,9 @@ fn recorded_cases_are_met() {
 
 #[test]
 fn recorded_key_and_watch_cases_are_met_through_a_proxy() {
-    // These two are about the member itself and its peer port.
-    let steps = play(files(&["admin.json", "info.json"]), Via::Proxy);
-    assert!(steps >= 1300, "only {steps} steps were found");
+    // The others are about the member itself, its peer port and etcdctl.
+    let steps = play(files(&["admin", "info", "ctl_"]), Via::Proxy);
+    assert!(steps >= 1131, "only {steps} steps were found");
 }
 
 /// The server to which requests are sent.
@@ -54,6 +54,9 @@ enum Via {
 
 /// Plays the files, and returns the number of their steps.
 fn play(files: Vec<File>, via: Via) -> usize {
+    // One replay at a time: cases with a TTL fail on a starved host.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock();
     let mut queues: Vec<(&str, Mutex<Vec<Scenario>>)> = Vec::new();
     let (mut plain, mut steps) = (Vec::new(), 0);
     for file in files {
@@ -94,6 +97,7 @@ fn work(via: Via, options: &[&str], queue: &Mutex<Vec<Scenario>>, failures: &Mut
         let mut proxy = Server::start(&[options, &["-proxy=on", &peers]].concat());
         // It has no peer port.
         proxy.peer.clone_from(&server.peer);
+        proxy.name.clone_from(&server.name);
         proxy
     });
     loop {
@@ -119,7 +123,10 @@ fn files(except: &[&str]) -> Vec<File> {
     let mut paths: Vec<_> = entries
         .map(|entry| entry.expect("an entry").path())
         .collect();
-    paths.retain(|path| !except.iter().any(|name| path.ends_with(name)));
+    paths.retain(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        !except.iter().any(|prefix| name.starts_with(prefix))
+    });
     paths.sort();
     paths.iter().map(|path| File::read(path)).collect()
 }

@@ -9,8 +9,6 @@ mod units;
 mod users;
 mod variables;
 
-use std::fmt;
-
 pub use super::node::Located;
 pub use files::FileEntry;
 pub use hooks::{Hook, Setting};
@@ -90,26 +88,23 @@ const UNSUPPORTED: &[&str] = &["oem", "update"];
 pub struct Sections(Option<Vec<String>>);
 
 /// The error for a name that is not that of a section.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown section {}{}", quoted(.name), suggest_section(.name))]
 pub struct UnknownSection {
     name: String,
 }
 
-impl fmt::Display for UnknownSection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let below: Vec<String> = COREOS.iter().map(|name| format!("coreos.{name}")).collect();
-        // `etcd` alone is a section below coreos.
-        let name = match below.iter().any(|one| one[7..] == self.name) {
-            true => format!("coreos.{}", self.name),
-            false => self.name.clone(),
-        };
-        let known = TOP.iter().copied().chain(below.iter().map(String::as_str));
-        let suggestion = suggestion(&name, known);
-        write!(f, "unknown section {}{suggestion}", quoted(&self.name))
-    }
+fn suggest_section(name: &str) -> String {
+    let below: Vec<String> = COREOS.iter().map(|name| format!("coreos.{name}")).collect();
+    // `etcd` alone is a section below coreos.
+    let prefix = if COREOS.contains(&name) {
+        "coreos."
+    } else {
+        ""
+    };
+    let known = TOP.iter().copied().chain(below.iter().map(String::as_str));
+    suggestion(&format!("{prefix}{name}"), known)
 }
-
-impl std::error::Error for UnknownSection {}
 
 impl Sections {
     /// The sections with names such as `coreos`, `write_files` or `coreos.units`, spelled with `-` or `_`.

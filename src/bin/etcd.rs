@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         },
         Ok(Invocation::Run { config, notes }) => {
             let logging = Logging::start(config.verbosity);
-            memory::return_freed();
+            memory::spawn_purge_thread();
             for note in notes {
                 tracing::warn!("{note}");
             }

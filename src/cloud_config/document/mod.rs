@@ -38,7 +38,7 @@ pub struct Document {
     pub etcd: Variables,
     /// `coreos.etcd2`, until the whole document is read.
     pub(super) etcd2: Variables,
-    /// What was found in it, which does not matter if it is ignored.
+    /// Its findings, which do not matter if it is ignored.
     pub(super) etcd2_report: Report,
     /// `coreos.fleet`
     pub fleet: Variables,

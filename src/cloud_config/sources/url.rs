@@ -70,9 +70,10 @@ fn parse(url: &str) -> Result<(Address, String), SourceError> {
     let base = format!("{scheme}://{host}");
     let address = Address::parse_with_port(&base, port)
         .map_err(|error| SourceError::Address { url: base, error })?;
-    let path = match path.starts_with('/') {
-        true => String::from(path),
-        false => format!("/{path}"),
+    let path = if path.starts_with('/') {
+        String::from(path)
+    } else {
+        format!("/{path}")
     };
     Ok((address, path))
 }

@@ -453,7 +453,7 @@ build_later_version() {
   dpkg-deb -R "$SYSTEM_DEB" "$work/files"
   sed -i "s/^Version: .*/Version: $1/" "$work/files/DEBIAN/control"
   name=oxetcd_$1_amd64.deb
-  dpkg-deb -b "$work/files" "$work/repository/$name" >/dev/null
+  dpkg-deb -Znone -b "$work/files" "$work/repository/$name" >/dev/null
   (
     cd "$work/repository"
     dpkg-deb -f "$name" | sed '/^$/d'

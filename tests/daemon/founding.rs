@@ -1,6 +1,7 @@
 //! A host without data joins or refuses; it never founds a second cluster.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use crate::authority::Authority;
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
@@ -30,6 +31,11 @@ fn wait_for_log(cluster: &Cluster, number: usize, text: &str) {
 /// Forms the cluster, then wipes and restarts each host in turn.
 pub fn reinstall_each(cluster: &mut Cluster) {
     cluster.members.iter_mut().for_each(Member::start);
+    // The founder listens for other members first, which must not use up the time for joining.
+    let started = Instant::now();
+    while count_founded(cluster) == 0 && started.elapsed() < TIMEOUT * 3 {
+        std::thread::sleep(Duration::from_millis(100));
+    }
     cluster.wait_until_formed();
     for number in 0..cluster.members.len() {
         wipe(cluster, number);

@@ -1,7 +1,6 @@
 //! Changes of users and roles, and why one is refused.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use super::Permissions;
 
@@ -54,74 +53,60 @@ pub enum Change {
     RemoveRole(String),
 }
 
-/// Why a change is refused; nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The reason for refusing a change; nothing was changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The request is not valid, and why.
+    #[error("{0}")]
     Invalid(&'static str),
     /// There is no such user.
+    #[error("user {0} does not exist")]
     UnknownUser(String),
     /// There is no such role.
+    #[error("role {0} does not exist")]
     UnknownRole(String),
     /// The user exists already.
+    #[error("user {0} already exists")]
     UserExists(String),
     /// The role exists already.
+    #[error("role {0} already exists")]
     RoleExists(String),
     /// A user needs a password.
+    #[error("user {0} needs a password")]
     NoPassword(String),
     /// The name is empty, too long, or contains a slash, a colon or a control character.
+    #[error(
+        "{0:?} is not a valid name: it must have 1 to 128 characters, without slashes and colons"
+    )]
     InvalidName(String),
     /// A pattern is empty.
+    #[error("a path must not be empty")]
     EmptyPattern,
     /// There are too many users, roles, or entries of one of them.
+    #[error("too many users, roles or permissions")]
     TooMany,
     /// The user or the role already has this.
+    #[error("{0} is already granted")]
     Granted(String),
     /// The user does not have this role.
+    #[error("{0} is not granted")]
     NotGranted(String),
     /// The request changes nothing.
+    #[error("the request does not change {0}")]
     Unchanged(String),
     /// The role `root` cannot be changed.
+    #[error("the role root cannot be changed")]
     RootRole,
     /// The user `root` cannot be removed while access control is enabled.
+    #[error("the user root cannot be removed while access control is enabled: disable it first")]
     RootUser,
     /// Access control is enabled already.
+    #[error("access control is already enabled")]
     AlreadyEnabled,
     /// Access control is disabled already.
+    #[error("access control is already disabled")]
     AlreadyDisabled,
     /// Access control needs the user `root`.
+    #[error("access control needs a user root: create it with etcdctl user add root")]
     NoRootUser,
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(why) => f.write_str(why),
-            Self::UnknownUser(name) => write!(f, "user {name} does not exist"),
-            Self::UnknownRole(name) => write!(f, "role {name} does not exist"),
-            Self::UserExists(name) => write!(f, "user {name} already exists"),
-            Self::RoleExists(name) => write!(f, "role {name} already exists"),
-            Self::NoPassword(name) => write!(f, "user {name} needs a password"),
-            Self::InvalidName(name) => write!(
-                f,
-                "{name:?} is not a valid name: it must have 1 to 128 characters, without slashes and colons"
-            ),
-            Self::EmptyPattern => f.write_str("a path must not be empty"),
-            Self::TooMany => f.write_str("too many users, roles or permissions"),
-            Self::Granted(what) => write!(f, "{what} is already granted"),
-            Self::NotGranted(what) => write!(f, "{what} is not granted"),
-            Self::Unchanged(name) => write!(f, "the request does not change {name}"),
-            Self::RootRole => f.write_str("the role root cannot be changed"),
-            Self::RootUser => f.write_str(
-                "the user root cannot be removed while access control is enabled: disable it first",
-            ),
-            Self::AlreadyEnabled => f.write_str("access control is already enabled"),
-            Self::AlreadyDisabled => f.write_str("access control is already disabled"),
-            Self::NoRootUser => f.write_str(
-                "access control needs a user root: create it with etcdctl user add root",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Refusal {}

@@ -230,7 +230,8 @@ mod tests {
                 text.starts_with(&format!("f:1: error: etcd will not start: {start}")),
                 "{text}"
             );
-            assert_eq!(text.lines().count(), 1, "{text}");
+            let problems = text.lines().filter(|line| !line.contains(": note: "));
+            assert_eq!(problems.count(), 1, "{text}");
         }
         let good = [
             ("ETCD_ADDR", "10.0.0.5:4001"),

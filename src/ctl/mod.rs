@@ -1,6 +1,6 @@
 //! `etcdctl`: one file or folder per command.
 //!
-//! [`VERBS`] is the table of commands; help, man pages and completions come from it too. The arguments are
+//! `VERBS` is the table of commands; help, man pages and completions come from it too. The arguments are
 //! normalized by `config::argv` and parsed by clap, and the flags of every command are read into [`Global`]. A
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 

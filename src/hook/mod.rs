@@ -1,6 +1,6 @@
 //! Commands that run when keys change: what `etcdctl exec-watch` and `etcdctl hook` have in common.
 //!
-//! [`run_hooks`] runs the hooks of a directory, [`run_watch`] the watch of `exec-watch`. There are two kinds of
+//! `run_hooks` runs the hooks of a directory, `run_watch` the watch of `exec-watch`. There are two kinds of
 //! hooks. One runs its command for each change: `run` is its watch, and the decisions are in pure modules: `queue`
 //! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
 //! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
@@ -8,7 +8,7 @@
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
 //!
-//! Nothing here prints: lines for people go through a [`PrintLine`] that the caller provides.
+//! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
 
 mod command;
 pub(crate) mod confd;

@@ -8,13 +8,13 @@ use tokio::sync::watch;
 
 use super::notify;
 
-/// How long a command may take to end after SIGTERM; then it gets SIGKILL.
+/// Grace period of a command after SIGTERM; then it gets SIGKILL.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
-/// How long commands without a timeout may take to end after the first signal.
+/// Grace period of commands without a timeout after the first signal.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// How far stopping has got.
+/// The stage of the shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// No signal was received.

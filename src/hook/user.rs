@@ -18,7 +18,7 @@ pub(crate) struct User {
     pub(super) is_other: bool,
 }
 
-/// Why a command cannot run as a user.
+/// A failure to run a command as a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UserError {
     /// The user database cannot be read.

@@ -28,7 +28,7 @@ impl RepeatFilter {
 /// The shortest time between two lines of one [`RateLimit`].
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Allows one line per [`LINE_PERIOD`], and counts the suppressed ones.
+/// Allows one line per `LINE_PERIOD`, and counts the suppressed ones.
 #[derive(Default)]
 pub struct RateLimit(Mutex<(Option<Instant>, u64)>);
 

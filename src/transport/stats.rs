@@ -44,7 +44,7 @@ pub struct Traffic {
     pub count: u64,
     /// Their bytes since the start.
     pub bytes: u64,
-    /// Packages per second, over the last [`SAMPLES_MAX`]; zero after a second without any.
+    /// Packages per second, over the last `SAMPLES_MAX`; zero after a second without any.
     pub package_rate: f64,
     /// Bytes per second, over the same packages.
     pub byte_rate: f64,

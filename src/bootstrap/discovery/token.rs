@@ -154,12 +154,12 @@ impl TokenDirectory {
         &self.url
     }
 
-    /// Register this member for [`TTL_SECONDS`]. The entry of another member of the same name is replaced only if that
+    /// Register this member for `TTL_SECONDS`. The entry of another member of the same name is replaced only if that
     /// member is gone; then its peer URL is returned.
     ///
     /// # Errors
     ///
-    /// [`TokenError`].
+    /// `TokenError`.
     pub async fn register(&self, spec: &MemberSpec) -> Result<Option<String>, TokenError> {
         let ttl = TTL_SECONDS.to_string();
         let form = [("ttl", ttl.as_str()), ("value", &spec.peer_url)];
@@ -239,7 +239,7 @@ impl TokenDirectory {
     ///
     /// # Errors
     ///
-    /// [`TokenError`].
+    /// `TokenError`.
     pub async fn claim(&self, id: MemberId) -> Result<Claim, TokenError> {
         let path = format!("{}/_state?prevExist=false", self.url.path);
         // 0.4 writes `started` only; the id is for a member that stops before it has founded the cluster.
@@ -259,7 +259,7 @@ impl TokenDirectory {
     ///
     /// # Errors
     ///
-    /// [`TokenError`].
+    /// `TokenError`.
     pub async fn is_claimed_by(&self, id: MemberId) -> Result<bool, TokenError> {
         let holder = self.read("/_state?consistent=true&quorum=true").await?;
         Ok(holder.and_then(|node| node.value) == Some(claim_of(id)))
@@ -269,7 +269,7 @@ impl TokenDirectory {
     ///
     /// # Errors
     ///
-    /// [`TokenError`].
+    /// `TokenError`.
     pub async fn list_others(&self, spec: &MemberSpec) -> Result<Vec<Registration>, TokenError> {
         let query = "?consistent=true&recursive=true&sorted=false";
         let directory = self.read(query).await?.unwrap_or_default();
@@ -294,7 +294,7 @@ impl TokenDirectory {
     ///
     /// # Errors
     ///
-    /// [`TokenError`].
+    /// `TokenError`.
     pub async fn read_size(&self) -> Result<Option<u64>, TokenError> {
         let Some(text) = self
             .read("/_config/size")

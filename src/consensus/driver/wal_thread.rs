@@ -150,7 +150,7 @@ impl Meter {
     }
 }
 
-/// Merge a write with those queued behind it, up to [`RECORD_BYTES_MAX`]. Returns the number of the last
+/// Merge a write with those queued behind it, up to `RECORD_BYTES_MAX`. Returns the number of the last
 /// write that is included, and the merged batch.
 pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u64, Batch) {
     let WalWrite {

@@ -12,7 +12,7 @@ use crate::ctl::{Exit, Global};
 use crate::hook::{RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
-/// What to do if no member can be reached at start.
+/// The behaviour if no member can be reached at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectRetry {
     /// Fail.

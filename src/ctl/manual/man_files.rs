@@ -74,7 +74,7 @@ const HOOK_SECTIONS: [(&str, &[KeyDoc], HookKind); 4] = [
     ("KEYS OF A TEMPLATE", &TEMPLATE_KEYS, HookKind::State),
 ];
 
-/// What templates have besides Jinja.
+/// The templates' additions to Jinja.
 const FUNCTIONS: [(&str, &str); 11] = [
     (
         "get(KEY, DEFAULT)",

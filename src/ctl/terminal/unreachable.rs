@@ -1,4 +1,4 @@
-//! Why the members cannot be reached, in words that name what to change.
+//! Diagnosis of unreachable members.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::net::explain::{ALERT, INVALID, NOT_TLS, REJECTED, REQUIRED, UNKNOWN_C
 use crate::net::tls::Connector;
 use crate::net::{ConnectError, ConnectOptions, connect};
 
-/// How a port is asked whether it serves TLS.
+/// Settings of the probe for TLS.
 const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(2),
     keepalive: None,
 };
 
-/// Why one member cannot be reached.
+/// The reason why a member is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Reason {
     text: String,

@@ -1,6 +1,6 @@
 //! JSON as Go's encoder writes it, so that responses are the same bytes as those of 0.4.6.
 //!
-//! [`encode`] serializes a struct. Keys and events are written by hand, with [`string`] and [`integer`], because
+//! `encode` serializes a struct. Keys and events are written by hand, with [`string`] and [`integer`], because
 //! they are most of the traffic: values are copied once, without an intermediate tree.
 
 use std::io;

@@ -182,7 +182,7 @@ impl Params {
     /// # Errors
     ///
     /// The [`Rejection`] of the first parameter that is not valid: flags are validated first, in the order of
-    /// [`NAMES`].
+    /// `NAMES`.
     pub fn into_operation(self, method: &Method, path: Path) -> Result<Operation, Rejection> {
         let flags = self.flags()?;
         match *method {

@@ -17,7 +17,7 @@ use crate::consensus::{Wakes, run_batcher};
 use crate::net::RuntimeThread;
 
 /// A thread for each processor, on which connections are served. A connection stays on its thread while that has the right
-/// [load](balance), so that its requests wake no other one: with a pool of threads that take over each other's tasks, a read
+/// load, so that its requests wake no other one: with a pool of threads that take over each other's tasks, a read
 /// takes a fifth more CPU time.
 pub struct Workers {
     workers: Vec<Worker>,

@@ -45,7 +45,7 @@ impl RoundTrip {
             return HOLD_MAX;
         }
         let processing = latency.saturating_sub(self.minimum().unwrap_or(latency));
-        (processing / 2).min(HOLD_MAX)
+        (processing / 4).min(HOLD_MAX)
     }
 
     fn minimum(&self) -> Option<Duration> {

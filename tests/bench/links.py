@@ -42,7 +42,7 @@ def parse_arguments():
     add("--theirs", default="/usr/bin/etcd", help="etcd 3.4")
     add("--baseline", help="an earlier oxetcd to compare PUT rates with; printed, never written to the page")
     add("--rounds", type=int, default=3, help="turns of each side for each load")
-    add("--duration", type=float, default=0.4, help="seconds of a turn; twice as long between two oxetcd clusters")
+    add("--duration", type=float, default=0.4, help="seconds of a turn; three times that between two oxetcd clusters")
     add("--dir", default=ROOT / "target", help="folder for data directories and the raw results, links.json")
     add("--write", action="store_true", help="update docs/performance.md and its plots")
     args = parser.parse_args()
@@ -82,7 +82,7 @@ def measure(args, results, round_trips, delay):
 
 def compare(args, results, clusters, other, round_trip):
     """Alternate between oxetcd and the other side, because the speed of a host varies."""
-    seconds = args.duration * (1 if other == "etcd" else 2)
+    seconds = args.duration * (1 if other == "etcd" else 3)
     for load in (load for load, round_trips in PLAN[other].items() if round_trip in round_trips):
         for turn in range(args.rounds):
             for side in ("oxetcd", other)[:: 1 if turn % 2 else -1]:
@@ -114,7 +114,7 @@ def format_report(args, results):
         "Median latency, ms": [*latencies, ["PUT to a hook's command at a follower", *hook]],
     }
     about = f"Host: {results.about['host']}. Built with {args.build}. {args.rounds} turns of {args.duration:g} s a side"
-    return f"{format_table(sections)}\n\n{about} ({2 * args.duration:g} s for TLS)."
+    return f"{format_table(sections)}\n\n{about} ({3 * args.duration:g} s for TLS)."
 
 
 def write_plot(results, name, round_trip, quantity, unit):

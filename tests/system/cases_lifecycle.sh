@@ -1,5 +1,5 @@
 # The life of a cluster, with the commands of the documentation. n1 to n3 are members, each with an event hook, a template
-# hook, a candidate for a lock and the backup timer. h4 is the operator's machine.
+# hook, an announced service, a candidate for a lock and the backup timer. h4 is the operator's machine.
 #
 # shellcheck shell=bash
 
@@ -36,6 +36,14 @@ END
     - name: etcd-backup.timer
       enable: true
       command: start
+    - name: etcd-announce@ssh.service
+      enable: true
+      command: start
+      drop-ins:
+        - name: 10-announce.conf
+          content: |
+            [Service]
+            Environment=ETCD_ANNOUNCE_VALUE=$private_ipv4:22 ETCD_ANNOUNCE_TTL=6
     - name: singleton.service
       command: start
       content: |
@@ -122,6 +130,9 @@ life_check_member() {
   within 60 grep -qx "$2" "$(host_disk "$1")/etc/step"
   life_run "$1" "$(print_block docs/backup.md "Backups" 1)"
   within 60 life_is_well "$1"
+  # A key that returns shows that the announcer still writes.
+  within 60 host_run "$1" etcdctl rm "/services/ssh/$1"
+  within 60 life_says "$1" "^$(host_address "$1"):22" "etcdctl get /services/ssh/$1"
   local port
   port="-C https://$(host_address "$1"):4001 --ca-file /root/tls/ca.crt"
   [ "$3" != open ] || return 0
@@ -150,6 +161,7 @@ life_check_silence() {
 }
 
 # life_check_worker: on a host that is no member, root gets in by the client configuration, and other users do not.
+# As a proxy, the host then serves those who send a password.
 life_check_worker() {
   print_section docs/etcdctl.md "Client configuration" |
     sed -n "/^#cloud-config/,/password_file/{s/10\.0\.0\./$HOSTS_NET.1/g;p}" >"$(host_disk h4)/root/worker.yaml"
@@ -159,6 +171,10 @@ life_check_worker() {
     chmod go+rX . *; umask 077; echo secret >password'
   is restored host_run h4 etcdctl get /step
   life_says h4 ' 110: ' 'runuser -u nobody -- etcdctl get /step'
+  life_run h4 "for part in ca cert key; do cp tls/client/etcd.\$part /etc/credstore/etcd.peer-\$part; done
+    printf 'ETCD_PROXY=on\\nETCD_PEERS=$(host_address n1):4001\\n' >>/etc/default/etcd; systemctl start --no-block etcd"
+  within 60 life_says h4 '"value":"restored"' 'curl -u web:secret 127.0.0.1:4001/v2/keys/step'
+  life_says h4 '"errorCode":110' 'curl 127.0.0.1:4001/v2/keys/step'
 }
 
 case_lifecycle() {

@@ -112,3 +112,16 @@ fn each_check_finds_what_it_is_for() {
     ];
     assert_eq!(found(&all, Level::Warning), ["versions"]);
 }
+
+/// A reload does not read the credential store on every version of systemd.
+#[test]
+fn the_advice_for_an_expiring_certificate_is_a_restart() {
+    let metrics = "oxetcd_clock_timestamp_seconds 1000000\n\
+                   oxetcd_certificate_expiry_timestamp_seconds{port=\"client\"} 1900000\n";
+    let findings = diagnose(&[answered("n1", Ok(metrics))]);
+    let finding = findings
+        .iter()
+        .find(|finding| finding.check == "certificates");
+    let advice = format!("{:?}", finding.expect("a finding").advice);
+    assert!(advice.contains("systemctl restart etcd"), "{advice}");
+}

@@ -27,3 +27,31 @@ pub(super) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>)
         output = future => Some(output),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::env;
+    use std::process::Command;
+
+    /// Runs itself again in a time namespace, whose clocks are those of a host that was suspended for decades.
+    #[test]
+    #[ignore = "needs root, for a time namespace"]
+    fn suspended_time_counts() {
+        const SECONDS: u64 = 1_000_000_000;
+        if env::var_os("SUSPENDED").is_some() {
+            assert!(super::now().as_secs() >= SECONDS);
+            return;
+        }
+        let output = Command::new("unshare")
+            .args(["--time", "--fork", &format!("--boottime={SECONDS}")])
+            .arg(env::current_exe().expect("the test program"))
+            .args(["--ignored", "suspended_time_counts"])
+            .env("SUSPENDED", "1")
+            .output()
+            .expect("unshare runs");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"),
+            "{output:?}"
+        );
+    }
+}

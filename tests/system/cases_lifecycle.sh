@@ -11,7 +11,7 @@ life_config() {
 #cloud-config
 coreos:
   etcd:
-    name: $1
+    name: member-$1
     addr: \$private_ipv4:4001
     peer-addr: \$private_ipv4:7001
     peers: $(host_address n1):7001,$(host_address n2):7001,$(host_address n3):7001
@@ -209,7 +209,7 @@ case_lifecycle() {
   life_check upgraded users
 
   host_end n3
-  within 60 life_says n1 '^problem +members +n3: ' 'etcdctl doctor'
+  within 60 life_says n1 '^problem +members +member-n3: ' 'etcdctl doctor'
   life_make n3
   cp "$(host_disk h4)"/root/tls/n3/* "$(host_disk n3)/etc/credstore"
   host_boot n3

@@ -18,7 +18,7 @@ use crate::ctl::terminal::progress::Progress;
 use crate::ctl::terminal::table;
 use crate::ctl::{Exit, Global, Output, args, session};
 use crate::host::atomic_file::{self, AtomicFile, PRIVATE};
-use crate::host::stderr;
+use crate::host::{stderr, systemd};
 
 /// The name of a backup in a directory, as a format for the time in UTC.
 const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
@@ -79,7 +79,7 @@ pub(crate) fn command() -> Command {
                         .required(true)
                         .value_parser(value_parser!(PathBuf))
                         .value_hint(ValueHint::DirPath),
-                    args::option("name", "NAME", "Name of the member (default: the host name)."),
+                    args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else the host name)."),
                 ]),
         ])
 }
@@ -233,7 +233,10 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         return Err(Exit::usage("snapshot restore: --data-dir is required"));
     };
     let given = args::text(matches, "name").map(String::from);
-    let name = given.or_else(hostname).filter(|name| !name.is_empty());
+    let name = given
+        .or_else(|| systemd::member_name(data_dir))
+        .or_else(hostname)
+        .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
     if name.contains('/') || name.contains(char::is_control) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));

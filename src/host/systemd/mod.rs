@@ -14,6 +14,7 @@ use sd_notify::NotifyState;
 
 pub use drop_ins::{check_environment, list_changed_variables};
 pub use service::inspected_environment;
+pub(crate) use service::member_name;
 pub use sockets::{SocketError, Sockets};
 
 /// Send a notification. A failure is ignored, and not logged either, since log messages are notifications too.

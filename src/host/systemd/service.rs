@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::{drop_ins, environment};
 use crate::config::env::Variables;
+use crate::config::{Invocation, read_with};
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
@@ -25,6 +26,19 @@ pub fn inspected_environment(own: &Variables) -> Option<(Variables, String)> {
     {
         return None;
     }
+    service_environment()
+}
+
+/// Returns the member name of the service, if `data_dir` is its data directory.
+pub(crate) fn member_name(data_dir: &Path) -> Option<String> {
+    let (variables, _) = service_environment()?;
+    let Ok(Invocation::Check { config, .. }) = read_with(["-check".into()], &variables) else {
+        return None;
+    };
+    (config.data_dir == std::path::absolute(data_dir).ok()?).then_some(config.name)
+}
+
+fn service_environment() -> Option<(Variables, String)> {
     let mut unit = drop_ins::read_unit(Path::new("/"), UNIT);
     if unit.variables.is_empty() {
         return None;

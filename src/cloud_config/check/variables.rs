@@ -242,7 +242,12 @@ mod tests {
             ("ETCD_NAME", " "),
             ("ETCD_DATA_DIR", "/srv/etcd"),
         ];
-        assert_eq!(reported(&good), "");
+        let text = reported(&good);
+        assert!(
+            text.starts_with("f:5: note: joining by peers needs"),
+            "{text}"
+        );
+        assert_eq!(text.lines().count(), 1, "{text}");
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub mod limits;
 pub mod membership;
 pub mod metrics;
 pub mod net;
+mod proto;
 pub mod server;
 mod service;
 pub mod store;

@@ -1,0 +1,18 @@
+//! The messages of etcd 3.5's v3 API, with their protobuf and JSON encodings.
+//!
+//! Names and numbers are upstream's; a field that upstream does not write in snake case has its JSON name after `as`.
+//! An enum field is an `i32`, since the wire may carry any number: convert it with `try_from`.
+
+#[macro_use]
+mod declare;
+
+mod auth;
+mod cluster;
+mod concurrency;
+mod json;
+mod kv;
+
+pub(crate) use auth::*;
+pub(crate) use cluster::*;
+pub(crate) use concurrency::*;
+pub(crate) use kv::*;

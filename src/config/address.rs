@@ -39,6 +39,17 @@ impl fmt::Display for Listen {
     }
 }
 
+impl Listen {
+    /// Returns whether one of its addresses has this port. Port 0 equals no other.
+    pub(super) fn has_port(&self, wanted: u16) -> bool {
+        wanted != 0
+            && match self {
+                Self::Everywhere { port } => *port == wanted,
+                Self::At(addresses) => addresses.iter().any(|address| address.port == wanted),
+            }
+    }
+}
+
 impl PortAddress {
     /// Combine `-addr` and `-bind-addr`; an empty `bind` counts as not set.
     pub(super) fn new(advertised: Address, bind: Option<&str>) -> Result<Self, InvalidValue> {

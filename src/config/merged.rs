@@ -25,6 +25,11 @@ impl Merged {
         Self(merged)
     }
 
+    /// Adds the values of `layer` for the options that have none.
+    pub(super) fn extend_below(&mut self, layer: Layer) {
+        self.0.extend_below(layer);
+    }
+
     /// Checks that the client certificates which options of etcd 2 ask for are required.
     pub(super) fn check_client_auth(&self) -> Result<(), Error> {
         client_auth::check(&self.0)

@@ -33,6 +33,7 @@ pub mod service;
 pub mod source;
 mod tls;
 mod unknown;
+mod v3;
 mod validated;
 mod value;
 pub(crate) mod variable_line;
@@ -57,6 +58,7 @@ pub use service::{ServiceConfig, TokenLimits, TokenStore};
 pub use source::Source;
 pub use tls::TlsFiles;
 pub use unknown::Unknown;
+pub(crate) use v3::V3_DEFAULT_VARIABLE;
 pub use validated::{Config, UnixSocket, Verbosity};
 pub use value::{Console, InvalidValue, Ready};
 
@@ -124,12 +126,14 @@ pub fn read_with(
     let layers = read_layers(flags, variables)?;
     let hostname = env::hostname();
     let derived = own_address::derive(&Merged::new(&[], layers.clone()), hostname.as_deref());
-    let merged = Merged::new(
-        options::OPTIONS,
-        layers.into_iter().chain([unseen, derived]),
-    );
+    let layers = layers.into_iter().chain([unseen, derived]);
+    let mut merged = Merged::new(options::OPTIONS, layers);
     let mut notes = merged.notes();
-    let config = merged.validate(hostname.as_deref())?;
+    let mut config = merged.validate(hostname.as_deref())?;
+    if let Some(default) = v3::read_default(variables, &config) {
+        merged.extend_below(default);
+        config = merged.validate(hostname.as_deref())?;
+    }
     notes.extend(config.client_address_warning());
     if merged.require(Key::PrintConfig, value::parse_bool)? {
         let text = print::print(&merged, &config);

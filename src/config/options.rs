@@ -12,11 +12,17 @@ impl Key {
     /// The key of `-discovery-proxy`. It is reused in the same way.
     pub(crate) const DISCOVERY_PROXY: Self = Self::Etcd;
 
+    /// The key of `-v3-addr`. It is reused in the same way.
+    pub(crate) const V3_ADDR: Self = Self::EtcdCaFile;
+
     /// Returns the row of this option.
     pub fn option(self) -> &'static Opt {
-        let own = OPTIONS
-            .iter()
-            .filter(|option| !matches!(option.key, Self::PROXY | Self::DISCOVERY_PROXY));
+        let own = OPTIONS.iter().filter(|option| {
+            !matches!(
+                option.key,
+                Self::PROXY | Self::DISCOVERY_PROXY | Self::V3_ADDR
+            )
+        });
         let mut rows = own.chain(DISCOVERY_OPTIONS);
         // A test checks that every key has a row.
         rows.find(|option| option.key == self)
@@ -170,6 +176,9 @@ pub static OPTIONS: &[Opt] = &[
         "Forward client requests to the cluster of -peers or -discovery instead of joining it: on, readonly or off."),
     value(Key::DISCOVERY_PROXY, &["discovery-proxy"], &["ETCD_DISCOVERY_PROXY"], "URL", None, Section::Cluster,
         "HTTP proxy for -discovery: http://[USER:PASSWORD@]HOST:PORT (default: HTTP_PROXY or HTTPS_PROXY)."),
+    value(Key::V3_ADDR, &["v3-addr"], &["ETCD_V3_ADDR"], "HOST:PORT", None, Section::Client,
+        "Second address for clients, usually at port 2379, where /version reports etcd 3, or off. Unless it is loopback, \
+         it listens on the hosts of -bind-addr."),
 ];
 
 /// The options of `etcd-discovery`.

@@ -13,7 +13,7 @@ use super::options::{Key, OPTIONS};
 use super::placeholder;
 use super::proxy::{self, ProxyMode};
 use super::tls::TlsFiles;
-use super::value::{self, Console, Ready, invalid};
+use super::value::{self, Console, InvalidValue, Ready, invalid};
 use crate::cluster::{Address, Settings};
 
 /// The configuration of a member, validated.
@@ -186,7 +186,7 @@ impl Merged {
         self.check_discovery_proxy()?;
         let client_tls = self.tls(Key::CertFile, Key::KeyFile, Key::CaFile)?;
         let peer_tls = self.tls(Key::PeerCertFile, Key::PeerKeyFile, Key::PeerCaFile)?;
-        Ok(Config {
+        let config = Config {
             name,
             name_chosen,
             data_dir,
@@ -233,7 +233,9 @@ impl Merged {
             verbosity: self.verbosity()?,
             values: self.values(),
             misspelled: self.misspelled().to_vec(),
-        })
+        };
+        self.check_v3(&config)?;
+        Ok(config)
     }
 
     pub(super) fn port_address(
@@ -242,17 +244,7 @@ impl Merged {
         bind_addr: Key,
         tls: bool,
     ) -> Result<PortAddress, Error> {
-        let advertised = self.require(addr, |text| match Address::parse(text)? {
-            address if address.is_unspecified() => invalid(
-                "is not an address that others can connect to",
-                "an address of this host; the option with -bind- sets where to listen",
-            ),
-            address if address.tls && !tls => invalid(
-                "uses https, but no certificate is configured",
-                "http, or a certificate and its key",
-            ),
-            address => Ok(address.with_tls(tls)),
-        })?;
+        let advertised = self.require(addr, |text| parse_advertised(text, tls))?;
         match self.get(bind_addr, |text| {
             if !tls && text.to_ascii_lowercase().contains("https://") {
                 return invalid(
@@ -353,5 +345,20 @@ impl Merged {
             (false, true) => Verbosity::Verbose,
             (false, false) => Verbosity::Normal,
         })
+    }
+}
+
+/// Parses the advertised address of a port, which has `tls` or not.
+pub(super) fn parse_advertised(text: &str, tls: bool) -> Result<Address, InvalidValue> {
+    match Address::parse(text)? {
+        address if address.is_unspecified() => invalid(
+            "is not an address that others can connect to",
+            "an address of this host; the option with -bind- sets where to listen",
+        ),
+        address if address.tls && !tls => invalid(
+            "uses https, but no certificate is configured",
+            "http, or a certificate and its key",
+        ),
+        address => Ok(address.with_tls(tls)),
     }
 }

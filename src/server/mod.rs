@@ -52,6 +52,8 @@ pub use tls::Tls;
 pub struct Server {
     config: Config,
     client: Port,
+    /// The URL of `-v3-addr`.
+    v3_url: Option<String>,
     peer: Port,
     /// That of `-metrics-addr`.
     monitoring: Option<Port>,
@@ -106,9 +108,10 @@ impl Server {
         let lanes = Some(Arc::new(Lanes::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
-        let client = client.with_socket(socket.transpose()?);
+        let mut client = client.with_socket(socket.transpose()?);
         let urls = (client.url(&config.client)?, peer.url(&config.peer)?);
         log_addresses(&config, &urls);
+        let v3_url = client.reserve_v3(&config).await?;
         warn_if_closed(&config, &tls);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
         // Its connections end when there is a member or a standby to ask.
@@ -136,6 +139,7 @@ impl Server {
         let mut server = Self {
             config,
             client,
+            v3_url,
             peer,
             monitoring,
             metrics,

@@ -9,9 +9,9 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::warn;
+use tracing::{info, warn};
 
-use crate::config::{Listen, PortAddress};
+use crate::config::{Config, Listen, PortAddress};
 use crate::host::Failure;
 use crate::http::{self, Endpoint, Protocols};
 use crate::limits::Budget;
@@ -26,6 +26,10 @@ pub(crate) struct Port {
     protocols: Protocols,
     /// Serves the same through a unix socket, once the port is open.
     socket: Option<std::os::unix::net::UnixListener>,
+    /// The further sockets of `-v3-addr`, until the port is open.
+    v3_sockets: Vec<TcpSocket>,
+    /// The addresses of the listeners whose `/version` is that of the v3 API.
+    v3_listeners: Vec<SocketAddr>,
     budget: Arc<Budget>,
     state: State,
 }
@@ -83,6 +87,7 @@ fn explain_bind(error: &io::Error, flag: &str) -> String {
     let bind_flag = match flag.strip_suffix("-addr") {
         // It has no address to advertise.
         None | Some("-metrics") => flag.to_owned(),
+        Some("-v3") => "-bind-addr".to_owned(),
         Some(prefix) => format!("{prefix}-bind-addr"),
     };
     format!(
@@ -125,9 +130,78 @@ impl Port {
             runtime,
             protocols,
             socket: None,
+            v3_sockets: Vec::new(),
+            v3_listeners: Vec::new(),
             budget,
             state,
         })
+    }
+
+    /// Adds the listeners of `-v3-addr` to a port that is not open yet, and returns the advertised URL. An address that
+    /// the port already serves gets no socket of its own.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Port::reserve`].
+    async fn add_v3(&mut self, address: &PortAddress) -> Result<String, PortError> {
+        const FLAG: &str = "-v3-addr";
+        let own: Vec<SocketAddr> = match &self.state {
+            State::Reserved(sockets) => sockets.iter().flat_map(TcpSocket::local_addr).collect(),
+            State::Inherited(listener) => listener.local_addr().into_iter().collect(),
+            State::Open(..) | State::Failed => Vec::new(),
+        };
+        let (mut shared, mut missing) = (Vec::new(), Vec::new());
+        let wanted = match &address.listen {
+            Listen::At(addresses) => addresses.as_slice(),
+            Listen::Everywhere { port } => {
+                shared.extend(own.iter().filter(|own| own.port() == *port));
+                &[]
+            }
+        };
+        for one in wanted {
+            let resolved = lookup_host((one.host.as_str(), one.port)).await;
+            let resolved: Vec<_> = resolved.into_iter().flatten().collect();
+            let serves = |own: &&SocketAddr| resolved.iter().any(|new| overlaps(**own, *new));
+            let before = shared.len();
+            shared.extend(own.iter().filter(serves));
+            if shared.len() == before {
+                missing.push(one.clone());
+            }
+        }
+        self.v3_sockets = if shared.is_empty() {
+            bind(&address.listen, FLAG).await?
+        } else {
+            bind(&Listen::At(missing), FLAG).await?
+        };
+        let bound = self.v3_sockets.iter().flat_map(TcpSocket::local_addr);
+        self.v3_listeners = bound.chain(shared).collect();
+        let first = self.v3_listeners.first().copied();
+        advertised_url(address, first.ok_or(io::ErrorKind::NotFound.into()))
+    }
+
+    /// Reserves `-v3-addr`, if it is set, as a part of the client port. Returns its URL.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Port::reserve`], unless the address is only the default of the installation.
+    pub(super) async fn reserve_v3(
+        &mut self,
+        config: &Config,
+    ) -> Result<Option<String>, PortError> {
+        let Some(address) = config.v3() else {
+            return Ok(None);
+        };
+        match self.add_v3(&address).await {
+            Ok(url) => {
+                info!("v3 clients at {url} ({})", address.listen);
+                Ok(Some(url))
+            }
+            Err(error) if config.is_v3_default() => {
+                warn!(%error, "default v3 address skipped: set -v3-addr to another one, or to off");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the resource budget of its clients.
@@ -166,7 +240,7 @@ impl Port {
             return Ok(());
         }
         let _on_its_runtime = self.runtime.enter();
-        let listeners = match std::mem::replace(&mut self.state, State::Failed) {
+        let mut listeners = match std::mem::replace(&mut self.state, State::Failed) {
             State::Reserved(sockets) => {
                 let opened = sockets.into_iter().map(|socket| open(socket, self.flag));
                 opened.collect::<Result<Vec<_>, _>>()?
@@ -178,6 +252,9 @@ impl Port {
             }
             State::Open(..) | State::Failed => return Ok(()),
         };
+        for socket in self.v3_sockets.drain(..) {
+            listeners.push(open(socket, "-v3-addr")?);
+        }
         let (shown, endpoints) = watch::channel(endpoint);
         let socket = self.socket.take().map(UnixListener::from_std).transpose();
         let socket = socket.map_err(|error| PortError::Open {
@@ -206,6 +283,16 @@ impl Port {
             let _ = serving.await;
         }
     }
+}
+
+/// Returns whether sockets at these addresses would compete for the same connections.
+fn overlaps(one: SocketAddr, other: SocketAddr) -> bool {
+    // `[::]` accepts IPv4 too.
+    let covers = |wide: SocketAddr, narrow: SocketAddr| {
+        wide.ip().is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4())
+    };
+    one.port() == other.port()
+        && (one.ip() == other.ip() || covers(one, other) || covers(other, one))
 }
 
 /// Warns if a socket unit opens a port to the network that the options keep on loopback.

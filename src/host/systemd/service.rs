@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{drop_ins, environment};
 use crate::config::env::Variables;
-use crate::config::{Invocation, read_with};
+use crate::config::{Invocation, V3_DEFAULT_VARIABLE, read_with};
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
@@ -54,7 +54,8 @@ fn service_environment() -> Option<(Variables, String)> {
             Err(error) => is_partial |= is_closed(&error),
         }
     }
-    unit.variables.retain(|name, _| name.starts_with("ETCD_"));
+    unit.variables
+        .retain(|name, _| name.starts_with("ETCD_") || name == V3_DEFAULT_VARIABLE);
     unit.variables.insert(
         "CREDENTIALS_DIRECTORY".to_owned(),
         CREDENTIAL_STORE.to_owned(),

@@ -61,6 +61,7 @@ impl Proxy {
                 .map(unix_socket::open)
                 .transpose()?,
         );
+        client.reserve_v3(&config).await?;
         let tracker = Tracker::new(
             &config,
             bootstrap::open_for_proxy(&config, &tls.access)?,

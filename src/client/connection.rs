@@ -11,7 +11,7 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use super::error::{Cause, Failure};
 use super::response::{BODY_BYTES_MAX, Response};
 use super::sync::lock;
-use super::{Client, Request};
+use super::{Client, Request, v3};
 use crate::cluster::Address;
 use crate::net::http::{Connection, SendError};
 use crate::net::tls::Connector;
@@ -46,7 +46,9 @@ pub(super) struct Pool {
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
     pub(super) authorization: Option<HeaderValue>,
-    /// The servers that are sent `authorization`.
+    /// The same credentials for the v3 API.
+    pub(super) login: v3::Login,
+    /// The servers that are sent the credentials.
     trusted: Mutex<Vec<Address>>,
 }
 
@@ -60,6 +62,7 @@ impl Pool {
             proxy: ProxyRule::Direct,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: None,
+            login: v3::Login::default(),
         }
     }
 
@@ -160,10 +163,23 @@ impl Pool {
         let mut message = hyper::Request::builder()
             .method(request.method.clone())
             .uri(target);
-        if let Some(authorization) = &self.authorization
+        let authorization = match request.target.as_str() {
+            v3::AUTHENTICATE if !self.trusts(member) => {
+                let cause = format!("{member} is not a member, and is not sent the password");
+                return Err(Failure::unsent(Cause::Connection(cause)));
+            }
+            v3::AUTHENTICATE => None,
+            target if target.starts_with(v3::PREFIX) => self.login.token(),
+            _ => self.authorization.clone(),
+        };
+        if let Some(authorization) = authorization
             && self.trusts(member)
         {
             message = message.header(AUTHORIZATION, authorization);
+        }
+        if request.target == v3::WATCH {
+            // A member that loses its leader ends the stream.
+            message = message.header("Grpc-Metadata-Hasleader", "true");
         }
         if let Some(key) = &request.idempotency_key {
             message = message.header("Idempotency-Key", key);

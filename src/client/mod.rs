@@ -1,7 +1,7 @@
 //! An HTTP client of the v2 API: several members, pooled connections, redirects, and no write applied twice.
 //!
 //! [`Client::send`] sends a [`Request`] to the first member that responds and returns its [`Answer`]. A
-//! [`watch::Watch`] delivers every event from an index on.
+//! [`watch::Watch`] delivers every event from an index on. `v3` makes the calls of the v3 API with the same client.
 
 mod answer;
 mod api_error;
@@ -13,6 +13,7 @@ mod redirect;
 mod request;
 mod response;
 mod sync;
+pub(crate) mod v3;
 pub mod watch;
 
 #[cfg(test)]
@@ -165,6 +166,7 @@ impl Client {
         let encoded = STANDARD.encode(format!("{name}:{password}"));
         // Base64 is always valid in a header.
         self.pool.authorization = HeaderValue::try_from(format!("Basic {encoded}")).ok();
+        self.pool.login = v3::Login::new(name, password);
         self
     }
 

@@ -49,8 +49,13 @@ impl Client {
                 }
             }
         }
-        *lock(&self.sync_due) = Some(Instant::now());
+        self.sync_later();
         Err(Error::NoMember(tried))
+    }
+
+    /// Makes the next [`Client::sync_again`] fetch the list.
+    pub(crate) fn sync_later(&self) {
+        *lock(&self.sync_due) = Some(Instant::now());
     }
 
     /// Fetch the list again if it was fetched a while ago: members join and leave while a program runs.

@@ -18,10 +18,10 @@ use crate::client::{Answer, Client, Error, Request};
 use crate::cluster::Address;
 
 /// The delay after a round in which no member could be watched; it doubles with each.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+pub(in crate::client) const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The longest delay between rounds.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(3);
+pub(in crate::client) const RETRY_AFTER_MAX: Duration = Duration::from_secs(3);
 
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
 const POLL_SHORT: Duration = Duration::from_secs(1);
@@ -252,7 +252,11 @@ impl Follow {
 }
 
 /// The first of the members, from number `first` on, that was not tried yet. The list changes while a watch lasts.
-fn next_member(members: &[Address], first: usize, tried: &[(Address, Cause)]) -> Option<Address> {
+pub(in crate::client) fn next_member(
+    members: &[Address],
+    first: usize,
+    tried: &[(Address, Cause)],
+) -> Option<Address> {
     let in_turn = members.iter().cycle().skip(first % members.len().max(1));
     let is_new = |member: &&Address| tried.iter().all(|(tried, _)| tried != *member);
     in_turn.take(members.len()).find(is_new).cloned()

@@ -15,10 +15,10 @@ use crate::client::{Client, Error, Request};
 use crate::cluster::Address;
 
 /// The time between two of these requests while no event arrives.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+pub(in crate::client) const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
 
 /// Timeout for its response; then the member counts as lost.
-pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(in crate::client) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// When the store's index is this much ahead of the watch, the member is asked whether the watch may resume at
 /// a later index. The event history of every server is longer than this.

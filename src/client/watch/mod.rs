@@ -21,6 +21,8 @@ use tokio::task::JoinHandle;
 use super::{Client, Error, Event};
 use crate::cluster::Address;
 use channel::Receiver;
+pub(super) use follow::{RETRY_AFTER, RETRY_AFTER_MAX, next_member};
+pub(super) use heartbeat::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
 pub(crate) use heartbeat::{fetch_progress, fetch_status};
 
 /// The subject of a watch.

@@ -1,0 +1,95 @@
+//! The token that stands for a user's name and password.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+
+use super::AUTHENTICATE;
+use super::call::{Failed, to_request};
+use super::error::{Error, invalid, parse};
+use crate::client::Client;
+use crate::client::error::Failure;
+use crate::client::sync::lock;
+use crate::cluster::Address;
+use crate::proto::{AuthenticateRequest, AuthenticateResponse};
+
+/// etcd's text for a login while access control is off.
+const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+
+/// The credentials of a client, and the result of its last login.
+#[derive(Default)]
+pub(in crate::client) struct Login {
+    credentials: Option<AuthenticateRequest>,
+    token: Mutex<Token>,
+}
+
+#[derive(Default)]
+enum Token {
+    /// No login has succeeded yet.
+    #[default]
+    Missing,
+    /// Access control was off. etcd then refuses any token.
+    Unneeded,
+    Issued(HeaderValue),
+}
+
+impl Login {
+    pub(in crate::client) fn new(name: &str, password: &str) -> Self {
+        Self {
+            credentials: Some(AuthenticateRequest {
+                name: name.to_owned(),
+                password: password.to_owned(),
+            }),
+            token: Mutex::default(),
+        }
+    }
+
+    /// Returns the value of the `Authorization` header.
+    pub(in crate::client) fn token(&self) -> Option<HeaderValue> {
+        match &*lock(&self.token) {
+            Token::Issued(token) => Some(token.clone()),
+            Token::Missing | Token::Unneeded => None,
+        }
+    }
+
+    /// Returns whether the next call must be preceded by a login.
+    pub(super) fn is_due(&self) -> bool {
+        self.credentials.is_some() && matches!(*lock(&self.token), Token::Missing)
+    }
+
+    /// Returns whether a login may resolve an error: the token has expired, or access control was turned on or off.
+    pub(super) fn may_resolve(&self, error: &Error) -> bool {
+        self.credentials.is_some()
+            && (error.is_token_rejected() || error.is_permission_denied() && self.token().is_none())
+    }
+}
+
+impl Client {
+    /// Gets a new token from a member.
+    pub(super) async fn log_in(
+        &self,
+        member: &Address,
+        limit: Option<Duration>,
+    ) -> Result<(), Failed> {
+        let login = &self.pool.login;
+        let Some(credentials) = &login.credentials else {
+            return Ok(());
+        };
+        // The observer is not told: it would print the password.
+        let request = to_request(AUTHENTICATE, credentials);
+        let token = match self.exchange(member, &request, limit).await {
+            Ok(answer) => {
+                let response: AuthenticateResponse = parse(member, &answer.body)?;
+                let token = HeaderValue::try_from(response.token);
+                Token::Issued(token.map_err(|_| invalid(member, 200, "not a valid token"))?)
+            }
+            Err(Failed::Refused(error)) if error.message() == NOT_ENABLED => Token::Unneeded,
+            // The call that needs the token was not sent.
+            Err(Failed::Lost(failure)) => return Err(Failed::Lost(Failure::unsent(failure.cause))),
+            Err(refused) => return Err(refused),
+        };
+        *lock(&login.token) = token;
+        Ok(())
+    }
+}

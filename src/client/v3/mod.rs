@@ -1,0 +1,27 @@
+//! A client of the v3 API's JSON gateway, for members of this project and for etcd 3.4 and later.
+//!
+//! [`Client::call`] makes one call, [`Pages`] reads a long range at one revision, and a [`Watch`] delivers every event from
+//! a revision on. They use the endpoints, connections and redirects of [`Client`].
+
+mod call;
+mod error;
+mod login;
+mod range;
+mod watch;
+
+pub(crate) use error::Error;
+pub(super) use login::Login;
+pub(crate) use range::{Pages, prefix_end};
+pub(crate) use watch::{Watch, WatchEvent};
+
+#[cfg(doc)]
+use super::Client;
+
+/// The prefix of all paths of the gateway.
+pub(super) const PREFIX: &str = "/v3/";
+
+/// The path of a watch.
+pub(super) const WATCH: &str = "/v3/watch";
+
+/// The path of the call whose body has the password.
+pub(super) const AUTHENTICATE: &str = "/v3/auth/authenticate";

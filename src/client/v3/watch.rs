@@ -1,0 +1,377 @@
+//! A continuous watch: every event from a revision on, in order and once, across lost connections and members.
+//!
+//! A task watches at one member at a time. It delivers whole revisions only, and resumes at the revision
+//! after the last one. A linearizable read before the watch, and beside an idle one, finds a member that is
+//! silent or cut off, a store that was replaced, and rights that were lost.
+//!
+//! It sends no progress requests: etcd before 3.5.13 answers them ahead of events that are still due.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::WATCH;
+use super::call::{Failed, to_request};
+use super::error::{Error, parse_line};
+use crate::backoff::Backoff;
+use crate::client::error::{Cause, Failure};
+use crate::client::response::{BODY_BYTES_MAX, Response};
+use crate::client::watch::{
+    HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT, RETRY_AFTER, RETRY_AFTER_MAX, next_member,
+};
+use crate::client::{self, Answer, Client};
+use crate::cluster::Address;
+use crate::proto::{
+    Event, RangeRequest, RequestUnion, ResponseHeader, WatchCreateRequest, WatchRequest,
+    WatchResponse,
+};
+
+/// An item of a watch.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum WatchEvent {
+    /// A member accepted the watch. Each event from `since` on follows.
+    Established {
+        member: Address,
+        /// The revision of the cluster.
+        revision: i64,
+        since: i64,
+    },
+    /// The events of one or more whole revisions; at least one.
+    Events(WatchResponse),
+    /// There are no more events up to this revision.
+    Progress { revision: i64 },
+    /// No member can be watched; all are retried without end.
+    Lost { cause: String },
+}
+
+/// A running watch. It ends when it is dropped.
+pub(crate) struct Watch {
+    receiver: mpsc::Receiver<Result<WatchEvent, Error>>,
+    /// The error that ended it.
+    error: Option<Error>,
+    task: JoinHandle<()>,
+}
+
+impl Watch {
+    /// Starts a watch; must be called in a runtime. One response waits for [`Watch::next`]; then no more are read.
+    pub(crate) fn start(client: Arc<Client>, request: WatchCreateRequest) -> Self {
+        Self::spawn(client, request, false)
+    }
+
+    /// Starts a watch that continues an earlier one, or a listing. It reports compaction rather than miss a deletion.
+    pub(crate) fn resume(client: Arc<Client>, request: WatchCreateRequest) -> Self {
+        Self::spawn(client, request, true)
+    }
+
+    fn spawn(client: Arc<Client>, request: WatchCreateRequest, is_resumed: bool) -> Self {
+        let (sender, receiver) = mpsc::channel(1);
+        let mut follow = Follow {
+            client,
+            request: WatchCreateRequest {
+                progress_notify: true,
+                fragment: true,
+                ..request
+            },
+            sender,
+            seen: None,
+            established: 0,
+            is_resumed,
+        };
+        let task = tokio::spawn(async move {
+            let error = follow.run().await;
+            follow.send(Err(error)).await;
+        });
+        Self {
+            receiver,
+            error: None,
+            task,
+        }
+    }
+
+    /// Returns the next item. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// An error ends the watch, and each later call returns it again:
+    /// - [`client::Error::NoMember`] if no member could be watched at the start. Later this is a [`WatchEvent::Lost`].
+    /// - [`Error::Compacted`] or [`Error::Replaced`]: read the keys, and watch from the revision after that response.
+    /// - [`Error::Status`] or [`Error::NotServed`] if the server refused the watch.
+    pub(crate) async fn next(&mut self) -> Result<WatchEvent, Error> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
+        let ended = || Err(client::Error::NoMember(Vec::new()).into());
+        let event = self.receiver.recv().await.unwrap_or_else(ended);
+        event.inspect_err(|error| self.error = Some(error.clone()))
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The state of the task.
+struct Follow {
+    client: Arc<Client>,
+    /// `start_revision` is raised with each event.
+    request: WatchCreateRequest,
+    sender: mpsc::Sender<Result<WatchEvent, Error>>,
+    /// The cluster's id, and the highest revision that a member has shown.
+    seen: Option<(u64, i64)>,
+    /// The number of times that the watch was established.
+    established: u64,
+    is_resumed: bool,
+}
+
+impl Follow {
+    /// Delivers events until an error ends the watch.
+    async fn run(&mut self) -> Error {
+        let mut index = self.client.preferred();
+        let mut backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX);
+        loop {
+            let mut tried = Vec::new();
+            while let Some(member) = next_member(&self.client.members(), index, &tried) {
+                let before = self.established;
+                let Err(failed) = self.watch_at(&member).await;
+                let cause = match failed {
+                    Failed::Lost(failure) => failure.cause,
+                    Failed::Refused(error) if self.may_resume(&error, before) => {
+                        Cause::Connection(error.to_string())
+                    }
+                    Failed::Refused(error) => return error,
+                };
+                index = index.wrapping_add(1);
+                if self.established > before {
+                    tried.clear();
+                    backoff.reset();
+                    // A member may end every watch at once.
+                    sleep(RETRY_AFTER).await;
+                } else {
+                    tried.push((member, cause));
+                }
+            }
+            let error = Error::from(client::Error::NoMember(tried));
+            if self.established == 0 {
+                return error;
+            }
+            let cause = error.to_string();
+            self.send(Ok(WatchEvent::Lost { cause })).await;
+            sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Returns whether to try the next member after an error. A watch that was established since `before` is always started
+    /// again, with a new token if need be; that attempt shows whether a refusal is final.
+    fn may_resume(&self, error: &Error, before: u64) -> bool {
+        let is_busy = error.code() == Some(tonic::Code::ResourceExhausted);
+        error.is_transient() || is_busy || error.code().is_some() && self.established > before
+    }
+
+    /// Delivers the events of one member until it fails.
+    async fn watch_at(&mut self, member: &Address) -> Result<Infallible, Failed> {
+        let (answer, header) = probe(&self.client, member, &self.request.key, self.seen).await?;
+        self.seen = Some((header.cluster_id, header.revision));
+        if self.request.start_revision == 0 {
+            self.request.start_revision = header.revision.saturating_add(1);
+        }
+        let opening = timeout(HEARTBEAT_TIMEOUT, self.open(&answer)).await;
+        let mut stream = opening.map_err(|_| lost(Cause::Timeout(HEARTBEAT_TIMEOUT)))??;
+        self.established += 1;
+        self.is_resumed = true;
+        let member = answer.member;
+        let event = WatchEvent::Established {
+            member: member.clone(),
+            revision: header.revision,
+            since: self.request.start_revision,
+        };
+        self.send(Ok(event)).await;
+        loop {
+            let response = tokio::select! {
+                biased;
+                response = stream.next() => response?,
+                Err(failed) = self.check_while_idle(&member) => return Err(failed),
+            };
+            self.deliver(response).await;
+        }
+    }
+
+    /// Creates the watch at the member that has answered a probe.
+    async fn open(&self, probed: &Answer) -> Result<Stream, Failed> {
+        let (member, mut create) = (&probed.member, self.request.clone());
+        if self.is_resumed && !probed.is_oxetcd && create.start_revision > 1 {
+            // etcd 3.4 accepts a watch from the compacted revision, although it has dropped the deletions of that one.
+            create.start_revision -= 1;
+        }
+        let message = WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        };
+        let request = to_request(WATCH, &message);
+        self.client.observe(member, &request);
+        let opened = self.client.pool.open(member, &request).await;
+        let response = opened.map_err(Failed::Lost)?;
+        if !response.status().is_success() {
+            let response = Response::read(response, BODY_BYTES_MAX).await;
+            let answer = Answer::new(member.clone(), response.map_err(Failed::Lost)?);
+            return Err(Error::from_answer(&answer).into());
+        }
+        let mut stream = Stream {
+            member: member.clone(),
+            body: response.into_body(),
+            pending: BytesMut::new(),
+            searched: 0,
+            partial: Vec::new(),
+        };
+        if !stream.next().await?.created {
+            return Err(lost(Cause::NotAnEvent("the watch was not created".into())));
+        }
+        Ok(stream)
+    }
+
+    /// Probes a member until it fails.
+    async fn check_while_idle(&self, member: &Address) -> Result<Infallible, Failed> {
+        loop {
+            sleep(HEARTBEAT_EVERY).await;
+            probe(&self.client, member, &self.request.key, self.seen).await?;
+        }
+    }
+
+    /// Delivers what is new in a response.
+    async fn deliver(&mut self, mut response: WatchResponse) {
+        let since = self.request.start_revision;
+        let revision = match response.events.last() {
+            Some(last) => revision_of(last),
+            None => response.header.as_ref().map(|header| header.revision),
+        };
+        let Some(revision) = revision.filter(|revision| *revision >= since) else {
+            return;
+        };
+        self.request.start_revision = revision.saturating_add(1);
+        if let Some((_, seen)) = &mut self.seen {
+            *seen = revision.max(*seen);
+        }
+        response
+            .events
+            .retain(|event| revision_of(event) >= Some(since));
+        let event = if response.events.is_empty() {
+            WatchEvent::Progress { revision }
+        } else {
+            WatchEvent::Events(response)
+        };
+        self.send(Ok(event)).await;
+    }
+
+    async fn send(&self, event: Result<WatchEvent, Error>) {
+        // Without a receiver, the task is about to be aborted.
+        let _ = self.sender.send(event).await;
+    }
+}
+
+/// Reads `key` linearizably, and checks that the store is the one that was `seen`.
+async fn probe(
+    client: &Client,
+    member: &Address,
+    key: &Bytes,
+    seen: Option<(u64, i64)>,
+) -> Result<(Answer, ResponseHeader), Failed> {
+    let request = RangeRequest {
+        // A watch reads an empty key as the lowest one; a range refuses it.
+        key: key.clone().max(Bytes::from_static(b"\0")),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let (answer, response) = client
+        .call_at(member, &request, Some(HEARTBEAT_TIMEOUT))
+        .await?;
+    let header = client.note_header(member, &response)?;
+    if seen.is_some_and(|(id, revision)| id != header.cluster_id || revision > header.revision) {
+        return Err(Error::Replaced(answer.member).into());
+    }
+    // The list of members is a part of the v2 API, which etcd may not serve.
+    if answer.is_oxetcd
+        && timeout(HEARTBEAT_TIMEOUT, client.sync_again())
+            .await
+            .is_err()
+    {
+        client.prefer_next();
+    }
+    Ok((answer, header))
+}
+
+/// The responses of one watch, one on each line.
+struct Stream {
+    member: Address,
+    body: Incoming,
+    pending: BytesMut,
+    /// The number of pending bytes that are known to have no line end.
+    searched: usize,
+    /// The events of a revision that the next fragment may continue.
+    partial: Vec<Event>,
+}
+
+impl Stream {
+    /// Returns the next response that has whole revisions or no events. Cancel safe.
+    async fn next(&mut self) -> Result<WatchResponse, Failed> {
+        loop {
+            let mut response = self.next_fragment().await?;
+            self.partial.append(&mut response.events);
+            let last = self.partial.last().and_then(revision_of);
+            let is_fragment = std::mem::take(&mut response.fragment);
+            let whole = self
+                .partial
+                .partition_point(|event| !is_fragment || revision_of(event) < last);
+            if whole > 0 || !is_fragment {
+                response.events = self.partial.drain(..whole).collect();
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Returns the next response as it was sent, or the error of one that cancels the watch.
+    async fn next_fragment(&mut self) -> Result<WatchResponse, Failed> {
+        let line = self.next_line().await.map_err(lost)?;
+        let response: WatchResponse = parse_line(&self.member, &line)?;
+        if response.compact_revision > 0 {
+            return Err(Error::Compacted(response.compact_revision).into());
+        }
+        if response.canceled {
+            return Err(Error::from_cancel_reason(&response.cancel_reason).into());
+        }
+        Ok(response)
+    }
+
+    async fn next_line(&mut self) -> Result<BytesMut, Cause> {
+        loop {
+            if let Some(end) = memchr::memchr(b'\n', &self.pending[self.searched..]) {
+                let length = std::mem::take(&mut self.searched) + end + 1;
+                return Ok(self.pending.split_to(length));
+            }
+            self.searched = self.pending.len();
+            if self.searched > BODY_BYTES_MAX {
+                return Err(Cause::TooLong(BODY_BYTES_MAX));
+            }
+            let frame = match self.body.frame().await {
+                Some(frame) => frame.map_err(|error| Cause::Interrupted(error.to_string()))?,
+                None => return Err(Cause::Interrupted("the member has ended the watch".into())),
+            };
+            if let Some(bytes) = frame.data_ref() {
+                self.pending.extend_from_slice(bytes);
+            }
+        }
+    }
+}
+
+fn revision_of(event: &Event) -> Option<i64> {
+    event.kv.as_ref().map(|kv| kv.mod_revision)
+}
+
+fn lost(cause: Cause) -> Failed {
+    Failed::Lost(Failure::sent(cause))
+}

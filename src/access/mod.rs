@@ -7,6 +7,7 @@ mod caller;
 mod change;
 mod need;
 mod permissions;
+pub(crate) mod ranges;
 mod rules;
 #[cfg(test)]
 mod tests;

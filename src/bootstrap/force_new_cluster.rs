@@ -313,7 +313,7 @@ fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), Failure> {
         if !command.is_empty() {
             let stamped = codec::decode_entry(&command).map_err(|_| unreadable())?;
             // Its result was sent to the client, if at all, before.
-            let _ = store.apply_entry(&stamped, &mut events);
+            let _ = store.apply_entry(&stamped, entry.term, &mut events);
             events.clear();
         }
     }

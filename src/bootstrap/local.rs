@@ -367,7 +367,7 @@ pub(super) fn describe(
     for entry in entries.iter().filter(|e| e.kind == EntryKind::Command) {
         if let Ok(stamped) = codec::decode_entry(&entry.data) {
             // Its result does not matter here.
-            let _ = store.apply_entry(&stamped, &mut events);
+            let _ = store.apply_entry(&stamped, entry.term, &mut events);
             events.clear();
         }
     }

@@ -17,8 +17,11 @@ impl ClusterVersion {
     /// one in their directory, and user names may contain a colon.
     pub(crate) const V2: Self = Self(2);
 
+    /// The v3 API: its commands in the log, and its state in images.
+    pub(crate) const V3: Self = Self(3);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V2;
+    pub(crate) const LATEST: Self = Self::V3;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

@@ -3,17 +3,19 @@
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::answer::{Refused, Written};
 use super::applied_state::AppliedState;
 use super::backup::Backup;
 use super::change::Change;
-use super::driver::submissions::submit;
+use super::driver::submissions::{submit, wake_driver};
 use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
+use super::v3::{V3Link, V3Write, V3Written};
 use crate::cluster::Refusal;
+use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
 
 /// Number of writes that may be pending at one member; another one is refused with [`Refused::Busy`].
@@ -25,15 +27,17 @@ pub struct Handle {
     inputs: Arc<Inputs>,
     write_permits: Arc<Semaphore>,
     applied: Arc<RwLock<AppliedState>>,
+    v3: Arc<V3Link>,
 }
 
 impl Handle {
     /// A handle that sends to `inputs` and reads `applied`.
-    pub(super) fn new(inputs: Inputs, applied: Arc<RwLock<AppliedState>>) -> Self {
+    pub(super) fn new(inputs: Inputs, applied: Arc<RwLock<AppliedState>>, v3: Arc<V3Link>) -> Self {
         Self {
             inputs: Arc::new(inputs),
             write_permits: Arc::new(Semaphore::new(PENDING_WRITES_MAX)),
             applied,
+            v3,
         }
     }
 
@@ -51,11 +55,7 @@ impl Handle {
 
     /// Commits an encoded command, as [`Handle::write`] does.
     pub(crate) async fn write_encoded(&self, command: Bytes) -> Result<Written, Refused> {
-        let permit = self
-            .write_permits
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| Refused::Busy)?;
+        let permit = self.write_permit()?;
         let (answer, answered) = oneshot::channel();
         let request = Request::Write {
             command,
@@ -64,6 +64,30 @@ impl Handle {
         };
         submit(&self.inputs, request);
         answered.await.unwrap_or(Err(Refused::Stopping))
+    }
+
+    /// Commits an encoded v3 command, as [`Handle::write`] does.
+    pub(crate) async fn write_v3(&self, command: Bytes) -> Result<V3Written, Refused> {
+        let permit = self.write_permit()?;
+        let (answer, answered) = oneshot::channel();
+        // After the driver has stopped, the write is dropped.
+        let _ = self.v3.writes.send(V3Write {
+            command,
+            answer,
+            permit,
+        });
+        wake_driver(&self.inputs);
+        answered.await.unwrap_or(Err(Refused::Stopping))
+    }
+
+    fn write_permit(&self) -> Result<OwnedSemaphorePermit, Refused> {
+        let permit = self.write_permits.clone().try_acquire_owned();
+        permit.map_err(|_| Refused::Busy)
+    }
+
+    /// Returns the index of the v3 watches, which the driver advances.
+    pub(crate) fn watch_index(&self) -> &Arc<WatchIndex> {
+        &self.v3.watches
     }
 
     /// Wait until this member has applied everything that was committed in the cluster at the time of the

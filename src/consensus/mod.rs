@@ -21,6 +21,7 @@ pub mod message;
 mod metrics;
 mod pending;
 pub mod settings;
+mod v3;
 
 pub use self::core::clock;
 pub use self::core::snapshot_schedule;
@@ -41,3 +42,5 @@ pub use input::{Input, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::command_of;
 pub use settings::Settings;
+#[doc(hidden)]
+pub use v3::{V3Write, V3Written};

@@ -5,11 +5,13 @@
 //! - `admin`: users, roles, alarms and backups.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
+//! - `v3`: the operations of the v3 API.
 
 mod admin;
 mod kv;
 pub(crate) mod passwords;
 mod rights;
+pub(crate) mod v3;
 mod watch;
 
 use std::sync::atomic::{AtomicU64, Ordering};

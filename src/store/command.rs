@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{AlarmChange, ClusterTime, Content, Path, Transaction, WallTime};
+use super::{AlarmChange, ClusterTime, Content, Path, Transaction, WallTime, mvcc};
 use crate::access::Change;
 use crate::cluster::{ClusterVersion, Member, MemberId};
 
@@ -279,13 +279,19 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         raise: VersionRaise,
     },
+    /// A command of the v3 API.
+    V3 {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        command: mvcc::Command,
+    },
 }
 
 impl LogEntry {
     /// Returns the id of the entry's command.
     pub(crate) fn id(&self) -> Option<CommandId> {
         match self {
-            Self::Command(Stamped { id, .. }) | Self::Raise { id, .. } => *id,
+            Self::Command(Stamped { id, .. }) | Self::Raise { id, .. } | Self::V3 { id, .. } => *id,
         }
     }
 }

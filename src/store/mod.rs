@@ -7,6 +7,7 @@
 //! - `tree`: the keys and their listings. `state`: members, applied command ids, idempotency keys, alarms, counters.
 //! - `apply`: a file for each verb. A changed rule needs a new cluster version.
 //! - `watch`: the event history, and the watchers of an event.
+//! - `mvcc`: the second keyspace, that of the v3 API.
 //! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store.
 
 mod apply;
@@ -15,6 +16,8 @@ pub mod command;
 pub mod error;
 pub mod event;
 pub mod image;
+#[doc(hidden)]
+pub mod mvcc;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -84,6 +87,7 @@ pub struct Store {
     alarms: Alarms,
     history: History,
     counters: Counters,
+    v3: mvcc::State,
 }
 
 /// The size of a store.
@@ -91,7 +95,7 @@ pub struct Store {
 pub struct Size {
     /// The number of keys and directories.
     pub keys: usize,
-    /// The length of all keys and values, in bytes.
+    /// The length of all keys and values, in bytes. It includes all v3 versions and leases, with a fixed cost for each.
     pub bytes: usize,
     /// The number of events in the history.
     pub events: usize,
@@ -118,6 +122,7 @@ impl Store {
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),
+            v3: mvcc::State::default(),
         }
     }
 
@@ -126,6 +131,20 @@ impl Store {
     pub fn skip_indices(&mut self) {
         self.index = self.index.saturating_add(INDICES_SKIPPED);
         self.history = History::new(self.history.limits(), self.index);
+        self.skip_revisions_to(0);
+    }
+
+    /// Continues the v3 keyspace at `revision`, or [`INDICES_SKIPPED`] further if it is there already.
+    fn skip_revisions_to(&mut self, revision: u64) {
+        if self.has_v3() {
+            let current = self.keyspace().revision().unsigned_abs();
+            let revision = if revision > current {
+                revision
+            } else {
+                current + INDICES_SKIPPED
+            };
+            self.v3.skip_to(revision.cast_signed());
+        }
     }
 
     /// Skips to the index that is `now` in microseconds. No cluster writes as fast as that clock runs, so the index is also
@@ -139,6 +158,7 @@ impl Store {
         }
         self.index = index;
         self.history = History::new(self.history.limits(), index);
+        self.skip_revisions_to(index);
         true
     }
 
@@ -204,6 +224,14 @@ impl Store {
         self.alarms.iter()
     }
 
+    /// Hashes the rules, and the v3 ranges if there are any.
+    fn update_access_hash(&mut self) {
+        self.access_hash = codec::access_codec::hash_rules(&self.access);
+        if let Some(grants) = self.v3.hash_grants() {
+            self.access_hash = codec::hash::numbers([self.access_hash, grants]);
+        }
+    }
+
     /// The alarm because of which commands that [need space](Command::needs_space) are refused, if there is one.
     pub fn write_stop(&self) -> Option<Alarm> {
         self.alarms.stops_writes(self.members.entries().count())
@@ -225,17 +253,17 @@ impl Store {
         self.counters.share_reads(&before.counters);
     }
 
-    /// The number of keys and directories that were not written by the cluster itself.
+    /// The number of keys and directories that were not written by the cluster itself, in both keyspaces.
     pub fn client_keys(&self) -> usize {
         let keys = self.tree.nodes().keys();
-        keys.filter(|path| !reserved::is_internal(path)).count()
+        keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
     }
 
     /// Returns its size.
     pub fn size(&self) -> Size {
         Size {
             keys: self.tree.nodes().len(),
-            bytes: self.tree.bytes(),
+            bytes: self.tree.bytes() + self.v3.bytes(),
             events: self.history.len(),
             event_bytes: self.history.bytes(),
             oldest_index: self.history.dropped() + 1,

@@ -15,12 +15,14 @@ use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
-use crate::consensus::pending::writes::PendingWrites;
+use crate::consensus::pending::writes::{PendingWrites, Responder};
+use crate::consensus::v3::V3Written;
 use crate::store::{Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
 /// The answer to a pending write.
 type Answer = Result<Written, Refused>;
+type V3Answer = Result<V3Written, Refused>;
 
 /// The writing side of the applied state: nothing else locks it for writing.
 pub(crate) struct Applier {
@@ -31,6 +33,7 @@ pub(crate) struct Applier {
     hash_every: u64,
     events: Vec<Arc<Event>>,
     answers: Vec<(oneshot::Sender<Answer>, Answer)>,
+    v3_answers: Vec<(oneshot::Sender<V3Answer>, V3Answer)>,
 }
 
 /// The outcome of applying a batch of entries.
@@ -62,6 +65,7 @@ impl Applier {
             hash_every,
             events,
             answers,
+            v3_answers: Vec::new(),
         }
     }
 
@@ -100,7 +104,7 @@ impl Applier {
                 self.apply_command(
                     &mut applied.store,
                     decoded,
-                    entry.index,
+                    &entry,
                     raft_status.term,
                     writes,
                 );
@@ -243,12 +247,26 @@ impl Applier {
         &mut self,
         store: &mut Store,
         entry: &LogEntry,
-        index: u64,
+        logged: &eraftpb::Entry,
         term: u64,
         writes: &mut PendingWrites,
     ) {
-        let result = store.apply_entry(entry, &mut self.events);
-        let Some(answer) = entry.id().and_then(|id| writes.take(id)) else {
+        let responder = entry.id().and_then(|id| writes.take(id));
+        if let LogEntry::V3 { stamp, id, command } = entry {
+            let result = store.apply_v3(*stamp, *id, logged.term, command);
+            if let Some(Responder::V3(answer)) = responder {
+                let revision = store.keyspace().revision();
+                let written = result.map(|result| V3Written {
+                    result,
+                    revision,
+                    term,
+                });
+                (self.v3_answers).push((answer, written.ok_or(Refused::Unanswered)));
+            }
+            return;
+        }
+        let result = store.apply_entry(entry, logged.term, &mut self.events);
+        let Some(Responder::V2(answer)) = responder else {
             return;
         };
         let store_index = match &result {
@@ -258,7 +276,7 @@ impl Applier {
         };
         let position = Position {
             index: store_index,
-            raft_index: index,
+            raft_index: logged.index,
             raft_term: term,
         };
         let written = match result {
@@ -278,7 +296,7 @@ impl Applier {
 
     /// Send the answers and the events of what was applied. No watch may start between [`Applier::apply`] and this.
     pub(crate) fn deliver(&mut self) {
-        if self.answers.is_empty() && self.events.is_empty() {
+        if self.answers.is_empty() && self.v3_answers.is_empty() && self.events.is_empty() {
             return;
         }
         // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
@@ -286,6 +304,9 @@ impl Applier {
         batch_wakeups(Waiter::Request, || {
             for (answer, written) in self.answers.drain(..) {
                 // The client may have disconnected.
+                let _ = answer.send(written);
+            }
+            for (answer, written) in self.v3_answers.drain(..) {
                 let _ = answer.send(written);
             }
         });

@@ -44,7 +44,7 @@ use super::pending::member_changes::{Changes, not_leader};
 use super::pending::reads::PendingReads;
 use super::pending::ready::PendingReadies;
 use super::pending::subscriptions::Subscriptions;
-use super::pending::writes::PendingWrites;
+use super::pending::writes::{PendingWrites, Responder};
 use super::settings::Settings;
 use crate::cluster::MemberId;
 use crate::store::{ClusterTime, CommandId, Store, WallTime};
@@ -88,6 +88,8 @@ pub struct Core {
     installing: Option<(u64, u64)>,
     /// The stamp of the last proposed expiry or clock reading, until it is applied.
     clock_proposed: Option<ClusterTime>,
+    /// The stamp of the last proposed maintenance of the v3 state, until it is applied.
+    maintenance_proposed: Option<ClusterTime>,
     /// The wall time at the origin of this process's monotonic time, if it is known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
@@ -160,6 +162,7 @@ impl Core {
             received: None,
             installing: None,
             clock_proposed: None,
+            maintenance_proposed: None,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
             has_new_address: false,
@@ -194,14 +197,7 @@ impl Core {
                 command,
                 answer,
                 permit,
-            } => {
-                if let Some(refused) = self.refusal_of(&command) {
-                    // The client may have disconnected.
-                    let _ = answer.send(Err(refused));
-                    return;
-                }
-                self.writes.add(command, answer, permit, now);
-            }
+            } => self.write(command, Responder::V2(answer), permit, now),
             Request::Barrier(answer) => self.reads.add(answer, now),
             Request::Watch {
                 interest,
@@ -370,6 +366,7 @@ impl Core {
         self.maintain_members(now);
         if self.leads() {
             self.propose_clock(now);
+            self.propose_maintenance(now);
         }
     }
 
@@ -527,7 +524,7 @@ impl Core {
             self.clock.lead(term);
             self.peer_activity.become_leader(now);
         }
-        self.clock_proposed = None;
+        (self.clock_proposed, self.maintenance_proposed) = (None, None);
         self.forward_retries(now);
     }
 }

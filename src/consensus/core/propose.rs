@@ -2,19 +2,50 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::debug;
 
 use super::Core;
 use super::pipeline::Batch;
+use crate::access::Caller;
 use crate::consensus::message::{Body, Forwarded, Message};
-use crate::store::{ClusterTime, Command, WallTime, codec};
+use crate::consensus::pending::writes::Responder;
+use crate::consensus::v3::V3Write;
+use crate::store::mvcc::{self, Operation};
+use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
 /// Maximum wall-clock error of a deadline before the leader corrects it: more than the clocks of hosts
 /// usually differ.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
+    /// Accepts a v3 write of a client of this member.
+    #[doc(hidden)]
+    pub fn request_v3(&mut self, write: V3Write, now: Duration) {
+        self.write(
+            write.command,
+            Responder::V3(write.answer),
+            write.permit,
+            now,
+        );
+    }
+
+    /// Accepts a write, unless the disk is full.
+    pub(super) fn write(
+        &mut self,
+        command: Bytes,
+        answer: Responder,
+        permit: OwnedSemaphorePermit,
+        now: Duration,
+    ) {
+        match self.refusal_of(&command) {
+            Some(refused) => answer.refuse(refused),
+            None => self.writes.add(command, answer, permit, now),
+        }
+    }
+
     /// Propose or forward the writes that were never sent, if there is a leader.
     pub(super) fn forward_new(&mut self, now: Duration) {
         if self.leader().is_some() {
@@ -60,15 +91,16 @@ impl Core {
                 self.writes.mark_unsent([id]);
                 continue;
             }
-            let data = codec::entry(stamp, Some(id), &command);
-            self.proposals.push((
-                Some(id),
-                eraftpb::Entry {
-                    data,
-                    ..Default::default()
-                },
-            ));
+            self.queue(stamp, Some(id), &command);
         }
+    }
+
+    fn queue(&mut self, stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) {
+        let entry = eraftpb::Entry {
+            data: codec::entry(stamp, id, command),
+            ..Default::default()
+        };
+        self.proposals.push((id, entry));
     }
 
     /// Returns until when the queued entries wait for more; `None` if they do not.
@@ -106,7 +138,7 @@ impl Core {
         if let Err(error) = self.raft.raft.step(message) {
             debug!(%error, "proposals dropped by raft");
             self.writes.mark_unsent(ids.into_iter().flatten());
-            self.clock_proposed = None;
+            (self.clock_proposed, self.maintenance_proposed) = (None, None);
             return;
         }
         let last = self.raft.raft.raft_log.last_index();
@@ -140,15 +172,16 @@ impl Core {
         // wait for it to be applied: at a leader with a stalled disk that takes long.
         let proposed = self.clock_proposed;
         let (any, next, written, zero) = self.applier.with_store(|store| {
-            let any = store.next_deadline();
-            let next = proposed.map_or(any, |stamp| store.next_deadline_after(stamp));
+            let first = store.next_deadline();
+            let next = proposed.map_or(first, |stamp| store.next_deadline_after(stamp));
+            let any = first.is_some() || store.leases().count() > 0;
             (any, next, store.clock(), store.wall_clock_zero())
         });
         let reading = self.stamp(now);
         let long_ago = reading.since(written) >= self.settings.clock_written_every;
         let command = if next.is_some_and(|deadline| deadline <= reading) {
             Command::Expire
-        } else if any.is_none() || proposed.is_some() {
+        } else if !any || proposed.is_some() {
             return;
         } else if let Some(zero) = self.wall_clock_zero(reading, now, zero) {
             Command::SetWallClock { zero }
@@ -158,14 +191,21 @@ impl Core {
             return;
         };
         self.clock_proposed = Some(reading);
-        let data = codec::entry(reading, None, &codec::encode_command(&command));
-        self.proposals.push((
-            None,
-            eraftpb::Entry {
-                data,
-                ..Default::default()
-            },
-        ));
+        self.queue(reading, None, &codec::encode_command(&command));
+    }
+
+    /// Queues a step of the v3 state's maintenance if one is due, and the last one is applied.
+    pub(super) fn propose_maintenance(&mut self, now: Duration) {
+        let (term, reading) = (self.term(), self.stamp(now));
+        let is_due = (self.applier).with_store(|store| store.needs_maintenance(term, reading));
+        if is_due && self.maintenance_proposed.is_none() && self.has_log_space(0) {
+            self.maintenance_proposed = Some(reading);
+            self.queue(
+                reading,
+                None,
+                &mvcc::encode(&Caller::Root, &Operation::Maintain),
+            );
+        }
     }
 
     /// Returns the wall time at which the cluster's clock read zero, if that is not what the store has.

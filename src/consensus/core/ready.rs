@@ -12,6 +12,7 @@ use crate::consensus::core::snapshot_schedule::SnapshotJob;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
 use crate::store::Store;
+use crate::store::mvcc::WatchIndex;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
@@ -51,6 +52,11 @@ impl Core {
     /// and writes are on their way, because the workers that they wake compete for the processor.
     pub fn deliver(&mut self) {
         self.applier.deliver();
+    }
+
+    /// Wakes the v3 watches that the applied changes concern.
+    pub(in crate::consensus) fn wake_watches(&self, index: &WatchIndex) {
+        (self.applier).with_store(|store| index.advance(store.keyspace()));
     }
 
     /// Turn the next `Ready` of the raft crate into work, and apply its committed entries.
@@ -144,6 +150,7 @@ impl Core {
         let written = self.applier.with_store(Store::clock);
         self.clock.advance_to(written, now);
         self.clock_proposed = self.clock_proposed.filter(|stamp| *stamp > written);
+        self.maintenance_proposed.take_if(|stamp| *stamp <= written);
         if outcome.members_changed {
             work.members = Some(self.members_with_current_urls());
         }

@@ -22,11 +22,14 @@ use super::core::{Core, Work};
 use super::error::DriverError;
 use super::input::{DriverHealth, Input, Inputs};
 use super::metrics::{LineLimit, Metrics, SLOW_APPLY};
+use super::v3::V3Write;
 use crate::cluster::MemberId;
+use crate::store::mvcc::WatchIndex;
 use crate::store::{WallTime, image};
 use crate::wal::{SnapshotMeta, StorageError};
 use outbox::Outbox;
 use timer::Timer;
+use wakes::{Waiter, batch_wakeups};
 use wal_thread::WalQueue;
 
 /// Number of inputs that are handled before the work they cause is done: many proposals share one sync.
@@ -47,6 +50,9 @@ pub enum End {
 pub(super) struct Driver<O> {
     pub(super) core: Core,
     pub(super) inputs: UnboundedReceiver<Input>,
+    /// An input follows each of these, to wake the driver.
+    pub(super) v3_writes: UnboundedReceiver<V3Write>,
+    pub(super) watches: Arc<WatchIndex>,
     /// Receives the results of the jobs the driver starts.
     pub(super) reports: Inputs,
     pub(super) wal: WalQueue,
@@ -91,7 +97,7 @@ impl<O: Outbox> Driver<O> {
         let mut timer = Timer::new(self.origin).map_err(DriverError::Timer)?;
         self.core.campaign_if_alone();
         self.do_work(now).await;
-        let mut is_busy = false;
+        let (mut is_busy, mut v3_writes) = (false, Vec::new());
         loop {
             let first = self.wait(&mut next_tick, &mut timer).await;
             let first = first.map_err(DriverError::Timer)?;
@@ -99,9 +105,15 @@ impl<O: Outbox> Driver<O> {
                 // Messages of the other members may have arrived as well: they are read before this one is handled.
                 tokio::task::yield_now().await;
             }
-            let origin = self.origin;
-            let (batch, now) = take_batch(first, &mut self.inputs, || origin.elapsed());
+            let (batch, now) = take_batch(first, &mut self.inputs, || {
+                // After the inputs that announce them, and before the clock is read.
+                v3_writes.extend(std::iter::from_fn(|| self.v3_writes.try_recv().ok()));
+                self.origin.elapsed()
+            });
             is_busy = batch.len() > 1;
+            for write in v3_writes.drain(..) {
+                self.core.request_v3(write, now);
+            }
             for input in batch {
                 if let Some(end) = self.accept(input, now) {
                     return end;
@@ -225,6 +237,8 @@ impl<O: Outbox> Driver<O> {
                 removed_ids,
             } = work;
             let applying = (applied > 0).then(|| self.now().saturating_sub(now));
+            // A snapshot that is installed also reports the members.
+            let has_new_state = applied > 0 || members.is_some();
             if let Some(members) = members {
                 self.outbox.set_members(&members);
             }
@@ -252,6 +266,9 @@ impl<O: Outbox> Driver<O> {
             }
             if let Some(applying) = applying {
                 now = self.deliver(applied, applying);
+            }
+            if has_new_state {
+                batch_wakeups(Waiter::Stream, || self.core.wake_watches(&self.watches));
             }
         }
     }

@@ -19,6 +19,7 @@ use crate::consensus::handle::Handle;
 use crate::consensus::input::{Input, Inputs};
 use crate::consensus::metrics::LineLimit;
 use crate::consensus::settings::Settings;
+use crate::consensus::v3::{V3Link, V3Write};
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
 
@@ -30,6 +31,8 @@ pub struct Start {
     applied: Arc<RwLock<AppliedState>>,
     origin: Instant,
     removed_ids: watch::Sender<BTreeSet<MemberId>>,
+    v3: Arc<V3Link>,
+    v3_writes: UnboundedReceiver<V3Write>,
 }
 
 /// The running driver. Dropping this does not stop it.
@@ -42,6 +45,8 @@ impl Start {
     /// Prepare a member whose `store` was decoded from the recovered snapshot.
     pub fn new(store: Store, recovered: &Recovered) -> Self {
         let (inputs, received) = unbounded_channel();
+        let (writes, v3_writes) = unbounded_channel();
+        let watches = Arc::default();
         let origin = Instant::now();
         let term = recovered.hard_state.term;
         let applied = AppliedState::new(store, &recovered.snapshot, term, origin, Duration::ZERO);
@@ -51,6 +56,8 @@ impl Start {
             applied: Arc::new(RwLock::new(applied)),
             origin,
             removed_ids: watch::Sender::default(),
+            v3: Arc::new(V3Link { writes, watches }),
+            v3_writes,
         }
     }
 
@@ -62,7 +69,7 @@ impl Start {
 
     /// A handle for requests.
     pub fn handle(&self) -> Handle {
-        Handle::new(self.inputs.clone(), self.applied.clone())
+        Handle::new(self.inputs.clone(), self.applied.clone(), self.v3.clone())
     }
 
     /// The driver's queue, for messages of other members and reports of the transport.
@@ -100,6 +107,8 @@ impl Start {
         let driver = Driver {
             core,
             inputs: self.received,
+            v3_writes: self.v3_writes,
+            watches: self.v3.watches.clone(),
             reports: inputs.clone(),
             wal,
             outbox,

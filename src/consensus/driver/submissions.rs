@@ -48,6 +48,15 @@ pub async fn run_batcher() {
 
 /// Send a request to a driver. It is dropped without an answer if the driver has stopped.
 pub(crate) fn submit(inputs: &Arc<Inputs>, request: Request) {
+    submit_any(inputs, Some(request));
+}
+
+/// Makes a driver look at its queue of v3 writes, once for all requests of this turn.
+pub(crate) fn wake_driver(inputs: &Arc<Inputs>) {
+    submit_any(inputs, None);
+}
+
+fn submit_any(inputs: &Arc<Inputs>, request: Option<Request>) {
     BATCH.with_borrow_mut(|batch| match batch {
         Some(batch) => {
             // A member that was removed may have been followed by another one in this process.
@@ -60,10 +69,10 @@ pub(crate) fn submit(inputs: &Arc<Inputs>, request: Request) {
                 batch.inputs = Some(inputs.clone());
                 batch.first.notify_one();
             }
-            batch.requests.push(request);
+            batch.requests.extend(request);
         }
         None => {
-            let _ = inputs.send(Input::Requests(vec![request]));
+            let _ = inputs.send(Input::Requests(Vec::from_iter(request)));
         }
     });
 }

@@ -14,6 +14,7 @@ use crate::consensus::answer::{Refused, Written};
 use crate::consensus::applied_state::DiskStatus;
 use crate::consensus::message::Forwarded;
 use crate::consensus::settings::Settings;
+use crate::consensus::v3::V3Written;
 use crate::store::CommandId;
 
 /// Minimum time after which a follower forwards a write again. With slow heartbeats it is ten intervals, up to the election
@@ -33,9 +34,25 @@ pub(crate) struct PendingWrites {
     first_new: u64,
 }
 
+/// The way to the client of a write.
+pub(crate) enum Responder {
+    V2(oneshot::Sender<Result<Written, Refused>>),
+    V3(oneshot::Sender<Result<V3Written, Refused>>),
+}
+
+impl Responder {
+    /// Sends a refusal, unless the client has disconnected.
+    pub(crate) fn refuse(self, refused: Refused) {
+        match self {
+            Self::V2(answer) => drop(answer.send(Err(refused))),
+            Self::V3(answer) => drop(answer.send(Err(refused))),
+        }
+    }
+}
+
 struct PendingWrite {
     command: Bytes,
-    answer: oneshot::Sender<Result<Written, Refused>>,
+    answer: Responder,
     since: Duration,
     /// The term and the time at which it was last sent to the leader.
     sent: Option<(u64, Duration)>,
@@ -74,7 +91,7 @@ impl PendingWrites {
     pub(crate) fn add(
         &mut self,
         command: Bytes,
-        answer: oneshot::Sender<Result<Written, Refused>>,
+        answer: Responder,
         permit: OwnedSemaphorePermit,
         now: Duration,
     ) {
@@ -126,10 +143,7 @@ impl PendingWrites {
     }
 
     /// Remove the write with this id, whose entry was applied; none if it is not pending here.
-    pub(crate) fn take(
-        &mut self,
-        id: CommandId,
-    ) -> Option<oneshot::Sender<Result<Written, Refused>>> {
+    pub(crate) fn take(&mut self, id: CommandId) -> Option<Responder> {
         if id.member != self.member {
             return None;
         }
@@ -149,7 +163,7 @@ impl PendingWrites {
                 DiskStatus::Stalled => Refused::DiskStalled,
                 DiskStatus::Working | DiskStatus::Full => Refused::Unanswered,
             };
-            let _ = write.answer.send(Err(refused));
+            write.answer.refuse(refused);
             expired += 1;
         }
         expired
@@ -194,10 +208,10 @@ mod tests {
         let permits = Arc::new(Semaphore::new(2));
         let permit = || permits.clone().try_acquire_owned().expect("one is left");
         let (first, mut first_answer) = oneshot::channel();
-        writes.add(Bytes::new(), first, permit(), MS);
+        writes.add(Bytes::new(), Responder::V2(first), permit(), MS);
         let new = writes.take_new(1, MS);
         let (second, mut second_answer) = oneshot::channel();
-        writes.add(Bytes::new(), second, permit(), MS);
+        writes.add(Bytes::new(), Responder::V2(second), permit(), MS);
         // Both are sent to another leader, which drops them.
         let retries = writes.take_retries(2, true, 2 * MS);
         assert_eq!((new.len(), retries.len()), (1, 2));

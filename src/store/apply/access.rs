@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::super::{Action, Code, Error, Event, Store};
 use crate::access::Change;
-use crate::store::codec::access_codec::hash_rules;
 
 impl Store {
     /// Change users and roles. The event is only the response: watchers and history do not show it, and the index stays.
@@ -16,7 +15,10 @@ impl Store {
             cause: refusal.to_string(),
             index: self.index,
         })?;
-        self.access_hash = hash_rules(&self.access);
+        if let Change::RemoveRole(role) = change {
+            self.v3.remove_role(role);
+        }
+        self.update_access_hash();
         Ok(self.answer_without_change(if created {
             Action::Create
         } else {

@@ -49,6 +49,7 @@ impl Store {
     ) -> Result<Option<Event>, Error> {
         self.applied.close(id);
         self.alarms.remove(id);
+        self.v3.urls.remove(&id);
         let Some(entry) = self.members.remove(id) else {
             return Err(self.error(Code::KeyNotFound, &self.member_key(name)?));
         };
@@ -65,6 +66,7 @@ impl Store {
         self.member_key(&member.name)?;
         self.applied.close(old);
         self.alarms.remove(old);
+        self.v3.urls.remove(&old);
         if let Some(entry) = self.members.remove(old)
             && entry.member.name != member.name
             && let Some(event) = self.remove_member_key(&entry)?

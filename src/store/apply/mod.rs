@@ -69,10 +69,12 @@ impl Store {
         self.execute(command, events)
     }
 
-    /// Applies an entry of any cluster version, as [`Store::apply`] does.
+    /// Applies an entry of any cluster version, as [`Store::apply`] does. `term` is the entry's. The result of a v3 command is
+    /// dropped; [`Store::apply_v3`] returns it.
     pub(crate) fn apply_entry(
         &mut self,
         entry: &LogEntry,
+        term: u64,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Option<Outcome>, Error> {
         match entry {
@@ -83,11 +85,15 @@ impl Store {
                     .then(|| self.raise_version(raise).map(Outcome::from))
                     .transpose()
             }
+            LogEntry::V3 { stamp, id, command } => {
+                self.apply_v3(*stamp, *id, term, command);
+                Ok(None)
+            }
         }
     }
 
     /// Advances the clock to an entry's stamp. Returns false if its id was applied before.
-    fn begin_entry(&mut self, stamp: ClusterTime, id: Option<CommandId>) -> bool {
+    pub(super) fn begin_entry(&mut self, stamp: ClusterTime, id: Option<CommandId>) -> bool {
         self.clock = self.clock.max(stamp);
         self.idempotency.expire(self.clock);
         id.is_none_or(|id| self.applied.insert(id))

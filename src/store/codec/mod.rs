@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{
     Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, LogEntry, Path,
-    Stamped, VersionRaise, WallTime,
+    Stamped, VersionRaise, WallTime, mvcc,
 };
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
@@ -23,7 +23,7 @@ use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
 use transaction_codec::{put_transaction, transaction};
 
 /// The first byte of a command's body.
-mod kind {
+pub(super) mod kind {
     pub(super) const SET: u8 = 1;
     pub(super) const CREATE: u8 = 2;
     pub(super) const CREATE_IN_ORDER: u8 = 3;
@@ -45,13 +45,14 @@ mod kind {
     pub(super) const REPLACE_MEMBER: u8 = 19;
     pub(super) const CHECKED: u8 = 20;
     pub(super) const RAISE_VERSION: u8 = 21;
+    pub(in crate::store) const V3: u8 = 22;
 }
 
 /// The longest stamp and id, in bytes.
 const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
 
 /// The room for a command before its length is known, in bytes.
-const USUAL_BYTES: usize = 512;
+pub(super) const USUAL_BYTES: usize = 512;
 
 /// Encode the body of a command.
 pub fn encode_command(command: &Command) -> Bytes {
@@ -103,7 +104,9 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     match decode_entry(bytes)? {
         LogEntry::Command(stamped) => Ok(stamped),
-        LogEntry::Raise { .. } => Err(Malformed("not a command of cluster version 1")),
+        LogEntry::Raise { .. } | LogEntry::V3 { .. } => {
+            Err(Malformed("not a command of cluster version 1"))
+        }
     }
 }
 
@@ -117,18 +120,27 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
     } else {
         None
     };
-    if let [kind::RAISE_VERSION, fields @ ..] = &bytes[bytes.len() - reader.left()..] {
-        return decode_raise(fields).map(|raise| LogEntry::Raise { stamp, id, raise });
+    match &bytes[bytes.len() - reader.left()..] {
+        [kind::RAISE_VERSION, fields @ ..] => {
+            decode_raise(fields).map(|raise| LogEntry::Raise { stamp, id, raise })
+        }
+        [kind::V3, ..] => {
+            mvcc::codec::decode(reader).map(|command| LogEntry::V3 { stamp, id, command })
+        }
+        _ => {
+            let command = command(&mut reader)?;
+            reader.end()?;
+            Ok(LogEntry::Command(Stamped { stamp, id, command }))
+        }
     }
-    let command = command(&mut reader)?;
-    reader.end()?;
-    Ok(LogEntry::Command(Stamped { stamp, id, command }))
 }
 
 /// Returns whether `body` is a valid command that a member may forward to the leader.
 pub(crate) fn is_forwardable(body: &[u8]) -> bool {
     match body {
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
+        [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
+            .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),
         _ => decode_command(body).is_ok_and(|command| command.is_from_client()),
     }
 }
@@ -416,7 +428,11 @@ pub(super) fn alarm(reader: &mut Reader<'_>) -> Result<Alarm, Malformed> {
 
 /// Whether the command with this body [needs space](Command::needs_space).
 pub fn needs_space(body: &[u8]) -> bool {
-    decode_command(body).is_ok_and(|command| command.needs_space())
+    match body {
+        [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
+            .is_ok_and(|command| command.operation.needs_space()),
+        _ => decode_command(body).is_ok_and(|command| command.needs_space()),
+    }
 }
 
 /// Append a member; also used by the image.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::super::codec::{alarm, member};
-use super::super::{AlarmChange, ClusterTime, Store, WallTime};
+use super::super::{AlarmChange, ClusterTime, Store, WallTime, mvcc};
 use super::MAGIC;
 use super::event::{content, event};
 use super::hash::hash_request;
 use super::idempotency::{receipt, request};
 use crate::cluster::ClusterVersion;
-use crate::store::codec::access_codec::{hash_rules, rules};
+use crate::store::codec::access_codec::rules;
 use crate::store::codec::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
 use crate::store::state::counters::COUNTERS;
@@ -47,6 +47,7 @@ pub struct Decoder {
     store: Store,
     limits: HistoryLimits,
     next: Expected,
+    v3: mvcc::image::Decoder,
     /// Bytes that are not decoded yet.
     pending: Vec<u8>,
 }
@@ -65,6 +66,9 @@ enum Expected {
     History,
     /// This number of events (first), all with higher indices than the second value.
     Events(usize, u64),
+    /// The records of the v3 state.
+    V3,
+    End,
 }
 
 /// Decode a complete image, with as much of its history as `limits` allow.
@@ -88,6 +92,7 @@ impl Decoder {
             store: Store::new(limits),
             limits,
             next: Expected::Magic,
+            v3: mvcc::image::Decoder::default(),
             pending: Vec::new(),
         }
     }
@@ -113,15 +118,16 @@ impl Decoder {
     /// [`ImageError::Malformed`]: the image is truncated, or there are bytes after its end.
     pub fn finish(self) -> Result<Store, ImageError> {
         match self.next {
-            Expected::Events(0, _) if self.pending.is_empty() => Ok(self.store),
-            Expected::Events(0, _) => Err(Malformed("bytes after the end").into()),
+            Expected::End if self.pending.is_empty() => Ok(self.store),
+            Expected::End => Err(Malformed("bytes after the end").into()),
             Expected::Magic
             | Expected::Head
             | Expected::Receipts(..)
             | Expected::Requests(..)
             | Expected::Nodes(_)
             | Expected::History
-            | Expected::Events(..) => Err(SHORT.into()),
+            | Expected::Events(..)
+            | Expected::V3 => Err(SHORT.into()),
         }
     }
 
@@ -135,7 +141,7 @@ impl Decoder {
             bytes = rest;
             self.next = Expected::Head;
         }
-        while !matches!(self.next, Expected::Events(0, _)) {
+        while !matches!(self.next, Expected::End) {
             let mut reader = Reader::new(bytes);
             let length = match reader.length() {
                 Ok(length) if length <= RECORD_BYTES_MAX => length,
@@ -184,7 +190,7 @@ impl Decoder {
                     return Err(Malformed("the history is ahead of the index"));
                 }
                 self.store.history = History::new(self.limits, dropped);
-                Expected::Events(events, dropped)
+                self.after_events(events, dropped)
             }
             Expected::Events(left, above) => {
                 let event = event(&mut reader)?;
@@ -193,10 +199,27 @@ impl Decoder {
                     return Err(Malformed("the history is out of order"));
                 }
                 self.store.history.push(Arc::new(event));
-                Expected::Events(left.saturating_sub(1), index)
+                self.after_events(left.saturating_sub(1), index)
             }
+            Expected::V3 => match self.v3.record(&mut reader)? {
+                Some(state) => {
+                    self.store.v3 = state;
+                    self.store.update_access_hash();
+                    Expected::End
+                }
+                None => Expected::V3,
+            },
+            Expected::End => return Err(Malformed("bytes after the end")),
         };
         reader.end()
+    }
+
+    fn after_events(&self, left: usize, above: u64) -> Expected {
+        match left {
+            0 if self.store.has_v3() => Expected::V3,
+            0 => Expected::End,
+            left => Expected::Events(left, above),
+        }
     }
 
     /// Decode the head. Returns the number of requests with an idempotency key, and of nodes.
@@ -219,7 +242,7 @@ impl Decoder {
         }
         store.applied = applied(reader)?;
         store.access = Arc::new(rules(reader)?);
-        store.access_hash = hash_rules(&store.access);
+        store.update_access_hash();
         let mut last = None;
         for _ in 0..reader.length()? {
             let (member, alarm) = (reader.member_id()?, alarm(reader)?);

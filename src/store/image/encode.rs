@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::super::codec::put_member;
-use super::super::{Event, Path, Store};
+use super::super::{Event, Path, Store, mvcc};
 use super::MAGIC;
 use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
@@ -30,13 +30,18 @@ enum Record<'a> {
     History(&'a Store),
     /// An event.
     Event(&'a Event),
+    /// A part of the v3 state.
+    V3(mvcc::image::Record<'a>),
 }
 
 /// Encode a store, in chunks of about [`CHUNK_BYTES`]. Equal stores have equal images.
 ///
 /// Use a clone of the store, outside its lock.
 pub fn encode(store: &Store) -> impl Iterator<Item = Bytes> + Send {
-    let mut records = replicated(store).chain(history(store));
+    let v3 = store.has_v3().then(|| store.v3.records().map(Record::V3));
+    let mut records = replicated(store)
+        .chain(history(store))
+        .chain(v3.into_iter().flatten());
     let mut first = true;
     let mut scratch = Vec::new();
     std::iter::from_fn(move || {
@@ -110,6 +115,7 @@ impl Record<'_> {
                 put_length(out, store.history.len());
             }
             Self::Event(event) => put_event(out, event),
+            Self::V3(record) => record.put(out),
         }
     }
 }

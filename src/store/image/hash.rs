@@ -6,13 +6,14 @@ use crate::store::codec::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {
-    /// A hash of the replicated state: tree, index, clock, command ids, members, answered requests, access control and
-    /// alarms. Equal stores have equal hashes, and different stores have different ones almost surely.
+    /// A hash of the replicated state: tree, index, clock, command ids, members, answered requests, access control,
+    /// alarms, and the v3 state once it is used. Equal stores have equal hashes, and different stores have different ones almost surely.
     ///
     /// It is cheap: those of the keys and of the answered requests are kept up to date with each change.
     pub fn hash(&self) -> u64 {
         let head = hash::bytes(&encode_head(self));
-        hash::numbers([head, self.tree.hash(), self.idempotency.hash()])
+        let v2 = hash::numbers([head, self.tree.hash(), self.idempotency.hash()]);
+        self.v3.hash().map_or(v2, |v3| hash::numbers([v2, v3]))
     }
 }
 

@@ -1,7 +1,8 @@
 //! The encoding of the whole store.
 //!
 //! An image is a magic, the cluster version, and records, each with its length in front: the head (everything except keys
-//! and events), one record per receipt, cached response and node, the head of the history, one record per event.
+//! and events), one record per receipt, cached response and node, the head of the history, one record per event. From
+//! cluster version 3 on, the records of the v3 state follow.
 
 mod decode;
 mod encode;

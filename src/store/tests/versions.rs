@@ -35,7 +35,7 @@ fn raise_entry(version: u32, members: Vec<MemberId>) -> Result<LogEntry, Malform
 fn raise(run: &mut Run, version: u32) {
     let entry = raise_entry(version, vec![id()]).expect("supported");
     run.store
-        .apply_entry(&entry, &mut run.events)
+        .apply_entry(&entry, 1, &mut run.events)
         .expect("all members were asked");
 }
 
@@ -80,7 +80,7 @@ fn a_raise_needs_every_member_and_is_never_undone() {
     let mut run = one_member();
     let hash = run.store.hash();
     let unasked = raise_entry(2, Vec::new()).expect("supported");
-    assert!(run.store.apply_entry(&unasked, &mut run.events).is_err());
+    assert!(run.store.apply_entry(&unasked, 1, &mut run.events).is_err());
     assert_eq!(run.store.hash(), hash);
     raise(&mut run, 2);
     raise(&mut run, 1);

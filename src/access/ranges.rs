@@ -1,0 +1,184 @@
+//! Ranges of v3 keys, and the ranges that roles may use.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::{Caller, ROOT, Rules};
+
+/// A range of v3 keys, spelled as in requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyRange {
+    /// The first key.
+    pub key: Bytes,
+    /// The first key after the range. Empty for `key` alone; a zero byte for no end.
+    pub end: Bytes,
+}
+
+impl KeyRange {
+    /// Returns the range of one key.
+    pub(crate) fn single(key: Bytes) -> Self {
+        let end = Bytes::new();
+        Self { key, end }
+    }
+
+    /// Returns the range of the keys that begin with `prefix`.
+    pub(crate) fn prefix(prefix: &[u8]) -> Self {
+        let end = match prefix.iter().rposition(|&byte| byte < 0xff) {
+            Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+            None => vec![0],
+        };
+        let key = if prefix.is_empty() { &[0] } else { prefix };
+        Self {
+            key: Bytes::copy_from_slice(key),
+            end: end.into(),
+        }
+    }
+
+    /// Returns a copy that does not keep the buffer of a request in memory.
+    pub(crate) fn detached(&self) -> Self {
+        Self {
+            key: Bytes::copy_from_slice(&self.key),
+            end: Bytes::copy_from_slice(&self.end),
+        }
+    }
+
+    /// Returns whether the range has no end.
+    pub(crate) fn is_open(&self) -> bool {
+        *self.end == [0]
+    }
+
+    /// Returns whether the range ends at or before its first key.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.end.is_empty() && !self.is_open() && self.end <= self.key
+    }
+
+    /// Returns the upper bound.
+    pub(crate) fn end_bound(&self) -> Bound<&[u8]> {
+        match &*self.end {
+            [] => Bound::Included(&self.key),
+            [0] => Bound::Unbounded,
+            end => Bound::Excluded(end),
+        }
+    }
+
+    /// Returns whether `key` is in the range.
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        match self.end_bound() {
+            Bound::Included(only) => key == only,
+            Bound::Unbounded => *self.key <= *key,
+            Bound::Excluded(end) => *self.key <= *key && key < end,
+        }
+    }
+}
+
+/// The use of a range that a role is allowed, with etcd's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Permission {
+    /// Ranges, comparisons and watches.
+    Read = 0,
+    /// Puts and deletions.
+    Write = 1,
+    /// Both.
+    ReadWrite = 2,
+}
+
+impl Permission {
+    /// Returns the permission with this number.
+    pub(crate) fn from_number(number: i32) -> Option<Self> {
+        [Self::Read, Self::Write, Self::ReadWrite]
+            .into_iter()
+            .find(|permission| *permission as i32 == number)
+    }
+}
+
+/// The v3 ranges of each role that has any.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Grants(pub(crate) BTreeMap<String, BTreeMap<KeyRange, Permission>>);
+
+/// The rights of one caller in the v3 keyspace.
+pub(crate) enum Rights<'a> {
+    /// Everything: the caller is root, or access control is off.
+    All,
+    /// The ranges of the caller's roles, ordered by their first key.
+    Ranges(Vec<(&'a KeyRange, Permission)>),
+}
+
+/// The reason why a caller has no rights at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoRights {
+    /// The caller is no user; `guest` has no ranges.
+    Anonymous,
+    /// The user was removed, or has another password.
+    Expired,
+}
+
+impl Grants {
+    /// Returns the ranges of a role.
+    pub(crate) fn of_role(&self, role: &str) -> impl Iterator<Item = (&KeyRange, Permission)> {
+        let ranges = self.0.get(role).into_iter().flatten();
+        ranges.map(|(range, permission)| (range, *permission))
+    }
+
+    /// Returns the rights of `caller`.
+    pub(crate) fn rights(&self, rules: &Rules, caller: &Caller) -> Result<Rights<'_>, NoRights> {
+        let roles = match caller {
+            _ if !rules.enabled => return Ok(Rights::All),
+            Caller::Root => return Ok(Rights::All),
+            Caller::Anonymous => return Err(NoRights::Anonymous),
+            Caller::User { name, .. } => {
+                let user = rules.users.get(name).filter(|_| !rules.has_expired(caller));
+                &user.ok_or(NoRights::Expired)?.roles
+            }
+        };
+        if roles.contains(ROOT) {
+            return Ok(Rights::All);
+        }
+        let mut ranges: Vec<_> = roles.iter().flat_map(|role| self.of_role(role)).collect();
+        ranges.sort_by_key(|(range, _)| *range);
+        Ok(Rights::Ranges(ranges))
+    }
+}
+
+impl Rights<'_> {
+    /// Returns whether the caller is root, or access control is off.
+    pub(crate) fn is_all(&self) -> bool {
+        matches!(self, Self::All)
+    }
+
+    /// Returns whether one key may be read, or written.
+    pub(crate) fn permits_key(&self, need: Permission, key: &[u8]) -> bool {
+        self.is_all() || self.granted(need).any(|range| range.contains(key))
+    }
+
+    /// Returns whether all keys of `wanted` may be read, or written. Several ranges may cover it together.
+    pub(crate) fn permits(&self, need: Permission, wanted: &KeyRange) -> bool {
+        if self.is_all() || wanted.end.is_empty() || wanted.is_empty() {
+            return self.permits_key(need, &wanted.key);
+        }
+        let mut uncovered = wanted.key.clone();
+        for range in self.granted(need) {
+            if range.contains(&uncovered) {
+                uncovered = match range.end_bound() {
+                    Bound::Unbounded => return true,
+                    Bound::Included(only) => [only, &[0]].concat().into(),
+                    Bound::Excluded(_) => range.end.clone(),
+                };
+            }
+        }
+        !wanted.contains(&uncovered)
+    }
+
+    fn granted(&self, need: Permission) -> impl Iterator<Item = &KeyRange> {
+        let ranges = match self {
+            Self::All => &[][..],
+            Self::Ranges(ranges) => ranges,
+        };
+        let is_enough = move |has| has == need || has == Permission::ReadWrite;
+        ranges
+            .iter()
+            .filter_map(move |&(range, has)| is_enough(has).then_some(range))
+    }
+}

@@ -1,0 +1,39 @@
+//! The way of v3 writes to the driver, and of their results back.
+//!
+//! They have a queue of their own, since [`Request`](super::input::Request) and [`Written`](super::Written) are public and
+//! cannot grow.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use super::answer::Refused;
+use crate::store::mvcc::{Error, Reply, Revision, WatchIndex};
+
+/// A v3 command that waits to be committed.
+pub struct V3Write {
+    /// The [encoded](crate::store::mvcc::encode) command.
+    pub command: Bytes,
+    /// Receives the result once the command is applied here.
+    pub answer: oneshot::Sender<Result<V3Written, Refused>>,
+    /// Held until the write is answered, which bounds the queue.
+    pub permit: OwnedSemaphorePermit,
+}
+
+/// A v3 command that was committed and applied at this member.
+#[derive(Debug)]
+pub struct V3Written {
+    /// The store's result.
+    pub result: Result<Reply, Error>,
+    /// The revision right after it.
+    pub revision: Revision,
+    /// This member's term.
+    pub term: u64,
+}
+
+/// The handle's side: the queue, and the watches that the driver wakes.
+pub(super) struct V3Link {
+    pub(super) writes: mpsc::UnboundedSender<V3Write>,
+    pub(super) watches: Arc<WatchIndex>,
+}

@@ -1,0 +1,21 @@
+//! The failures of v3 operations.
+
+use crate::consensus::Refused;
+use crate::store::mvcc::Error;
+
+/// The failure of a v3 operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum V3Error {
+    /// The store refused the operation.
+    #[error(transparent)]
+    Store(#[from] Error),
+    /// The cluster did not confirm the operation.
+    #[error("cluster unavailable: {0:?}")]
+    Unavailable(Refused),
+}
+
+impl From<Refused> for V3Error {
+    fn from(refused: Refused) -> Self {
+        Self::Unavailable(refused)
+    }
+}

@@ -1,0 +1,52 @@
+//! Ranges, writes, transactions and compaction.
+
+use std::time::Duration;
+
+use super::{Header, Service, V3Error};
+use crate::access::Caller;
+use crate::service::Refused;
+use crate::store::mvcc::{Op, OpResult, Operation, Reply, Revision};
+
+/// The polling interval while a compaction frees memory, and the time after which a call stops waiting for that.
+const SWEEP_POLL: Duration = Duration::from_millis(10);
+const SWEEP_WAIT_MAX: Duration = Duration::from_secs(120);
+
+impl Service {
+    /// Carries out an operation on keys. One that only reads does not enter the log; it is linearizable unless all its ranges
+    /// are serializable.
+    pub(crate) async fn execute(
+        &self,
+        caller: &Caller,
+        op: Op,
+    ) -> Result<(OpResult, Header), V3Error> {
+        op.validate()?;
+        if op.is_read_only() {
+            if !op.is_serializable() {
+                self.barrier().await?;
+            }
+            return self.inspect(|applied| applied.store.read_v3(caller, &op));
+        }
+        match self.submit(caller, &Operation::Kv(op)).await? {
+            (Reply::Kv(result), header) => Ok((result, header)),
+            (Reply::Ttl(_) | Reply::Done, _) => unreachable!("an operation on keys has a result"),
+        }
+    }
+
+    /// Compacts at `revision`. With `physical`, it also waits until this member has freed the old versions.
+    pub(crate) async fn compact(
+        &self,
+        caller: &Caller,
+        revision: Revision,
+        physical: bool,
+    ) -> Result<Header, V3Error> {
+        let (_, header) = self.submit(caller, &Operation::Compact(revision)).await?;
+        let swept = async {
+            while physical && !self.applied().store.keyspace().is_swept_to(revision) {
+                tokio::time::sleep(SWEEP_POLL).await;
+            }
+        };
+        let waited = tokio::time::timeout(SWEEP_WAIT_MAX, swept).await;
+        waited.map_err(|_| Refused::Unanswered)?;
+        Ok(header)
+    }
+}

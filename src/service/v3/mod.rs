@@ -1,0 +1,78 @@
+//! The operations of the v3 API, for gRPC and the gateway alike.
+//!
+//! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
+
+mod error;
+mod kv;
+mod lease;
+mod watch;
+
+pub(crate) use error::V3Error;
+pub(crate) use watch::{WatchResponse, Watches};
+
+use super::Service;
+use crate::access::Caller;
+use crate::consensus::{AppliedState, V3Written};
+use crate::store::Store;
+use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
+
+/// The state that a response describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) revision: Revision,
+    pub(crate) term: u64,
+}
+
+impl Header {
+    fn of(applied: &AppliedState) -> Self {
+        Self {
+            revision: applied.store.keyspace().revision(),
+            term: applied.raft_status.term,
+        }
+    }
+}
+
+impl Service {
+    /// Returns this member's current revision and term.
+    pub(crate) fn header(&self) -> Header {
+        Header::of(&self.applied())
+    }
+
+    /// Runs a check on this member's store. A failure may only mean that the member is behind, for example on a raise of the
+    /// cluster version or a new permission, so the check is then repeated after a barrier.
+    pub(crate) async fn check<T>(
+        &self,
+        check: impl Fn(&Store) -> Result<T, Error>,
+    ) -> Result<(T, Header), V3Error> {
+        if let Ok(passed) = self.inspect(|applied| check(&applied.store)) {
+            return Ok(passed);
+        }
+        self.barrier().await?;
+        self.inspect(|applied| check(&applied.store))
+    }
+
+    /// Commits an operation. It is authorized here, to keep refused ones out of the log, and again when it is applied.
+    pub(crate) async fn submit(
+        &self,
+        caller: &Caller,
+        operation: &Operation,
+    ) -> Result<(Reply, Header), V3Error> {
+        self.check(|store| store.authorize(caller, operation))
+            .await?;
+        let V3Written {
+            result,
+            revision,
+            term,
+        } = (self.handle.write_v3(mvcc::encode(caller, operation))).await?;
+        Ok((result?, Header { revision, term }))
+    }
+
+    /// Reads the applied state, and returns its header too.
+    fn inspect<T>(
+        &self,
+        read: impl FnOnce(&AppliedState) -> Result<T, Error>,
+    ) -> Result<(T, Header), V3Error> {
+        let applied = self.applied();
+        Ok((read(&applied)?, Header::of(&applied)))
+    }
+}

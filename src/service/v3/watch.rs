@@ -1,0 +1,152 @@
+//! Authorized streams of watches. A watch ends when its caller may no longer read its range.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use super::{Header, Service, V3Error};
+use crate::access::Caller;
+use crate::store::Store;
+use crate::store::mvcc::{
+    Error, KeyRange, Notice, Permission, Revision, WatchError, WatchEvent, WatchId, WatchSpec,
+    WatchStream,
+};
+
+/// The watches of one stream. Dropping it ends them.
+pub(crate) struct Watches {
+    service: Arc<Service>,
+    caller: Caller,
+    stream: WatchStream,
+    /// The hash of the rules under which all watches were last authorized.
+    rules: u64,
+    /// Responses that precede the next events: at most one for each watch.
+    queued: VecDeque<(WatchResponse, Header)>,
+    is_progress_due: bool,
+}
+
+/// A response of a stream of watches.
+#[derive(Debug)]
+pub(crate) enum WatchResponse {
+    /// Whole revisions of one watch, which has reached the header's revision.
+    Events(WatchId, Vec<WatchEvent>),
+    /// One watch, or all, have reached the header's revision.
+    Progress(Option<WatchId>),
+    /// The watch has ended, because its next events are older than this compaction.
+    Compacted(WatchId, Revision),
+    /// The watch has ended, because its caller has lost the right to it.
+    Denied(WatchId, Error),
+}
+
+impl Service {
+    /// Opens a stream without watches.
+    pub(crate) fn open_stream(self: &Arc<Self>, caller: Caller) -> Watches {
+        Watches {
+            stream: WatchStream::new(self.handle.watch_index().clone()),
+            rules: self.applied().store.access_hash(),
+            service: self.clone(),
+            caller,
+            queued: VecDeque::new(),
+            is_progress_due: false,
+        }
+    }
+
+    /// Returns the number of v3 watch streams, and of their watches.
+    pub(crate) fn count_streams(&self) -> (usize, usize) {
+        self.handle.watch_index().counts()
+    }
+}
+
+impl Watches {
+    /// Creates a watch. The outer error is that of its authorization.
+    pub(crate) async fn create(
+        &mut self,
+        spec: WatchSpec,
+    ) -> Result<(Result<WatchId, WatchError>, Header), V3Error> {
+        let check = |store: &Store| may_read(store, &self.caller, &spec.range);
+        self.service.check(check).await?;
+        self.service.inspect(|applied| {
+            may_read(&applied.store, &self.caller, &spec.range)?;
+            Ok(self.stream.create(applied.store.keyspace(), spec))
+        })
+    }
+
+    /// Ends a watch. Returns whether there was one with this id.
+    pub(crate) fn cancel(&mut self, id: WatchId) -> bool {
+        let progress = |response: &WatchResponse| matches!(response, WatchResponse::Progress(Some(of)) if *of == id);
+        self.queued.retain(|(response, _)| !progress(response));
+        self.stream.cancel(id)
+    }
+
+    /// Asks for the progress of all watches, which follows the events up to the current revision.
+    pub(crate) fn request_progress(&mut self) {
+        let applied = self.service.applied();
+        self.stream.request_progress(applied.store.keyspace());
+    }
+
+    /// Asks for the progress of each idle watch that wants it periodically.
+    pub(crate) fn notify_idle(&mut self) {
+        self.is_progress_due = true;
+    }
+
+    /// Waits for the next response. It is safe to cancel.
+    pub(crate) fn next(&mut self) -> impl Future<Output = (WatchResponse, Header)> {
+        poll_fn(|context| self.poll_next(context))
+    }
+
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<(WatchResponse, Header)> {
+        if let Some(queued) = self.queued.pop_front() {
+            return Poll::Ready(queued);
+        }
+        let (synced, header) = {
+            let service = self.service.clone();
+            let applied = service.applied();
+            let header = Header::of(&applied);
+            self.reauthorize(&applied.store, header);
+            let latest = applied.store.keyspace();
+            (self.stream.sync(latest, context.waker()), header)
+        };
+        if std::mem::take(&mut self.is_progress_due) {
+            let idle = self.stream.idle_watches(&synced).into_iter();
+            (self.queued).extend(idle.map(|id| (WatchResponse::Progress(Some(id)), header)));
+        }
+        if let Some(queued) = self.queued.pop_front() {
+            return Poll::Ready(queued);
+        }
+        let (response, revision) = match self.stream.next_notice(&synced) {
+            Some(Notice::Events(id, events, reached)) => {
+                (WatchResponse::Events(id, events), reached)
+            }
+            Some(Notice::Progress(reached)) => (WatchResponse::Progress(None), reached),
+            Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
+            None => {
+                if self.stream.has_backlog() {
+                    // The other tasks of this worker run between two steps.
+                    context.waker().wake_by_ref();
+                }
+                return Poll::Pending;
+            }
+        };
+        Poll::Ready((response, Header { revision, ..header }))
+    }
+
+    /// Ends the watches that new rules do not allow.
+    fn reauthorize(&mut self, store: &Store, header: Header) {
+        if std::mem::replace(&mut self.rules, store.access_hash()) == store.access_hash() {
+            return;
+        }
+        let checked = self.stream.ranges();
+        let denied: Vec<_> = checked
+            .filter_map(|(id, range)| Some((id, may_read(store, &self.caller, range).err()?)))
+            .collect();
+        for (id, error) in denied {
+            self.stream.cancel(id);
+            (self.queued).push_back((WatchResponse::Denied(id, error), header));
+        }
+    }
+}
+
+fn may_read(store: &Store, caller: &Caller, range: &KeyRange) -> Result<(), Error> {
+    let is_permitted = store.rights(caller)?.permits(Permission::Read, range);
+    is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+}

@@ -1,0 +1,162 @@
+//! Applying v3 commands, and reading without one.
+
+use std::sync::Arc;
+
+use super::{
+    Command, Error, KeyRange, LeaseId, Op, OpResult, Operation, Permission, Reply, Revision,
+};
+use crate::access::{Caller, GUEST, ROOT};
+use crate::store::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
+
+/// Bytes of old versions above which the leader compacts.
+const PAST_BYTES_MAX: usize = 64 << 20;
+
+/// The bounds on the ranges of one role.
+const GRANTS_MAX: usize = 1000;
+const GRANT_KEY_BYTES_MAX: usize = 4096;
+
+impl Store {
+    /// Applies a v3 entry of `term`. Returns `None` if its id was applied before.
+    #[doc(hidden)]
+    pub fn apply_v3(
+        &mut self,
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        term: u64,
+        command: &Command,
+    ) -> Option<Result<Reply, Error>> {
+        self.begin_entry(stamp, id).then(|| {
+            if self.has_v3() {
+                self.v3.leases.enter_term(term, self.clock);
+            }
+            self.authorize(&command.caller, &command.operation)?;
+            self.execute_v3(&command.operation)
+        })
+    }
+
+    /// Authorizes and carries out an operation that only reads.
+    ///
+    /// # Errors
+    ///
+    /// As for the same operation in the log; [`Error::PermissionDenied`] for a put or a deletion.
+    #[doc(hidden)]
+    pub fn read_v3(&self, caller: &Caller, op: &Op) -> Result<OpResult, Error> {
+        if !self.permits(&self.rights(caller)?, op) || !op.is_read_only() {
+            return Err(Error::PermissionDenied);
+        }
+        let result = self.v3.read(&self.v3.plan(op)?);
+        result.ok_or(Error::PermissionDenied)
+    }
+
+    /// Returns whether the leader of `term` has to propose [`Operation::Maintain`].
+    pub(crate) fn needs_maintenance(&self, term: u64, now: ClusterTime) -> bool {
+        let (keyspace, leases) = (&self.v3.keyspace, &self.v3.leases);
+        leases.count() > 0 && (leases.term != term || leases.first_due(now).is_some())
+            || !keyspace.is_swept_to(keyspace.compacted)
+            || self.automatic_compaction(now).is_some()
+    }
+
+    fn execute_v3(&mut self, operation: &Operation) -> Result<Reply, Error> {
+        let now = self.clock;
+        match operation {
+            Operation::Kv(op) => {
+                let plan = self.v3.plan(op)?;
+                if plan.has_put() {
+                    self.check_v3_space()?;
+                }
+                return Ok(Reply::Kv(self.v3.write(now, |writer| writer.run(&plan))));
+            }
+            Operation::Grant { id, ttl } => {
+                self.check_v3_space()?;
+                return self.v3.leases.grant(*id, *ttl, now).map(Reply::Ttl);
+            }
+            Operation::Renew(id) => return self.v3.leases.renew(*id, now).map(Reply::Ttl),
+            Operation::Revoke(id) => {
+                self.v3.leases.get(*id).ok_or(Error::LeaseNotFound)?;
+                self.remove_lease(*id);
+            }
+            Operation::Compact(revision) => self.v3.keyspace.compact(*revision)?,
+            Operation::SetPermission {
+                role,
+                range,
+                permission,
+            } => self.set_permission(role, range, *permission)?,
+            Operation::Announce { member, url } => {
+                match url.as_ref().filter(|_| self.members.get(*member).is_some()) {
+                    Some(url) => self.v3.urls.insert(*member, url.clone()),
+                    None => self.v3.urls.remove(member),
+                };
+            }
+            Operation::Maintain => self.maintain(),
+        }
+        Ok(Reply::Done)
+    }
+
+    fn check_v3_space(&self) -> Result<(), Error> {
+        match self.write_stop() {
+            None => Ok(()),
+            Some(Alarm::Quota | Alarm::DiskFull) => Err(Error::NoSpace),
+            Some(Alarm::Corrupt) => Err(Error::Corrupt),
+        }
+    }
+
+    /// Removes a lease, and its keys in one revision. Returns their number.
+    fn remove_lease(&mut self, id: LeaseId) -> usize {
+        let keys: Vec<_> = self.v3.leases.keys(id).cloned().collect();
+        let count = keys.len();
+        self.v3.write(self.clock, |writer| {
+            keys.into_iter().for_each(|key| writer.delete(key));
+        });
+        self.v3.leases.set(id, None);
+        count
+    }
+
+    fn maintain(&mut self) {
+        let mut removed = 0;
+        while removed < EXPIRE_MAX
+            && let Some(id) = self.v3.leases.first_due(self.clock)
+        {
+            removed += self.remove_lease(id).max(1);
+        }
+        // The sweep comes first, so that running watches have until the next step to pass a new compaction.
+        self.v3.keyspace.sweep();
+        if let Some(revision) = self.automatic_compaction(self.clock) {
+            self.v3.keyspace.compacted = revision;
+        }
+    }
+
+    /// Returns the revision to compact at, if old versions take too much memory or the quota is reached.
+    fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
+        let past_bytes = self.v3.keyspace.past_bytes();
+        let is_needed = past_bytes > PAST_BYTES_MAX
+            || past_bytes > 0 && self.write_stop() == Some(Alarm::Quota);
+        is_needed.then(|| self.v3.keyspace.aged_revision(now))?
+    }
+
+    fn set_permission(
+        &mut self,
+        role: &str,
+        range: &KeyRange,
+        permission: Option<Permission>,
+    ) -> Result<(), Error> {
+        if role != ROOT && !self.access.roles.contains_key(role) {
+            return Err(Error::RoleNotFound);
+        }
+        let mut ranges = self.v3.grants.0.get(role).cloned().unwrap_or_default();
+        match permission {
+            Some(_) if role == GUEST => return Err(Error::GuestRole),
+            Some(permission) => ranges.insert(range.detached(), permission),
+            None => Some(ranges.remove(range).ok_or(Error::PermissionNotGranted)?),
+        };
+        if ranges.len() > GRANTS_MAX || range.key.len().max(range.end.len()) > GRANT_KEY_BYTES_MAX {
+            return Err(Error::TooManyGrants);
+        }
+        self.v3.remove_role(role);
+        if !ranges.is_empty() {
+            let grants = Arc::make_mut(&mut self.v3.grants);
+            grants.0.insert(role.to_owned(), ranges);
+        }
+        self.update_access_hash();
+        Ok(())
+    }
+}

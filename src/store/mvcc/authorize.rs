@@ -1,0 +1,68 @@
+//! The permissions that v3 operations need, as in etcd 3.5.
+
+use super::Permission::{Read, Write};
+use super::{Error, LeaseId, Op, Operation, Permission};
+use crate::access::Caller;
+use crate::access::ranges::Rights;
+use crate::store::Store;
+
+impl Store {
+    /// Returns the rights of `caller` in the v3 keyspace.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotEnabled`]: the cluster version is too low.
+    /// - [`Error::UserEmpty`], [`Error::InvalidToken`]: access control is on, and the caller is no current user.
+    pub(crate) fn rights(&self, caller: &Caller) -> Result<Rights<'_>, Error> {
+        if !self.has_v3() {
+            return Err(Error::NotEnabled);
+        }
+        Ok(self.v3.grants.rights(&self.access, caller)?)
+    }
+
+    /// Fails unless `caller` may carry out `operation`.
+    pub(crate) fn authorize(&self, caller: &Caller, operation: &Operation) -> Result<(), Error> {
+        let rights = self.rights(caller)?;
+        let is_permitted = rights.is_all()
+            || match operation {
+                Operation::Kv(op) => self.permits(&rights, op),
+                Operation::Grant { .. } => true,
+                Operation::Renew(id) | Operation::Revoke(id) => {
+                    self.permits_lease(&rights, Write, *id)
+                }
+                Operation::Compact(_)
+                | Operation::SetPermission { .. }
+                | Operation::Announce { .. }
+                | Operation::Maintain => false,
+            };
+        is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+    }
+
+    /// Authorizes all comparisons and both branches.
+    pub(super) fn permits(&self, rights: &Rights<'_>, op: &Op) -> bool {
+        match op {
+            _ if rights.is_all() => true,
+            Op::Range(range) => rights.permits(Read, &range.range),
+            Op::Put(put) => {
+                rights.permits_key(Write, &put.key)
+                    && (!put.prev_kv || rights.permits_key(Read, &put.key))
+                    // Otherwise the caller could keep the lease's owner from renewing or revoking it.
+                    && self.permits_lease(rights, Write, put.lease)
+            }
+            Op::Delete(delete) => {
+                rights.permits(Write, &delete.range)
+                    && (!delete.prev_kv || rights.permits(Read, &delete.range))
+            }
+            Op::Txn(txn) => {
+                let mut compared = txn.compare.iter();
+                compared.all(|compare| rights.permits(Read, &compare.range))
+                    && txn.ops().all(|op| self.permits(rights, op))
+            }
+        }
+    }
+
+    /// Returns whether all keys of a lease may be read, or written.
+    pub(crate) fn permits_lease(&self, rights: &Rights<'_>, need: Permission, id: LeaseId) -> bool {
+        rights.is_all() || (self.leases().keys(id)).all(|key| rights.permits_key(need, key))
+    }
+}

@@ -1,0 +1,178 @@
+//! The commands of the v3 API, and their results.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision};
+use crate::access::Caller;
+use crate::cluster::MemberId;
+
+/// An operation in the log. It is authorized when it is applied, so a member that is behind cannot allow it by old rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    pub caller: Caller,
+    pub operation: Operation,
+}
+
+/// A change of the v3 state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// An operation on keys.
+    Kv(Op),
+    /// Makes the revisions before this one unreadable.
+    Compact(Revision),
+    /// Creates a lease with a TTL in seconds.
+    Grant { id: LeaseId, ttl: i64 },
+    /// Gives a lease its full TTL again.
+    Renew(LeaseId),
+    /// Removes a lease and its keys.
+    Revoke(LeaseId),
+    /// Sets the permission of a role for a range, or removes it.
+    SetPermission {
+        role: String,
+        range: KeyRange,
+        permission: Option<Permission>,
+    },
+    /// Records the v3 URL of a member, or removes it.
+    Announce {
+        member: MemberId,
+        url: Option<String>,
+    },
+    /// Expires leases, compacts automatically, and frees compacted versions, each in a bounded step. Only the leader proposes it.
+    Maintain,
+}
+
+/// An operation on keys, alone or in a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Op {
+    Range(Range),
+    Put(Put),
+    Delete(Delete),
+    Txn(Txn),
+}
+
+/// A new version of a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Put {
+    pub key: Bytes,
+    pub value: Bytes,
+    /// 0 for none.
+    pub lease: LeaseId,
+    /// Whether the result has the previous version.
+    pub prev_kv: bool,
+    /// Whether the key, which must exist, keeps its value.
+    pub ignore_value: bool,
+    /// Whether the key, which must exist, keeps its lease.
+    pub ignore_lease: bool,
+}
+
+/// The deletion of a range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Delete {
+    pub range: KeyRange,
+    /// Whether the result has the deleted versions.
+    pub prev_kv: bool,
+}
+
+/// A transaction. All comparisons, nested ones included, see the state before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Txn {
+    pub compare: Vec<Compare>,
+    pub success: Vec<Op>,
+    pub failure: Vec<Op>,
+}
+
+/// A condition on all keys of a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare {
+    pub range: KeyRange,
+    pub relation: Relation,
+    pub operand: Operand,
+}
+
+/// The relation of a key's field to an operand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Relation {
+    Equal,
+    Greater,
+    Less,
+    NotEqual,
+}
+
+impl Relation {
+    /// All relations, in the order of etcd's numbers.
+    pub(crate) const ALL: [Self; 4] = [Self::Equal, Self::Greater, Self::Less, Self::NotEqual];
+}
+
+/// The field of a key that is compared, and the value to compare it with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operand {
+    Version(i64),
+    Create(Revision),
+    Mod(Revision),
+    Value(Bytes),
+    Lease(LeaseId),
+}
+
+/// The result of an [`Operation`].
+#[derive(Clone, Debug)]
+pub enum Reply {
+    Kv(OpResult),
+    /// The TTL of the lease that was granted or renewed.
+    Ttl(i64),
+    Done,
+}
+
+/// The result of an [`Op`]. Its `revision` is that of the keyspace as the transaction saw it at that point.
+#[derive(Clone, Debug)]
+pub enum OpResult {
+    Range(Box<RangeView>),
+    Put {
+        revision: Revision,
+        previous: Option<Arc<KeyValue>>,
+    },
+    Delete {
+        revision: Revision,
+        deleted: usize,
+        previous: Vec<Arc<KeyValue>>,
+    },
+    Txn {
+        succeeded: bool,
+        results: Vec<OpResult>,
+    },
+}
+
+impl Operation {
+    /// Returns whether it may store new data.
+    pub(in crate::store) fn needs_space(&self) -> bool {
+        matches!(self, Self::Grant { .. })
+            || matches!(self, Self::Kv(op) if op.any(&|op| matches!(op, Op::Put(_))))
+    }
+}
+
+impl Op {
+    /// Returns whether neither branch of it changes a key.
+    pub(crate) fn is_read_only(&self) -> bool {
+        !self.any(&|op| matches!(op, Self::Put(_) | Self::Delete(_)))
+    }
+
+    /// Returns whether it has ranges, and all of them accept the state of a member that is behind.
+    pub(crate) fn is_serializable(&self) -> bool {
+        self.any(&|op| matches!(op, Self::Range(_)))
+            && !self.any(&|op| matches!(op, Self::Range(range) if !range.serializable))
+    }
+
+    /// Returns whether it, or an operation in one of its branches, passes the test.
+    fn any(&self, test: &impl Fn(&Self) -> bool) -> bool {
+        test(self) || matches!(self, Self::Txn(txn) if txn.ops().any(|op| op.any(test)))
+    }
+}
+
+impl Txn {
+    /// Returns the operations of both branches.
+    pub(super) fn ops(&self) -> impl Iterator<Item = &Op> {
+        self.success.iter().chain(&self.failure)
+    }
+}

@@ -1,0 +1,61 @@
+//! The errors of v3 operations.
+
+use crate::access::ranges::NoRights;
+
+/// A refused operation, which changed nothing. Clients match the texts that begin with `etcdserver:` exactly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "the v3 API needs cluster version 3: upgrade all members, then run etcdctl cluster-version raise"
+    )]
+    NotEnabled,
+    #[error("etcdserver: key is not provided")]
+    EmptyKey,
+    #[error("etcdserver: key not found")]
+    KeyNotFound,
+    #[error("etcdserver: value is provided")]
+    ValueProvided,
+    #[error("etcdserver: lease is provided")]
+    LeaseProvided,
+    #[error("etcdserver: too many operations in txn request")]
+    TooManyOps,
+    #[error("etcdserver: duplicate key given in txn request")]
+    DuplicateKey,
+    #[error("etcdserver: mvcc: required revision has been compacted")]
+    Compacted,
+    #[error("etcdserver: mvcc: required revision is a future revision")]
+    FutureRevision,
+    #[error("etcdserver: mvcc: database space exceeded")]
+    NoSpace,
+    #[error("etcdserver: corrupt cluster")]
+    Corrupt,
+    #[error("etcdserver: requested lease not found")]
+    LeaseNotFound,
+    #[error("etcdserver: lease already exists")]
+    LeaseExists,
+    #[error("etcdserver: too large lease TTL")]
+    TtlTooLarge,
+    #[error("etcdserver: user name is empty")]
+    UserEmpty,
+    #[error("etcdserver: invalid auth token")]
+    InvalidToken,
+    #[error("etcdserver: permission denied")]
+    PermissionDenied,
+    #[error("etcdserver: role name not found")]
+    RoleNotFound,
+    #[error("etcdserver: permission is not granted to the role")]
+    PermissionNotGranted,
+    #[error("the role guest cannot have v3 ranges: grant them to the role of a user")]
+    GuestRole,
+    #[error("too many or too long ranges: a role has up to 1000, with keys of up to 4096 bytes")]
+    TooManyGrants,
+}
+
+impl From<NoRights> for Error {
+    fn from(reason: NoRights) -> Self {
+        match reason {
+            NoRights::Anonymous => Self::UserEmpty,
+            NoRights::Expired => Self::InvalidToken,
+        }
+    }
+}

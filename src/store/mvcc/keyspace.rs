@@ -1,0 +1,351 @@
+//! The versions of keys, the changes by revision, and compaction.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use imbl::{OrdMap, Vector};
+
+use super::{Error, KeyRange, LeaseId};
+use crate::store::ClusterTime;
+use crate::store::codec::hash;
+
+/// A revision of the keyspace. It is signed, as in the API.
+pub type Revision = i64;
+
+/// Bytes that a version counts for besides its key and value: about its overhead in memory.
+const VERSION_BYTES: usize = 256;
+
+/// Number of changes after which a step of the sweep ends, at the end of a revision.
+const SWEEP_CHANGES: usize = 4096;
+
+/// Minimum age of the versions that automatic compaction drops.
+const RETENTION: Duration = Duration::from_secs(600);
+
+/// The precision of that age.
+const MARK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyValue {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub create_revision: Revision,
+    pub mod_revision: Revision,
+    /// The number of puts since the key was created; 0 in a tombstone.
+    pub version: i64,
+    /// 0 for none.
+    pub lease: LeaseId,
+}
+
+impl KeyValue {
+    /// Returns whether it records a deletion.
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.version == 0
+    }
+
+    /// Returns the bytes that it counts for.
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.value.len() + VERSION_BYTES
+    }
+
+    fn hash(&self) -> u64 {
+        hash::numbers([
+            hash::bytes(&self.key),
+            hash::bytes(&self.value),
+            self.create_revision.cast_unsigned(),
+            self.mod_revision.cast_unsigned(),
+            self.version.cast_unsigned(),
+            self.lease.cast_unsigned(),
+        ])
+    }
+}
+
+/// The versions of all keys. Those that are current are apart, so that a range does not pass over deleted keys.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Versions {
+    pub(super) live: OrdMap<Bytes, Arc<KeyValue>>,
+    /// Superseded versions and tombstones, oldest first.
+    past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
+}
+
+/// The v3 keys with their history. A clone is cheap, and does not see later changes.
+#[derive(Clone, Debug)]
+pub struct Keyspace {
+    pub(super) revision: Revision,
+    /// The lowest revision that requests may name; -1 before the first compaction, as in etcd.
+    pub(super) compacted: Revision,
+    /// The revision up to which a compaction has freed memory. Running watches can read on from here.
+    pub(super) swept: Revision,
+    pub(super) versions: Versions,
+    /// The changes of each revision from `swept` on, in the order in which they were made.
+    pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
+    /// The last revision of each recent [`MARK_INTERVAL`] with a change, by the time of its end.
+    pub(super) marks: OrdMap<ClusterTime, Revision>,
+    live_bytes: usize,
+    past_bytes: usize,
+    /// The sum of the hashes of all versions.
+    pub(super) hash: u64,
+}
+
+impl Default for Keyspace {
+    fn default() -> Self {
+        Self {
+            revision: 1,
+            compacted: -1,
+            swept: 0,
+            versions: Versions::default(),
+            changes: OrdMap::new(),
+            marks: OrdMap::new(),
+            live_bytes: 0,
+            past_bytes: 0,
+            hash: 0,
+        }
+    }
+}
+
+impl Versions {
+    /// Returns the current versions in a range, by key.
+    pub(super) fn current<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        // A lookup is cheaper than an iterator.
+        let is_single = range.end.is_empty();
+        let single = is_single.then(|| self.live.get(&*range.key)).flatten();
+        let many = (!is_single).then(|| within(&self.live, range));
+        let many = many.into_iter().flatten().map(|(_, version)| version);
+        single.into_iter().chain(many)
+    }
+
+    /// Returns the versions in a range that were current at `revision`, by key.
+    pub(super) fn at<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        let unchanged = self.current(range);
+        let mut unchanged = unchanged
+            .filter(move |version| version.mod_revision <= revision)
+            .peekable();
+        let mut changed = within(&self.past, range)
+            .filter_map(move |(key, _)| self.superseded_at(key, revision))
+            .peekable();
+        std::iter::from_fn(move || match (unchanged.peek(), changed.peek()) {
+            (Some(first), Some(second)) if first.key < second.key => unchanged.next(),
+            (_, Some(_)) => changed.next(),
+            (_, None) => unchanged.next(),
+        })
+    }
+
+    /// Returns the version of a key that was current at `revision`.
+    pub(super) fn get_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
+        let live = self.live.get(key);
+        live.filter(|version| version.mod_revision <= revision)
+            .or_else(|| self.superseded_at(key, revision))
+    }
+
+    /// Returns the version of a key that was current at `revision`, if it no longer is.
+    fn superseded_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
+        let live = self.live.get(key);
+        if live.is_some_and(|version| version.mod_revision <= revision) {
+            return None;
+        }
+        let past = self.past.get(key)?;
+        // The comparison never reports equality: one revision can have several versions of a key.
+        let (Ok(after) | Err(after)) =
+            past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
+        past.get(after.checked_sub(1)?)
+            .filter(|version| !version.is_tombstone())
+    }
+
+    /// Returns whether a range has more than `count` keys, or deleted keys if `with_past`.
+    pub(super) fn has_more_than(&self, range: &KeyRange, with_past: bool, count: usize) -> bool {
+        self.current(range).nth(count).is_some()
+            || with_past && within(&self.past, range).nth(count).is_some()
+    }
+}
+
+/// Returns the entries of `map` in a range.
+fn within<'a, V>(
+    map: &'a OrdMap<Bytes, V>,
+    range: &'a KeyRange,
+) -> impl Iterator<Item = (&'a Bytes, &'a V)> {
+    let bounds = (Bound::Included(&*range.key), range.end_bound());
+    let entries = (!range.is_empty()).then(|| map.range::<_, [u8]>(bounds));
+    entries.into_iter().flatten()
+}
+
+impl Keyspace {
+    /// Returns the revision of the last change.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns the revision of the last compaction; -1 if there was none.
+    pub(crate) fn compacted(&self) -> Revision {
+        self.compacted
+    }
+
+    /// Returns whether the memory of the versions before `revision` is freed.
+    pub(crate) fn is_swept_to(&self, revision: Revision) -> bool {
+        self.swept >= revision
+    }
+
+    /// Returns the number of keys.
+    pub(crate) fn count(&self) -> usize {
+        self.versions.live.len()
+    }
+
+    /// Returns the bytes that all versions count for.
+    pub(crate) fn bytes(&self) -> usize {
+        self.live_bytes + self.past_bytes
+    }
+
+    /// Returns the bytes of old versions, which a compaction can free.
+    pub(crate) fn past_bytes(&self) -> usize {
+        self.past_bytes
+    }
+
+    /// Fails unless `revision` can be read.
+    pub(super) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
+        if revision > self.revision {
+            Err(Error::FutureRevision)
+        } else if revision < self.compacted {
+            Err(Error::Compacted)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Adds the newest version of a key, and returns the one that was current. [`Keyspace::commit`] has to follow.
+    pub(super) fn insert(&mut self, version: &Arc<KeyValue>) -> Option<Arc<KeyValue>> {
+        self.hash = self.hash.wrapping_add(version.hash());
+        let live = &mut self.versions.live;
+        let previous = if version.is_tombstone() {
+            live.remove(&*version.key)
+        } else {
+            self.live_bytes += version.bytes();
+            live.insert(version.key.clone(), version.clone())
+        };
+        self.live_bytes -= previous.as_deref().map_or(0, KeyValue::bytes);
+        let tombstone = version.is_tombstone().then_some(version);
+        for old in previous.iter().chain(tombstone) {
+            self.past_bytes += old.bytes();
+            match self.versions.past.get_mut(&*old.key) {
+                Some(past) => past.push_back(old.clone()),
+                None => {
+                    drop((self.versions.past).insert(old.key.clone(), Vector::unit(old.clone())))
+                }
+            }
+        }
+        previous
+    }
+
+    /// Makes the inserted versions the next revision, at the time `now`.
+    pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
+        self.revision += 1;
+        self.changes.insert(self.revision, changes);
+        let end = match self.marks.get_max() {
+            Some(&(end, _)) if now <= end => end,
+            Some(_) | None => {
+                // Of the marks that are old enough, only the last one matters.
+                while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
+                    self.marks = self.marks.without_min().1;
+                }
+                now.plus(MARK_INTERVAL)
+            }
+        };
+        self.marks.insert(end, self.revision);
+    }
+
+    /// Makes the revisions before `revision` unreadable. [`Keyspace::sweep`] frees their memory.
+    pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
+        if revision <= self.compacted {
+            return Err(Error::Compacted);
+        }
+        self.check_readable(revision)?;
+        self.compacted = revision;
+        Ok(())
+    }
+
+    /// Returns the last revision that is older than [`RETENTION`], unless it is compacted.
+    pub(super) fn aged_revision(&self, now: ClusterTime) -> Option<Revision> {
+        let aged = self.marks.iter();
+        let (_, revision) = aged.rev().find(|(end, _)| now.since(**end) >= RETENTION)?;
+        (*revision > self.compacted).then_some(*revision)
+    }
+
+    /// Frees the next compacted versions. What remains depends only on the revision that the sweep has reached.
+    pub(super) fn sweep(&mut self) {
+        if self.swept >= self.compacted {
+            return;
+        }
+        let mut count = 0;
+        let mut later = self.changes.range(self.swept + 1..);
+        let full = later.find(|(_, changes)| {
+            count += changes.len();
+            count >= SWEEP_CHANGES
+        });
+        self.swept = full.map_or(self.compacted, |(at, _)| self.compacted.min(*at));
+        let reached = self.changes.range(..=self.swept);
+        let reached: Vec<_> = reached.map(|(at, all)| (*at, all.clone())).collect();
+        for (revision, changes) in reached {
+            for change in changes.iter() {
+                self.prune(&change.key);
+            }
+            // A watch may start at the compacted revision, and must get its deletions too.
+            if revision < self.swept {
+                self.changes.remove(&revision);
+            }
+        }
+    }
+
+    /// Drops the versions of a key that neither a range nor a watch from the swept revision on can see.
+    fn prune(&mut self, key: &[u8]) {
+        let Versions { live, past: all } = &mut self.versions;
+        let Some(past) = all.get_mut(key) else {
+            return;
+        };
+        while let Some(oldest) = past.front() {
+            let next = past.get(1).or_else(|| live.get(key));
+            let is_hidden =
+                oldest.is_tombstone() || next.is_some_and(|next| next.mod_revision <= self.swept);
+            if oldest.mod_revision >= self.swept || !is_hidden {
+                return;
+            }
+            self.past_bytes -= oldest.bytes();
+            self.hash = self.hash.wrapping_sub(oldest.hash());
+            past.pop_front();
+        }
+        all.remove(key);
+    }
+
+    /// Continues at `revision`, compacted there, after a restore: clients may know later revisions, and have to list again.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
+        (self.revision, self.compacted) = (revision, revision);
+    }
+
+    /// Returns the versions that are older than all changes: at most one of each key.
+    pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
+        let past = self.versions.past.values().filter_map(Vector::front);
+        past.chain(self.versions.live.values())
+            .filter(|version| version.mod_revision < self.swept)
+    }
+
+    /// Returns a hash of the versions from the last compaction up to `revision`. It takes time in proportion to the history.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Compacted`], [`Error::FutureRevision`]: the revision cannot be read.
+    pub(crate) fn hash_at(mut self, revision: Revision) -> Result<u64, Error> {
+        self.check_readable(revision)?;
+        while self.swept < self.compacted {
+            self.sweep();
+        }
+        let later = self.changes.range(revision + 1..);
+        let later = later.flat_map(|(_, changes)| changes.iter());
+        Ok(later.fold(self.hash, |sum, version| sum.wrapping_sub(version.hash())))
+    }
+}

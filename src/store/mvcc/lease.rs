@@ -1,0 +1,165 @@
+//! Leases: their deadlines on the cluster's clock, and their keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+
+use super::Error;
+use crate::store::ClusterTime;
+use crate::store::codec::hash;
+
+/// The id of a lease; 0 stands for none.
+pub type LeaseId = i64;
+
+/// The TTLs that are granted, in seconds: those of etcd with its default timing. A shorter one is raised.
+pub(super) const TTL_MIN: i64 = 2;
+pub(super) const TTL_MAX: i64 = 9_000_000_000;
+
+/// Bytes that a lease counts for.
+const LEASE_BYTES: usize = 128;
+
+/// A lease, without its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lease {
+    /// The granted TTL, in seconds.
+    pub(crate) ttl: i64,
+    pub(crate) deadline: ClusterTime,
+    /// Whether a new leader has extended it since its last renewal.
+    pub(super) is_extended: bool,
+}
+
+impl Lease {
+    fn starting(ttl: i64, now: ClusterTime) -> Self {
+        Self {
+            ttl,
+            deadline: now.plus(Duration::from_secs(ttl.unsigned_abs())),
+            is_extended: false,
+        }
+    }
+
+    fn hash(self, id: LeaseId) -> u64 {
+        hash::numbers([
+            id.cast_unsigned(),
+            self.ttl.cast_unsigned(),
+            self.deadline.as_nanos(),
+            self.is_extended.into(),
+        ])
+    }
+}
+
+/// All leases.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases {
+    by_id: OrdMap<LeaseId, Lease>,
+    deadlines: OrdSet<(ClusterTime, LeaseId)>,
+    keys: OrdSet<(LeaseId, Bytes)>,
+    /// The term of the last v3 entry.
+    pub(super) term: u64,
+    /// The sum of the hashes of all leases.
+    pub(super) hash: u64,
+}
+
+impl Leases {
+    /// Returns a lease.
+    pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
+        self.by_id.get(&id).copied()
+    }
+
+    /// Returns all leases, by id.
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = (LeaseId, Lease)> {
+        self.by_id.iter().map(|(id, lease)| (*id, *lease))
+    }
+
+    /// Returns the number of leases.
+    pub(crate) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Returns the keys of a lease, in order.
+    pub(crate) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
+        let from = self.keys.range((id, Bytes::new())..);
+        from.map_while(move |(lease, key)| (*lease == id).then_some(key))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.count() * LEASE_BYTES
+    }
+
+    /// Returns the lease whose deadline passed first.
+    pub(super) fn first_due(&self, now: ClusterTime) -> Option<LeaseId> {
+        let &(deadline, id) = self.deadlines.get_min()?;
+        (deadline <= now).then_some(id)
+    }
+
+    /// Creates a lease, and returns its TTL.
+    pub(super) fn grant(&mut self, id: LeaseId, ttl: i64, now: ClusterTime) -> Result<i64, Error> {
+        if id == 0 {
+            return Err(Error::LeaseNotFound);
+        } else if ttl > TTL_MAX {
+            return Err(Error::TtlTooLarge);
+        } else if self.by_id.contains_key(&id) {
+            return Err(Error::LeaseExists);
+        }
+        let ttl = ttl.max(TTL_MIN);
+        self.set(id, Some(Lease::starting(ttl, now)));
+        Ok(ttl)
+    }
+
+    /// Gives a lease its full TTL, and returns that.
+    pub(super) fn renew(&mut self, id: LeaseId, now: ClusterTime) -> Result<i64, Error> {
+        let ttl = self.get(id).ok_or(Error::LeaseNotFound)?.ttl;
+        self.set(id, Some(Lease::starting(ttl, now)));
+        Ok(ttl)
+    }
+
+    /// Notes the term of an entry. In a new one each lease gets its full TTL, since nobody could renew it without a leader;
+    /// but only once for each renewal, so that repeated elections do not keep a dead holder's lease.
+    pub(super) fn enter_term(&mut self, term: u64, now: ClusterTime) {
+        if std::mem::replace(&mut self.term, term) == term {
+            return;
+        }
+        for (id, lease) in self.clone().all().filter(|(_, lease)| !lease.is_extended) {
+            let extended = Lease {
+                is_extended: true,
+                ..Lease::starting(lease.ttl, now)
+            };
+            self.set(id, Some(extended));
+        }
+    }
+
+    /// Lets the next leader extend all leases.
+    pub(super) fn allow_extensions(&mut self) {
+        self.term = 0;
+        for (id, mut lease) in self.clone().all() {
+            lease.is_extended = false;
+            self.set(id, Some(lease));
+        }
+    }
+
+    /// Adds, replaces or removes a lease. One that is removed must have no keys.
+    pub(super) fn set(&mut self, id: LeaseId, lease: Option<Lease>) {
+        let previous = match lease {
+            Some(lease) => self.by_id.insert(id, lease),
+            None => self.by_id.remove(&id),
+        };
+        if let Some(previous) = previous {
+            self.deadlines.remove(&(previous.deadline, id));
+            self.hash = self.hash.wrapping_sub(previous.hash(id));
+        }
+        if let Some(lease) = lease {
+            self.deadlines.insert((lease.deadline, id));
+            self.hash = self.hash.wrapping_add(lease.hash(id));
+        }
+    }
+
+    /// Moves a key from one lease to another; either may be none.
+    pub(super) fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
+        if from != to && from != 0 {
+            self.keys.remove(&(from, key.clone()));
+        }
+        if from != to && to != 0 {
+            self.keys.insert((to, key.clone()));
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The v3 keyspace: revisions, leases and watches, beside the tree and as pure as it is.
+//!
+//! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
+//! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases.
+//! - `apply`, `txn`: applying commands. A changed rule needs a new cluster version.
+//! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns.
+//! - `codec`, `image`: the encodings of commands and of the state.
+//!
+//! The items that are `pub` are so for `tests/simulation`. They are not part of the library's interface.
+
+mod apply;
+mod authorize;
+pub(super) mod codec;
+mod command;
+mod error;
+pub(super) mod image;
+mod keyspace;
+mod lease;
+mod range;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod validate;
+mod watch;
+mod watch_index;
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+pub use crate::access::ranges::{KeyRange, Permission};
+pub use codec::{decode_entry, encode};
+pub use command::{
+    Command, Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Reply, Txn,
+};
+pub use error::Error;
+pub use keyspace::{KeyValue, Keyspace, Revision};
+pub use lease::LeaseId;
+pub(crate) use lease::Leases;
+pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
+pub use watch::{Notice, WatchError, WatchEvent, WatchId, WatchSpec, WatchStream};
+pub use watch_index::WatchIndex;
+
+use super::Store;
+use crate::access::ranges::Grants;
+use crate::cluster::{ClusterVersion, MemberId};
+
+/// The replicated state of the v3 API.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    pub(super) keyspace: Keyspace,
+    leases: Leases,
+    grants: Arc<Grants>,
+    /// The URL of each member's `-v3-addr`.
+    pub(super) urls: OrdMap<MemberId, String>,
+}
+
+impl State {
+    /// Returns the bytes that count towards the quota.
+    pub(super) fn bytes(&self) -> usize {
+        self.keyspace.bytes() + self.leases.bytes()
+    }
+
+    /// Continues at a much higher revision, as `Keyspace::skip_to` does. The next leader extends all leases.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
+        self.keyspace.skip_to(revision);
+        self.leases.allow_extensions();
+    }
+
+    /// Removes the ranges of a role that was removed.
+    pub(super) fn remove_role(&mut self, role: &str) {
+        Arc::make_mut(&mut self.grants).0.remove(role);
+    }
+}
+
+impl Store {
+    /// Returns whether the cluster version allows the v3 API.
+    pub(crate) fn has_v3(&self) -> bool {
+        self.version >= ClusterVersion::V3
+    }
+
+    /// Returns the v3 keys.
+    #[doc(hidden)]
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.v3.keyspace
+    }
+
+    /// Returns the leases.
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.v3.leases
+    }
+
+    /// Returns the v3 ranges of the roles.
+    pub(crate) fn grants(&self) -> &Arc<Grants> {
+        &self.v3.grants
+    }
+
+    /// Returns the URL that a member announced for its `-v3-addr`.
+    pub(crate) fn v3_url(&self, member: MemberId) -> Option<&str> {
+        self.v3.urls.get(&member).map(String::as_str)
+    }
+}

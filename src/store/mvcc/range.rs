@@ -1,0 +1,168 @@
+//! Reading a range: filters, sorting and limits.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use super::keyspace::Versions;
+use super::{KeyRange, KeyValue, Revision};
+
+/// Number of keys above which a range is read on another thread.
+const LONG_KEYS: usize = 500;
+
+/// A read of keys. A number that is 0 sets no condition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Range {
+    pub range: KeyRange,
+    pub limit: i64,
+    /// The revision to read at.
+    pub revision: Revision,
+    pub sort_order: SortOrder,
+    pub sort_target: SortTarget,
+    /// Whether the state of a member that is behind will do.
+    pub serializable: bool,
+    pub keys_only: bool,
+    pub count_only: bool,
+    pub min_mod_revision: Revision,
+    pub max_mod_revision: Revision,
+    pub min_create_revision: Revision,
+    pub max_create_revision: Revision,
+}
+
+/// The direction of sorting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(u8)]
+pub enum SortOrder {
+    #[default]
+    None,
+    Ascend,
+    Descend,
+}
+
+impl SortOrder {
+    /// All orders, in the order of etcd's numbers.
+    pub(crate) const ALL: [Self; 3] = [Self::None, Self::Ascend, Self::Descend];
+}
+
+/// The field to sort by. Equal ones stay in the order of their keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(u8)]
+pub enum SortTarget {
+    #[default]
+    Key,
+    Version,
+    Create,
+    Mod,
+    Value,
+}
+
+impl SortTarget {
+    /// All targets, in the order of etcd's numbers.
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Key,
+        Self::Version,
+        Self::Create,
+        Self::Mod,
+        Self::Value,
+    ];
+
+    fn compare(self, one: &KeyValue, other: &KeyValue) -> Ordering {
+        match self {
+            Self::Key => one.key.cmp(&other.key),
+            Self::Version => one.version.cmp(&other.version),
+            Self::Create => one.create_revision.cmp(&other.create_revision),
+            Self::Mod => one.mod_revision.cmp(&other.mod_revision),
+            Self::Value => one.value.cmp(&other.value),
+        }
+    }
+}
+
+/// A range and the state to read it from. Making it is cheap, so the driver leaves the reading to the caller's thread.
+#[derive(Clone, Debug)]
+pub struct RangeView {
+    pub(super) versions: Versions,
+    pub(crate) request: Range,
+    /// The revision of the whole keyspace.
+    pub(crate) revision: Revision,
+}
+
+/// The keys of a range.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RangeResult {
+    /// The versions, with their values even if only keys were requested.
+    pub kvs: Vec<Arc<KeyValue>>,
+    /// Whether the limit left some out.
+    pub more: bool,
+    /// The number of keys in the range, regardless of limit and filters.
+    pub count: usize,
+}
+
+impl RangeView {
+    /// Returns whether reading it takes long enough to delay other requests.
+    pub(crate) fn is_long(&self) -> bool {
+        let Range {
+            range, revision, ..
+        } = &self.request;
+        !range.end.is_empty() && self.versions.has_more_than(range, *revision > 0, LONG_KEYS)
+    }
+
+    /// Reads the range.
+    pub fn read(&self) -> RangeResult {
+        let request = &self.request;
+        if request.revision > 0 {
+            request.select(self.versions.at(&request.range, request.revision))
+        } else {
+            request.select(self.versions.current(&request.range))
+        }
+    }
+}
+
+impl Range {
+    fn select<'a>(&self, found: impl Iterator<Item = &'a Arc<KeyValue>>) -> RangeResult {
+        let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0);
+        let limit = limit.unwrap_or(usize::MAX);
+        let has_filter = [
+            self.min_mod_revision,
+            self.max_mod_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        ] != [0; 4];
+        let is_key_order =
+            self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
+        let wanted = if self.count_only {
+            0
+        } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
+            // With a target and no order, etcd too sorts only the first keys.
+            limit.saturating_add(1)
+        } else {
+            usize::MAX
+        };
+        let (mut kvs, mut count) = (Vec::new(), 0);
+        for version in found {
+            count += 1;
+            if kvs.len() < wanted && self.passes(version) {
+                kvs.push(version.clone());
+            }
+        }
+        if self.sort_order == SortOrder::Descend {
+            kvs.sort_by(|one, other| self.sort_target.compare(other, one));
+        } else if !is_key_order {
+            kvs.sort_by(|one, other| self.sort_target.compare(one, other));
+        }
+        let more = kvs.len() > limit;
+        kvs.truncate(limit);
+        RangeResult { kvs, more, count }
+    }
+
+    fn passes(&self, version: &KeyValue) -> bool {
+        let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
+        is_within(
+            version.mod_revision,
+            self.min_mod_revision,
+            self.max_mod_revision,
+        ) && is_within(
+            version.create_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        )
+    }
+}

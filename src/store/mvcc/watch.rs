@@ -1,0 +1,276 @@
+//! A stream of watches. Each is a cursor in the changes of the keyspace, so a slow one falls behind without a queue.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+
+use super::watch_index::StreamId;
+use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
+
+/// The id of a watch within its stream.
+pub type WatchId = i64;
+
+/// The changes examined, and the bytes of events found, after which a response ends with its revision.
+const SCAN_CHANGES: usize = 1000;
+const RESPONSE_BYTES: usize = 256 << 10;
+
+/// The parameters of a watch.
+#[derive(Clone, Debug, Default)]
+pub struct WatchSpec {
+    /// The id to give it; 0 for the next free one.
+    pub id: WatchId,
+    pub range: KeyRange,
+    /// The first revision; 0 for the next one.
+    pub start: Revision,
+    pub no_put: bool,
+    pub no_delete: bool,
+    /// Whether events have the previous version.
+    pub prev_kv: bool,
+    /// Whether [`WatchStream::idle_watches`] reports it.
+    pub progress_notify: bool,
+}
+
+/// The reason why a watch is not created, with etcd's text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WatchError {
+    #[error("mvcc: watcher range is empty")]
+    EmptyRange,
+    #[error("mvcc: duplicate watch ID provided on the WatchStream")]
+    DuplicateId,
+    #[error("etcdserver: mvcc: required revision has been compacted")]
+    NegativeStart,
+}
+
+/// A put or a deletion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchEvent {
+    pub kv: Arc<KeyValue>,
+    pub previous: Option<Arc<KeyValue>>,
+}
+
+/// The next response of a stream.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// Whole revisions of one watch, in order, and the revision that the watch has reached.
+    Events(WatchId, Vec<WatchEvent>, Revision),
+    /// The watch has ended, because its next changes are compacted; with the revision of the compaction.
+    Compacted(WatchId, Revision),
+    /// All watches have had their events up to this revision, and no later one.
+    Progress(Revision),
+}
+
+/// The watches of one stream. Dropping it ends them.
+pub struct WatchStream {
+    index: Arc<WatchIndex>,
+    id: StreamId,
+    watches: BTreeMap<WatchId, Watch>,
+    /// The watches that have a cursor, in the order in which they are served.
+    behind: VecDeque<WatchId>,
+    next_id: WatchId,
+    /// The revision at which progress was requested. No later event is sent before the progress is.
+    progress: Option<Revision>,
+    /// The number of watches at the end of `behind` that have reached that revision.
+    waiting: usize,
+}
+
+struct Watch {
+    spec: WatchSpec,
+    /// The next revision to examine; `None` while the index has marked no change for it.
+    cursor: Option<Revision>,
+    /// The revision of the last compaction when it was created.
+    compacted: Revision,
+    /// Whether it had events since the last call of [`WatchStream::idle_watches`].
+    had_events: bool,
+}
+
+impl WatchStream {
+    /// Opens a stream without watches.
+    pub fn new(index: Arc<WatchIndex>) -> Self {
+        let id = index.lock().add_stream();
+        Self {
+            index,
+            id,
+            watches: BTreeMap::new(),
+            behind: VecDeque::new(),
+            next_id: 0,
+            progress: None,
+            waiting: 0,
+        }
+    }
+
+    /// Creates a watch, and returns its id. `latest` is the member's current keyspace, here and in the other methods.
+    ///
+    /// # Errors
+    ///
+    /// [`WatchError`]. A start before the last compaction is none: the watch is created, and then ends.
+    pub fn create(
+        &mut self,
+        latest: &Keyspace,
+        mut spec: WatchSpec,
+    ) -> Result<WatchId, WatchError> {
+        if spec.start < 0 {
+            return Err(WatchError::NegativeStart);
+        } else if spec.range.is_empty() {
+            return Err(WatchError::EmptyRange);
+        } else if spec.id == 0 {
+            while self.watches.contains_key(&self.next_id) {
+                self.next_id += 1;
+            }
+            spec.id = self.next_id;
+            self.next_id += 1;
+        } else if self.watches.contains_key(&spec.id) {
+            return Err(WatchError::DuplicateId);
+        }
+        if spec.start == 0 {
+            spec.start = latest.revision + 1;
+        }
+        spec.range = spec.range.detached();
+        let id = spec.id;
+        self.index.lock_at(latest).add((self.id, id), &spec.range);
+        let cursor = (spec.start <= latest.revision).then_some(spec.start);
+        self.behind.extend(cursor.map(|_| id));
+        let watch = Watch {
+            spec,
+            cursor,
+            compacted: latest.compacted,
+            had_events: false,
+        };
+        self.watches.insert(id, watch);
+        if self.progress.is_some() {
+            // Progress at an earlier revision would move the new watch back.
+            self.request_progress(latest);
+        }
+        Ok(id)
+    }
+
+    /// Ends a watch. Returns whether there was one with this id.
+    pub(crate) fn cancel(&mut self, id: WatchId) -> bool {
+        let Some(watch) = self.watches.remove(&id) else {
+            return false;
+        };
+        self.index.lock().remove((self.id, id), &watch.spec.range);
+        if watch.cursor.is_some() {
+            self.behind.retain(|other| *other != id);
+            self.waiting = 0;
+        }
+        true
+    }
+
+    /// Asks for a [`Notice::Progress`] at the current revision, after the events up to it.
+    pub fn request_progress(&mut self, latest: &Keyspace) {
+        (self.progress, self.waiting) = (Some(latest.revision), 0);
+    }
+
+    /// Returns the watches and their ranges.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (WatchId, &KeyRange)> {
+        (self.watches.iter()).map(|(id, watch)| (*id, &watch.spec.range))
+    }
+
+    /// Learns which watches are behind `latest`, and returns a clone of it for [`WatchStream::next_notice`], which can then run
+    /// without the lock on the store. A later change for a watch wakes `waker`.
+    pub fn sync(&mut self, latest: &Keyspace, waker: &Waker) -> Keyspace {
+        let marks = self.index.lock_at(latest).take(self.id, waker);
+        for (id, first_unseen) in marks {
+            if let Some(watch) = self.watches.get_mut(&id)
+                && watch.cursor.is_none()
+            {
+                watch.cursor = Some(first_unseen.max(watch.spec.start));
+                self.behind.push_back(id);
+                self.waiting = 0;
+            }
+        }
+        latest.clone()
+    }
+
+    /// Returns whether [`WatchStream::next_notice`] has more to do.
+    pub fn has_backlog(&self) -> bool {
+        !self.behind.is_empty() || self.progress.is_some()
+    }
+
+    /// Does a bounded step for the next watch that is behind. `synced` is the result of the last [`WatchStream::sync`], after
+    /// which no other method was called.
+    pub fn next_notice(&mut self, synced: &Keyspace) -> Option<Notice> {
+        if self.waiting >= self.behind.len() {
+            self.waiting = 0;
+            let revision = self.progress.take()?;
+            // A client resumes after the revision of the progress, which must not be before the start of a watch.
+            let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
+            return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
+        }
+        let id = self.behind.pop_front()?;
+        let watch = self.watches.get_mut(&id)?;
+        let cursor = watch.cursor.take()?;
+        if cursor < synced.swept.max(watch.compacted) {
+            self.cancel(id);
+            return Some(Notice::Compacted(id, synced.compacted));
+        }
+        let last = self.progress.unwrap_or(synced.revision);
+        let (events, next) = watch.scan(synced, cursor, last);
+        if next <= synced.revision {
+            watch.cursor = Some(next);
+            self.behind.push_back(id);
+            self.waiting = if next > last { self.waiting + 1 } else { 0 };
+        }
+        watch.had_events |= !events.is_empty();
+        (!events.is_empty()).then_some(Notice::Events(id, events, next - 1))
+    }
+
+    /// Returns the watches that asked for periodic progress, have reached `synced`, and had no event since the last call.
+    pub(crate) fn idle_watches(&mut self, synced: &Keyspace) -> Vec<WatchId> {
+        let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
+            let is_idle = !std::mem::take(&mut watch.had_events) && watch.cursor.is_none();
+            let has_begun = watch.spec.start <= synced.revision + 1;
+            (is_idle && has_begun && watch.spec.progress_notify).then_some(*id)
+        });
+        // These would overtake requested progress, which has an earlier revision.
+        idle.filter(|_| self.progress.is_none()).collect()
+    }
+}
+
+impl Watch {
+    /// Returns its events in some whole revisions from `first` up to `last`, and the revision to continue at.
+    fn scan(
+        &self,
+        keyspace: &Keyspace,
+        first: Revision,
+        last: Revision,
+    ) -> (Vec<WatchEvent>, Revision) {
+        let (mut events, mut examined, mut bytes) = (Vec::new(), 0, 0);
+        for (&revision, changes) in keyspace.changes.range(first..) {
+            if revision > last || examined >= SCAN_CHANGES || bytes >= RESPONSE_BYTES {
+                return (events, revision);
+            }
+            examined += changes.len();
+            for kv in changes.iter().filter(|kv| self.matches(kv)) {
+                // The version before a compacted revision cannot be read, whether or not it is freed yet.
+                let has_previous =
+                    self.spec.prev_kv && kv.version != 1 && revision > self.compacted;
+                let previous =
+                    has_previous.then(|| keyspace.versions.get_at(&kv.key, revision - 1));
+                let previous = previous.flatten().cloned();
+                bytes += kv.bytes() + previous.as_deref().map_or(0, KeyValue::bytes);
+                let kv = kv.clone();
+                events.push(WatchEvent { kv, previous });
+            }
+        }
+        (events, keyspace.revision + 1)
+    }
+
+    fn matches(&self, change: &KeyValue) -> bool {
+        let is_filtered = if change.is_tombstone() {
+            self.spec.no_delete
+        } else {
+            self.spec.no_put
+        };
+        !is_filtered && self.spec.range.contains(&change.key)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        for (id, watch) in &self.watches {
+            self.index.lock().remove((self.id, *id), &watch.spec.range);
+        }
+        self.index.lock().remove_stream(self.id);
+    }
+}

@@ -20,10 +20,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 
-use super::environment::{self, Variables};
+use super::environment::Variables;
 use super::shutdown::{KILL_AFTER, Stage};
 use super::user::User;
-use crate::client::watch::Change;
 
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;
@@ -72,21 +71,6 @@ pub(super) struct Input {
     pub(super) variables: Variables,
     /// Written to stdin; none for an empty one.
     pub(super) stdin: Option<Bytes>,
-}
-
-impl Input {
-    /// For a change, whose JSON is in `stdin` if the command asks for it.
-    pub(super) fn from_change(
-        context: Vec<(&'static str, String)>,
-        change: &Change,
-        json: bool,
-    ) -> Self {
-        Self {
-            context,
-            variables: environment::variables(change),
-            stdin: json.then(|| change.json.clone()),
-        }
-    }
 }
 
 /// A command that cannot be executed at present.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use crate::client::Client;
+use super::api::Api;
 use crate::client::watch::Change;
+use crate::client::{Client, Node};
 use crate::cluster::Address;
 
 /// The longest variable that Linux accepts, its name included, in bytes.
@@ -18,7 +19,7 @@ pub(super) struct Variables {
 }
 
 /// The variables for a change. One without a value is empty.
-pub(super) fn variables(change: &Change) -> Variables {
+pub(super) fn variables(change: &Change, api: Api) -> Variables {
     let event = &change.event;
     let node = &event.node;
     let before = event.prev_node.as_ref();
@@ -34,9 +35,14 @@ pub(super) fn variables(change: &Change) -> Variables {
         ("ETCD_WATCH_TTL", ttl.unwrap_or_default()),
         ("ETCD_WATCH_DIR", is_directory.to_string()),
     ];
+    let is_binary = |node: &Node| api == Api::V3 && node.value.is_none();
     let mut variables = Variables::default();
     for (name, value) in all {
-        if name.len() + 1 + value.len() > VARIABLE_BYTES_MAX {
+        if name == "ETCD_WATCH_VALUE" && event.action != "delete" && is_binary(node)
+            || name == "ETCD_WATCH_PREV_VALUE" && before.is_some_and(is_binary)
+        {
+            variables.left_out.push((name, "not UTF-8"));
+        } else if name.len() + 1 + value.len() > VARIABLE_BYTES_MAX {
             variables.left_out.push((name, "longer than 128 KiB"));
         } else if value.contains('\0') {
             variables.left_out.push((name, "contains a NUL character"));

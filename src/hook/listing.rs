@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::api::{Api, ReadError};
 use super::event::ledger::KnownKeys;
 use super::event::relist::{Listing, Selection};
 use super::event::state::Subject;
+use super::v3::{self, Warnings};
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 
@@ -22,13 +24,22 @@ const NOT_FOUND: u64 = 100;
 ///
 /// # Errors
 ///
-/// [`Error::NoMember`] if no member could be reached, [`Error::Api`] if the API refused the read,
-/// [`Error::InvalidResponse`] if the response is not the API's.
+/// No member could be reached, the API refused the read, or the response is not the API's.
 pub(super) async fn read(
     client: &Client,
     subject: &Subject,
     at_least: u64,
-) -> Result<Listing, Error> {
+) -> Result<Listing, ReadError> {
+    if subject.api == Api::V2 {
+        return Ok(read_v2(client, subject, at_least).await?);
+    }
+    // A range is linearizable: a later one would not be from a more recent member.
+    let mut warnings = Warnings::default();
+    let (index, range) = v3::read(client, subject, &mut warnings).await?;
+    Ok(Listing::from_range(subject, index, range, warnings))
+}
+
+async fn read_v2(client: &Client, subject: &Subject, at_least: u64) -> Result<Listing, Error> {
     let (index, node) = read_node(client, subject, at_least).await?;
     Ok(Listing::new(index, node, subject.recursive))
 }
@@ -55,7 +66,7 @@ pub(super) async fn read_node(
     Ok(found)
 }
 
-/// The keys that exist, oldest first, each as a change with the action `set`, and the index of the store they
+/// The v2 keys that exist, oldest first, each as a change with the action `set`, and the index of the store they
 /// were read at, which is at least `at_least` if the store gets there in time.
 ///
 /// # Errors
@@ -66,7 +77,7 @@ pub(crate) async fn list_changes(
     subject: &Subject,
     at_least: u64,
 ) -> Result<(u64, Vec<Arc<Change>>), Error> {
-    let listing = read(client, subject, at_least).await?;
+    let listing = read_v2(client, subject, at_least).await?;
     let items = listing.changes(&KnownKeys::default(), Selection::Changed);
     let changes = items.into_iter().map(|item| item.change);
     Ok((listing.index, changes.collect()))

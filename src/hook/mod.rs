@@ -5,11 +5,14 @@
 //! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
 //! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
 //!
+//! A hook follows the keys of one `api`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys.
+//!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
 //!
 //! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
 
+mod api;
 mod command;
 pub(crate) mod confd;
 mod environment;
@@ -23,6 +26,7 @@ mod service;
 mod shutdown;
 pub(crate) mod status;
 mod user;
+mod v3;
 
 #[cfg(test)]
 mod tests;
@@ -30,6 +34,7 @@ mod tests;
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
 
+pub(crate) use api::{Api, ReadError};
 pub(crate) use command::CommandSpec;
 pub(crate) use event::queue::Rules;
 pub(crate) use event::run::RunError;
@@ -40,6 +45,7 @@ pub(crate) use reconcile::{ClaimError, Previewer, StatePlan, check_templates};
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::field::WAIT_KEYS;
 pub(crate) use schema::file::from_node;
+pub(crate) use schema::keys::ALL_KEYS;
 pub(crate) use service::{HookSet, run_hooks, run_watch};
 pub(crate) use shutdown::Shutdown;
 

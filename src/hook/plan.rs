@@ -106,11 +106,11 @@ impl HookPlan {
         }
     }
 
-    /// The key it watches.
-    pub(super) fn key(&self) -> &str {
+    /// Returns the keys that it watches.
+    pub(crate) fn subject(&self) -> &Subject {
         match self {
-            Self::Events(plan) => &plan.subject.key,
-            Self::State(plan) => &plan.subject.key,
+            Self::Events(plan) => &plan.subject,
+            Self::State(plan) => &plan.subject,
         }
     }
 }
@@ -119,10 +119,7 @@ impl Plan {
     fn from_hook(name: &str, hook: &Hook, spec: CommandSpec, state: PathBuf) -> Self {
         Self {
             name: Some(name.to_owned()),
-            subject: Subject {
-                key: hook.key.clone(),
-                recursive: hook.recursive,
-            },
+            subject: hook.subject(),
             after: None,
             initial: hook.initial,
             rules: Rules {

@@ -14,6 +14,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Interval, interval};
 
 use super::PrintLine;
+use super::api::Api;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
@@ -44,6 +45,13 @@ pub(crate) struct HookSet {
 pub(crate) struct LoadedHook {
     hook: Hook,
     plan: HookPlan,
+}
+
+impl LoadedHook {
+    /// Returns the API of its keys.
+    pub(crate) fn api(&self) -> Api {
+        self.hook.api
+    }
 }
 
 /// Hooks by name; `None` for one whose file was refused.
@@ -196,7 +204,7 @@ impl Service {
     fn start(&mut self, name: &str, LoadedHook { hook, plan }: LoadedHook) {
         self.refused.remove(name);
         let feeds = Rc::clone(&self.feeds);
-        let key = String::from(plan.key());
+        let key = plan.subject().label();
         self.notify.update(name, |status| {
             (status.key, status.index) = (key, None);
             status.unblock();

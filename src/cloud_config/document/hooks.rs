@@ -3,7 +3,7 @@
 //! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
 //! ignored), so each hook is first normalized to the nodes of its file.
 
-use crate::hook::{self, KEYS, TEMPLATE_KEYS, WAIT_KEYS};
+use crate::hook::{self, ALL_KEYS, TEMPLATE_KEYS, WAIT_KEYS};
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report};
 
@@ -49,7 +49,11 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     let name = names
         .filter_map(|entry| entry.text("the name of a hook", report))
         .last();
-    let known: Vec<_> = KEYS.iter().map(|key| key.name).chain(["name"]).collect();
+    let known: Vec<_> = ALL_KEYS
+        .iter()
+        .map(|key| key.name)
+        .chain(["name"])
+        .collect();
     let (mapping, settings) = settings(node, &entries, "a hook", &known, report);
     let position = node.position.without_column();
     let problems = hook::from_node(&mapping).err().unwrap_or_default();
@@ -93,7 +97,7 @@ fn group(node: &Node, what: &str, known: &[&'static str], report: &mut Report) -
 fn setting(key: &str, entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Normalized> {
     let (node, position) = (entry.value, entry.position);
     // The default of a key shows its type.
-    let default = KEYS
+    let default = ALL_KEYS
         .iter()
         .find(|known| known.name == key)
         .map_or("", |known| known.value);

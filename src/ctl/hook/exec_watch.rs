@@ -7,11 +7,13 @@ use std::time::Duration;
 use clap::{ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
+use super::{api_option, read_api};
 use crate::ctl::{Exit, Global, args};
-use crate::hook::{CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
+use crate::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 
 /// The flags that 0.4 did not have.
-const NEWER: [&str; 9] = [
+const NEWER: [&str; 10] = [
+    "api",
     "concurrency",
     "debounce",
     "initial",
@@ -43,6 +45,7 @@ pub(crate) fn command() -> Command {
             args::key("Key to watch."),
             args::command(),
             args::switch("recursive", "Also watch all keys below the key."),
+            api_option("Keyspace of the key. In v3 a key need not begin with a slash, and an index is a revision."),
             args::number(
                 "after-index",
                 "INDEX",
@@ -93,11 +96,16 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
         ..global.clone()
     };
     let plan = plan(matches);
-    serve(&global, ConnectRetry::Never, async |client, shutdown| {
-        run_watch(plan?, client, shutdown, print_line)
-            .await
-            .map_err(|error| to_exit(&error))
-    })
+    serve(
+        &global,
+        read_api(matches) == Api::V2,
+        ConnectRetry::Never,
+        async |client, shutdown| {
+            run_watch(plan?, client, shutdown, print_line)
+                .await
+                .map_err(|error| to_exit(&error))
+        },
+    )
 }
 
 fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
@@ -113,10 +121,15 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             .filter(|limit| !limit.is_zero())
             .ok_or_else(|| Exit::usage("--timeout: expected a number of seconds above 0"))
     });
+    let api = read_api(matches);
+    let key = api
+        .to_key(key)
+        .ok_or_else(|| Exit::usage(format!("{key:?}: expected a key without //, . or .. in it")))?;
     Ok(Plan {
         name: None,
         subject: Subject {
-            key: format!("/{}", key.trim_matches('/')),
+            api,
+            key,
             recursive: matches.get_flag("recursive"),
         },
         after: args::read_number(matches, "after-index"),

@@ -7,7 +7,9 @@ use super::hook_service::print_line;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global};
-use crate::hook::{ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, check_templates};
+use crate::hook::{
+    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, check_templates,
+};
 
 /// Check the files of these hooks, and render their templates from the keys if a member can be reached.
 ///
@@ -46,7 +48,7 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
             let skip = |reason: &str| {
                 print_line(None, &format!("warning: templates not rendered: {reason}"));
             };
-            let client = match Session::open(global).await {
+            let client = match open(global, &plans).await {
                 Ok(session) => session.client,
                 Err(exit) => {
                     skip(&exit.message);
@@ -55,7 +57,7 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
             };
             let mut previewer = Previewer::default();
             for plan in &plans {
-                match previewer.preview(plan, &client).await {
+                match previewer.preview(plan, &client, print_line).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
                     Err(error) => skip(&error.to_string()),
@@ -123,10 +125,10 @@ pub(crate) fn print_differences(
         return Ok(());
     }
     run(async || {
-        let client = Session::open(global).await?.client;
+        let client = open(global, &plans).await?.client;
         let mut previewer = Previewer::default();
         for plan in &plans {
-            let files = previewer.preview(plan, &client).await?;
+            let files = previewer.preview(plan, &client, print_line).await?;
             let files =
                 files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
             for file in files {
@@ -141,6 +143,14 @@ pub(crate) fn print_differences(
         }
         Ok(())
     })
+}
+
+/// Opens a session. Only v2 hooks need the list of members, which etcd may not serve.
+async fn open(global: &Global, plans: &[StatePlan]) -> Result<Session, Exit> {
+    if plans.iter().any(|plan| plan.subject.api == Api::V2) {
+        return Session::open(global).await;
+    }
+    Ok(Session::new(global))
 }
 
 fn run(work: impl AsyncFnOnce() -> Result<(), Exit>) -> Result<(), Exit> {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
+use super::{api_option, read_api};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::hook::confd::Resource;
@@ -34,6 +35,7 @@ pub(crate) fn command() -> Command {
                 .value_hint(ValueHint::DirPath)
                 .help("Directory of the templates (default: ../templates, from the directory of the resource)."),
             args::option("prefix", "KEY", "Prefix of all keys, as in the configuration of confd (default: that of the resource)."),
+            api_option("Keyspace of the keys: v2 for confd's backend etcd, v3 for etcdv3."),
         ])
 }
 
@@ -58,7 +60,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
         .cloned()
         .unwrap_or_else(beside);
     let template = templates.join(&resource.src);
-    let (hook, remarks) = resource.to_hook(&read(&template)?);
+    let (hook, remarks) = resource.to_hook(&read(&template)?, read_api(matches));
     output::print(&hook)?;
     let has_errors = remarks.iter().any(|remark| remark.is_error);
     for remark in remarks {

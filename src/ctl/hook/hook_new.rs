@@ -8,8 +8,10 @@ use std::path::Path;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
+use super::{api_option, read_api};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global, args};
+use crate::hook::Api;
 
 /// The text of a new file; `NAME` stands for the name of the hook.
 const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
@@ -22,6 +24,8 @@ const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below 
 
 # The key to watch, with all keys below it.
 key: /services
+# Set this if the key is one of the v3 API.
+# api: v3
 
 templates:
   - dest: /etc/NAME.conf
@@ -58,6 +62,7 @@ pub(crate) fn command() -> Command {
                 .required(true)
                 .help("Name of the hook."),
             args::switch("print", "Print the file instead of writing it."),
+            api_option("Keyspace that the hook follows."),
         ])
 }
 
@@ -72,7 +77,10 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches, directory: &Path) -> Re
             format!("hook new: {name:?} is not a valid name, expected letters, digits, -, _ and .");
         return Err(Exit::usage(message));
     }
-    let text = TEXT.replace("NAME", name);
+    let mut text = TEXT.replace("NAME", name);
+    if read_api(matches) == Api::V3 {
+        text = text.replace("# api: v3", "api: v3");
+    }
     if matches.get_flag("print") {
         return Ok(output::print(&text)?);
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::task::LocalSet;
 
 use crate::client::Client;
+use crate::cluster::Address;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, Global};
-use crate::hook::{RunError, Shutdown};
+use crate::hook::{ReadError, RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
 /// The behaviour if no member can be reached at start.
@@ -26,7 +27,12 @@ pub(crate) enum ConnectRetry {
 /// # Errors
 ///
 /// No runtime or signal handlers; no member reachable with [`ConnectRetry::Never`]; the error of `work`.
-pub(crate) fn serve<W>(global: &Global, retry: ConnectRetry, work: W) -> Result<(), Exit>
+pub(crate) fn serve<W>(
+    global: &Global,
+    uses_v2: bool,
+    retry: ConnectRetry,
+    work: W,
+) -> Result<(), Exit>
 where
     W: AsyncFnOnce(Arc<Client>, &Shutdown) -> Result<u8, Exit>,
 {
@@ -34,7 +40,7 @@ where
     let outcome = LocalSet::new().block_on(&runtime, async {
         let shutdown = Shutdown::listen()
             .map_err(|error| Exit::usage(format!("cannot install signal handlers: {error}")))?;
-        match connect(global, retry, &shutdown).await? {
+        match connect(global, uses_v2, retry, &shutdown).await? {
             Some(client) => work(client, &shutdown).await,
             None => Ok(0),
         }
@@ -49,11 +55,19 @@ where
 /// A client of the cluster; none if a signal came first.
 async fn connect(
     global: &Global,
+    uses_v2: bool,
     retry: ConnectRetry,
     shutdown: &Shutdown,
 ) -> Result<Option<Arc<Client>>, Exit> {
     let connecting = async {
         let session = Session::new(global);
+        if !uses_v2 {
+            // etcd may not serve the v2 list of members. A v3 watch fetches it from a member of this project.
+            if global.sync && !global.members.iter().all(Address::is_socket) {
+                session.client.sync_later();
+            }
+            return Ok(session.client);
+        }
         match session.sync().await {
             Ok(()) => {}
             Err(exit) if retry == ConnectRetry::Never => return Err(exit),
@@ -77,6 +91,15 @@ pub(crate) fn print_line(hook: Option<&str>, text: &str) {
     let hook = hook.map(|name| format!("{name}: ")).unwrap_or_default();
     // Fails only if stderr is closed.
     let _ = writeln!(std::io::stderr(), "etcdctl: {hook}{text}");
+}
+
+impl From<ReadError> for Exit {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Client(error) => error.into(),
+            ReadError::V3(error) => Self::refused(error.to_string()),
+        }
+    }
 }
 
 /// The exit for a watch that failed.

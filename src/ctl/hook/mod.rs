@@ -15,7 +15,9 @@ use serde_json::json;
 
 use super::terminal::table;
 use super::{Exit, Global, args};
-use crate::hook::{HookDirectory, HookKind, HookSet, KEYS, KeyDoc, TEMPLATE_KEYS, run_hooks};
+use crate::hook::{
+    ALL_KEYS, Api, HookDirectory, HookKind, HookSet, KeyDoc, TEMPLATE_KEYS, run_hooks,
+};
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
 
 /// The directory of hooks.
@@ -44,9 +46,9 @@ pub(super) fn describe_file() -> String {
          exec-watch:\n\n{}\nOr the hook renders files from the keys, and runs its command once if one has \
          changed:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
          writable by root only.",
-        describe(&KEYS, HookKind::Any),
-        describe(&KEYS, HookKind::Events),
-        describe(&KEYS, HookKind::State),
+        describe(&ALL_KEYS, HookKind::Any),
+        describe(&ALL_KEYS, HookKind::Events),
+        describe(&ALL_KEYS, HookKind::State),
         describe(&TEMPLATE_KEYS, HookKind::State),
     )
 }
@@ -141,6 +143,18 @@ fn directory_option() -> Arg {
         .help("Directory of the hooks.")
 }
 
+/// Returns the option `--api`.
+fn api_option(help: &'static str) -> Arg {
+    args::option("api", "API", help)
+        .value_parser(Api::NAMES)
+        .default_value("v2")
+}
+
+fn read_api(matches: &ArgMatches) -> Api {
+    let api = args::text(matches, "api").and_then(Api::from_name);
+    api.unwrap_or_default()
+}
+
 fn state_option() -> Arg {
     Arg::new("state-dir")
         .long("state-dir")
@@ -213,7 +227,11 @@ fn list(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
         .names()
         .iter()
         .map(|name| match hooks.read(name) {
-            Ok(hook) => [name.clone(), hook.subject(), hook.command_line()],
+            Ok(hook) => [
+                name.clone(),
+                hook.subject().to_string(),
+                hook.command_line(),
+            ],
             Err(error) => {
                 let error = error.to_string();
                 let first = error.lines().next().unwrap_or_default();
@@ -255,8 +273,10 @@ fn run_until_stopped(global: &Global, matches: &ArgMatches) -> Result<(), Exit> 
     let Some(loaded) = loaded.filter(|loaded| loaded.values().any(Option::is_some)) else {
         return Err(Exit::usage("no hook to run"));
     };
+    let uses_v2 = loaded.values().flatten().any(|hook| hook.api() == Api::V2);
     serve(
         global,
+        uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
             let ended = run_hooks(set, loaded, client, shutdown, print_line).await;
@@ -284,7 +304,7 @@ mod tests {
 
     /// A file with these keys and the values that the help shows.
     fn file(wanted: impl Fn(&KeyDoc) -> bool) -> String {
-        let keys = KEYS.iter().filter(|key| wanted(key));
+        let keys = ALL_KEYS.iter().filter(|key| wanted(key));
         keys.map(|key| format!("{}: {}\n", key.name, key.value))
             .collect()
     }
@@ -307,7 +327,7 @@ mod tests {
                 format!("{required:?}")
             );
         }
-        let keys = || KEYS.iter().chain(&TEMPLATE_KEYS);
+        let keys = || ALL_KEYS.iter().chain(&TEMPLATE_KEYS);
         let help = describe_file();
         let words: Vec<&str> = help.split_whitespace().collect();
         let words = words.join(" ");

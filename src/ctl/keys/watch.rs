@@ -54,6 +54,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             return Ok(session.output.print_file(&answer, &event)?);
         }
         let subject = Subject {
+            api: hook::Api::V2,
             key: format!("/{}", key.trim_matches('/')),
             recursive,
         };

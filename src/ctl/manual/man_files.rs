@@ -5,7 +5,7 @@ use clap_mangen::roff::{Roff, bold, italic, roman};
 use crate::config::VERSION;
 use crate::config::options::{FileKey, Form, OPTIONS, Opt, Section};
 use crate::ctl::hook::{DIRECTORY, STATE_DIRECTORY};
-use crate::hook::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
+use crate::hook::{ALL_KEYS, HookKind, KeyDoc, TEMPLATE_KEYS};
 
 /// The sections of the configuration file, with the headings of their options.
 const CONF_SECTIONS: [(Option<&str>, &str); 3] = [
@@ -60,15 +60,15 @@ command: [systemctl, reload, proxy]";
 
 /// The sections of the keys of a hook's file, by what takes them.
 const HOOK_SECTIONS: [(&str, &[KeyDoc], HookKind); 4] = [
-    ("KEYS", &KEYS, HookKind::Any),
+    ("KEYS", &ALL_KEYS, HookKind::Any),
     (
         "KEYS OF HOOKS THAT RUN FOR EACH CHANGE",
-        &KEYS,
+        &ALL_KEYS,
         HookKind::Events,
     ),
     (
         "KEYS OF HOOKS THAT KEEP FILES UP TO DATE",
-        &KEYS,
+        &ALL_KEYS,
         HookKind::State,
     ),
     ("KEYS OF A TEMPLATE", &TEMPLATE_KEYS, HookKind::State),
@@ -93,7 +93,10 @@ const FUNCTIONS: [(&str, &str); 11] = [
         "glob(PATTERN)",
         "All keys that match a pattern such as /services/*/port, as such items.",
     ),
-    ("node(KEY)", "One key, as such an item."),
+    (
+        "node(KEY)",
+        "One key, as such an item. Its base64 has the value also if that is not UTF-8.",
+    ),
     ("json(TEXT, DEFAULT)", "Value of a text in JSON."),
     ("env(NAME, DEFAULT)", "Environment variable."),
     (
@@ -200,7 +203,9 @@ fn hooks() -> String {
     }
     paragraph(
         &mut page,
-        "A value of more than 128 KiB, or with a NUL character, is not set; with json it is still in the event.",
+        "A value of more than 128 KiB, with a NUL character, or that is not UTF-8 is not set; with json it is still in \
+         the event. With api v3, the action is set, delete (also when a lease expires) or get, the index is the \
+         revision, and there is no TTL. A v3 key that is not a clean path is left out, with a warning.",
     );
     page.control("SH", ["FILES"]);
     let state = format!("{STATE_DIRECTORY}/NAME.state");
@@ -320,7 +325,7 @@ mod tests {
                 assert!(conf.contains(&line), "{line}");
             }
         }
-        for key in KEYS.iter().chain(&TEMPLATE_KEYS) {
+        for key in ALL_KEYS.iter().chain(&TEMPLATE_KEYS) {
             let line = format!("\\fB{}\\fR", key.name.replace('-', "\\-"));
             assert!(hooks.contains(&line), "{line}");
         }

@@ -9,6 +9,7 @@ use super::scan::{Piece, scan};
 use super::template::translate;
 use super::writer::quote;
 use super::{REMARKS_MAX, Remark};
+use crate::hook::api::Api;
 use crate::hook::reconcile::quote::escape_for_yaml;
 use crate::hook::reconcile::render::check_syntax;
 use crate::hook::reconcile::tree::{Tree, clean, is_within};
@@ -72,7 +73,7 @@ impl Resource {
     }
 
     /// Returns the hook file, with the template `text` inside, and the remarks about it.
-    pub(crate) fn to_hook(&self, text: &str) -> (String, Vec<Remark>) {
+    pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
         let (mut template, mut remarks) = translate(text, &self.header());
         let mut errors = Vec::new();
         if remarks.is_empty() {
@@ -83,14 +84,15 @@ impl Resource {
             );
         }
         let key = self.common_key();
-        let tree = Tree::new(&key, 0, None);
+        let tree = Tree::empty(&key, api, 0);
         errors.extend(
             self.full_keys()
                 .find_map(|key| tree.watched(&key).err())
                 .map(|error| error.to_string()),
         );
         let head = format!(
-            "key: {}\ntemplates:\n  - dest: {}\n{}",
+            "{}key: {}\ntemplates:\n  - dest: {}\n{}",
+            if api == Api::V3 { "api: v3\n" } else { "" },
             scalar(&key),
             scalar(&self.dest),
             self.options(&mut errors)

@@ -5,7 +5,7 @@ proptest::proptest! {
     #[test]
     fn any_template_is_translated(text in "(\\{\\{[-a-z .$|()\"/=:]{0,12}\\}\\}|[ a\n\t{%#}\"']{0,5}){0,8}") {
         let resource = Resource::parse("template = {src = 'a', dest = '/a'}", "").expect("a resource");
-        let (hook, _) = resource.to_hook(&text);
+        let (hook, _) = resource.to_hook(&text, crate::hook::Api::V2);
         proptest::prop_assert!(crate::hook::parse(&hook).is_ok(), "{hook}");
     }
 }

@@ -143,11 +143,7 @@ impl View {
         let (mut names, mut scanned) = (Vec::new(), 0);
         for child in self.tree.children(&clean(&format!("{}{key}", self.prefix))) {
             // confd lists no directory of the root.
-            let is_wanted = if child.value.is_some() {
-                with_files
-            } else {
-                key != "/"
-            };
+            let is_wanted = child.value.is_some() && with_files || child.is_dir && key != "/";
             if is_wanted && self.has_value(child, &mut scanned) {
                 names.push(child.name().to_owned());
             }

@@ -3,14 +3,20 @@
 //! The ledger has the index up to which every change is handled, the positions above it that are handled, and
 //! the keys that existed at that point with the index of their last change. After a gap in the event history,
 //! comparing these keys with the tree shows what changed and what was removed.
+//!
+//! In v3 a position is a revision, which may have several events. Until all are handled, the ledger has the places of those
+//! that are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use twox_hash::XxHash3_64;
 
+use super::queue::Item;
+use super::state::Subject;
 use crate::client::Node;
 use crate::client::watch::Change;
+use crate::hook::api::Api;
 
 /// The keys that exist, each as it was handled.
 pub(crate) type KnownKeys = BTreeMap<String, Version>;
@@ -51,6 +57,8 @@ pub(crate) struct Ledger {
     handled: u64,
     /// Positions above `handled` that are handled.
     above: BTreeSet<u64>,
+    /// The handled events of revisions that are handled in part: the revision, and the place in it.
+    places: BTreeSet<(u64, u64)>,
     /// Positions that are taken and not handled yet, with their number of changes: after a gap in the
     /// history several changes share one position.
     open: BTreeMap<u64, usize>,
@@ -68,15 +76,25 @@ pub(crate) enum KeyUpdate {
     Set(String, Version),
     /// The key and all keys below it were removed.
     Removed(String),
+    /// The v3 key was removed; those below it stay.
+    Deleted(String),
 }
 
 impl KeyUpdate {
+    /// Returns the effect of removing a key.
+    pub(crate) fn from_removal(key: String, api: Api) -> Self {
+        match api {
+            Api::V2 => Self::Removed(key),
+            Api::V3 => Self::Deleted(key),
+        }
+    }
+
     /// The effect of a change.
-    pub(crate) fn from_change(change: &Change) -> Self {
+    pub(crate) fn from_change(change: &Change, api: Api) -> Self {
         let event = &change.event;
         let key = event.node.key.clone();
         match event.action.as_str() {
-            "delete" | "expire" | "compareAndDelete" => Self::Removed(key),
+            "delete" | "expire" | "compareAndDelete" => Self::from_removal(key, api),
             _ => Self::Set(key, Version::of(&event.node)),
         }
     }
@@ -96,6 +114,7 @@ impl Ledger {
         Self {
             handled,
             above,
+            places: BTreeSet::new(),
             open: BTreeMap::new(),
             taken: handled,
             known,
@@ -146,6 +165,20 @@ impl Ledger {
         self.above.iter().copied()
     }
 
+    /// Returns the handled events of revisions that are handled in part.
+    pub(crate) fn places(&self) -> &BTreeSet<(u64, u64)> {
+        &self.places
+    }
+
+    /// Records that an event of a revision is handled. Returns false if the whole revision is.
+    pub(crate) fn add_place(&mut self, position: u64, place: u64) -> bool {
+        let is_partial = position > self.handled && !self.above.contains(&position);
+        if is_partial {
+            self.places.insert((position, place));
+        }
+        is_partial
+    }
+
     /// The keys that exist.
     pub(crate) fn known(&self) -> &KnownKeys {
         &self.known
@@ -167,6 +200,12 @@ impl Ledger {
         is_new
     }
 
+    /// Takes a change, unless its position, or its place in it, is handled already.
+    pub(crate) fn take_item(&mut self, item: &Item) -> bool {
+        let is_handled = |place| self.places.contains(&(item.position, place));
+        !item.place.is_some_and(is_handled) && self.take(item.position)
+    }
+
     /// There are no more changes up to this position.
     pub(crate) fn skip_to(&mut self, position: u64) {
         self.taken = self.taken.max(position);
@@ -179,6 +218,7 @@ impl Ledger {
         self.handled = position;
         self.taken = position;
         self.above.clear();
+        self.places.clear();
         self.open.clear();
     }
 
@@ -189,6 +229,8 @@ impl Ledger {
             Some(more) if *more > 1 => *more -= 1,
             _ => {
                 self.open.remove(&position);
+                let whole = (position, 0)..=(position, u64::MAX);
+                self.places.extract_if(whole, |_| true).for_each(drop);
                 if position > self.handled {
                     self.above.insert(position);
                 }
@@ -207,10 +249,11 @@ impl Ledger {
         is_changed
     }
 
-    /// Returns the update that makes the directory of a removed key known, if it is within `watched`. No event shows a
+    /// Returns the update that makes the directory of a removed key known, if it is watched. No event shows a
     /// directory that was created with its first key, and once it is empty a listing would take it for a new one.
-    pub(crate) fn unknown_parent(&self, change: &Change, watched: &str) -> Option<KeyUpdate> {
-        let KeyUpdate::Removed(key) = KeyUpdate::from_change(change) else {
+    pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
+        let watched = &subject.key;
+        let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
             return None;
         };
         let (parent, _) = key.rsplit_once('/')?;
@@ -227,6 +270,9 @@ impl Ledger {
         match update {
             KeyUpdate::Set(key, version) => {
                 self.known.insert(key.clone(), *version);
+            }
+            KeyUpdate::Deleted(key) => {
+                self.known.remove(key);
             }
             KeyUpdate::Removed(key) => {
                 self.known.remove(key);
@@ -252,6 +298,8 @@ impl Ledger {
             Some(position) => self.handled.max(position.saturating_sub(1)),
             None => self.handled.max(self.taken),
         };
-        self.above = self.above.split_off(&self.handled.saturating_add(1));
+        let next = self.handled.saturating_add(1);
+        self.above = self.above.split_off(&next);
+        self.places = self.places.split_off(&(next, 0));
     }
 }

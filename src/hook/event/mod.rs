@@ -1,5 +1,6 @@
 //! Event hooks: one command for each change.
 
+mod changes;
 pub(super) mod ledger;
 pub(super) mod queue;
 pub(super) mod relist;

@@ -40,9 +40,22 @@ pub(crate) struct Rules {
 /// A change that waits for its command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// Its position in the order of all changes: the store's index.
+    /// Its position in the order of all changes: the store's index, or its revision.
     pub(crate) position: u64,
+    /// Its place among the events of a revision; none for v2, and for a change from a listing.
+    pub(crate) place: Option<u64>,
     pub(crate) change: Arc<Change>,
+}
+
+impl Item {
+    /// Creates an item without a place.
+    pub(crate) fn new(position: u64, change: Arc<Change>) -> Self {
+        Self {
+            position,
+            place: None,
+            change,
+        }
+    }
 }
 
 /// A change whose command is to run now.

@@ -10,10 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::changes::to_node;
 use super::ledger::{KnownKeys, Version};
 use super::queue::Item;
+use super::state::Subject;
 use crate::client::watch::Change;
 use crate::client::{Event, Node};
+use crate::hook::v3::{Warnings, to_path};
+use crate::proto::KeyValue;
 
 /// The lowest index of a store that was restored or recovered.
 const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
@@ -25,6 +29,8 @@ pub(crate) struct Listing {
     pub(crate) index: u64,
     /// The nodes that are watched, each without its children, by key.
     nodes: BTreeMap<String, Listed>,
+    /// Warnings about the keys that were left out.
+    pub(crate) warnings: Warnings,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +38,8 @@ struct Listed {
     node: Node,
     /// Whether it is a directory with children.
     has_children: bool,
+    /// The JSON of a v3 key, which has more than its node.
+    json: Option<Value>,
 }
 
 /// The existing nodes that become changes.
@@ -49,7 +57,7 @@ impl Listing {
     pub(crate) fn new(index: u64, node: Option<Node>, recursive: bool) -> Self {
         let mut listing = Self {
             index,
-            nodes: BTreeMap::new(),
+            ..Self::default()
         };
         let mut rest: Vec<Node> = node.into_iter().collect();
         while let Some(mut node) = rest.pop() {
@@ -60,12 +68,41 @@ impl Listing {
             }
             // The root is not a key.
             if !node.key.is_empty() && node.key != "/" {
-                listing
-                    .nodes
-                    .insert(node.key.clone(), Listed { node, has_children });
+                listing.nodes.insert(
+                    node.key.clone(),
+                    Listed {
+                        node,
+                        has_children,
+                        json: None,
+                    },
+                );
             }
         }
         listing
+    }
+
+    /// Builds it from the v3 keys of a hook's range. They have no directories.
+    pub(in crate::hook) fn from_range(
+        subject: &Subject,
+        index: u64,
+        range: Vec<KeyValue>,
+        mut warnings: Warnings,
+    ) -> Self {
+        let nodes = range.into_iter().filter_map(|kv| {
+            let key = to_path(subject, &kv.key, &mut warnings)?;
+            let (node, json) = to_node(key, &kv);
+            let listed = Listed {
+                node,
+                has_children: false,
+                json: Some(json),
+            };
+            Some((key.to_owned(), listed))
+        });
+        Self {
+            index,
+            nodes: nodes.collect(),
+            warnings,
+        }
     }
 
     /// The keys that existed unchanged at this index.
@@ -89,7 +126,9 @@ impl Listing {
             let is_kept = listed.has_children
                 || now == before
                 || is_restored && (is_earlier || before == now.index.into());
-            is_kept.then(|| (key.clone(), now))
+            // A value that is not UTF-8 has no digest of its own.
+            let is_binary = listed.json.is_some() && listed.node.value.is_none();
+            (is_kept && !is_binary).then(|| (key.clone(), now))
         });
         kept.collect()
     }
@@ -153,19 +192,19 @@ impl Listing {
     }
 
     fn item(&self, action: &str, node: Node) -> Item {
-        let text = json!({ "action": action, "node": to_json(&node) }).to_string();
+        let json = self
+            .nodes
+            .get(&node.key)
+            .and_then(|listed| listed.json.clone());
+        let json = json.unwrap_or_else(|| to_json(&node));
+        let text = json!({ "action": action, "node": json }).to_string();
         let event = Event {
             action: action.to_owned(),
             node,
             prev_node: None,
         };
-        Item {
-            position: self.index,
-            change: Arc::new(Change {
-                event,
-                json: Bytes::from(text),
-            }),
-        }
+        let json = Bytes::from(text);
+        Item::new(self.index, Arc::new(Change { event, json }))
     }
 }
 
@@ -179,7 +218,7 @@ fn is_handled(node: &Node, known: Version) -> bool {
 }
 
 /// A node in the API's JSON form.
-fn to_json(node: &Node) -> Value {
+pub(super) fn to_json(node: &Node) -> Value {
     let mut json = json!({
         "key": node.key,
         "modifiedIndex": node.modified_index,

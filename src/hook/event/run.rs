@@ -8,15 +8,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
+use super::changes::{Changes, Update};
 use super::ledger::{KeyUpdate, Ledger};
 use super::queue::{Completion, Item, Queue};
 use super::relist::{Listing, Selection};
 use super::saver::{Saved, Saver};
 use super::state::{self, Loaded, State, StateError};
-use crate::client::watch::{Watch, WatchEvent, WatchSubject};
-use crate::client::{Client, Error};
+use crate::client::Client;
 use crate::cluster::Address;
 use crate::hook::PrintLine;
+use crate::hook::api::ReadError;
 use crate::hook::command::{self, Input, Outcome};
 use crate::hook::environment;
 use crate::hook::listing;
@@ -24,6 +25,7 @@ use crate::hook::notify::{EXEC_WATCH, Notify};
 use crate::hook::plan::{OnFailure, Plan};
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
+use crate::hook::v3::Warnings;
 
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(crate) enum RunError {
     /// The cluster cannot be reached, or refused the watch.
     #[error("{0}")]
-    Cluster(Error),
+    Cluster(ReadError),
     /// The state file cannot be used.
     #[error("{0}")]
     State(StateError),
@@ -47,7 +49,7 @@ pub(crate) enum RunError {
 
 /// The source of changes.
 enum Source {
-    Watch(Watch),
+    Watch(Changes),
     /// The tree is read once every change so far is handled.
     Relist,
     /// A watch is started at this time.
@@ -64,7 +66,7 @@ struct Run {
     ledger: Ledger,
     saver: Saver,
     source: Source,
-    /// Changes that were listed and are not in the queue yet.
+    /// Changes that were taken and are not in the queue yet.
     backlog: VecDeque<Item>,
     running: JoinSet<(String, Outcome)>,
     /// The exit code, once no more commands are started.
@@ -73,6 +75,8 @@ struct Run {
     has_listed: bool,
     /// Whether the keys are to be compared with the ledger: the rights of the hook may have changed.
     needs_audit: bool,
+    /// The warnings that were printed.
+    warnings: Warnings,
 }
 
 /// Watch, and run the command for each change, until the shutdown or a failure that ends the watch. Returns the
@@ -111,6 +115,7 @@ pub(crate) async fn run(
         exit_code: None,
         has_listed: false,
         needs_audit: false,
+        warnings: Warnings::default(),
     };
     if let Err(missing) = run.plan.spec.check() {
         run.print(&format!("warning: {missing}"));
@@ -153,7 +158,7 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
 
 impl Run {
     /// Determine the index to watch from, and the changes to run for first.
-    async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), Error> {
+    async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
         let resumes = ledger.is_some();
         if let Some(ledger) = ledger {
             self.ledger = ledger;
@@ -224,15 +229,20 @@ impl Run {
             self.queue.push(item, Instant::now());
         }
         while let Some(job) = self.queue.start(Instant::now()) {
+            let variables = environment::variables(&job.change, self.plan.subject.api);
             if job.failures == 0 {
-                for (name, reason) in environment::variables(&job.change).left_out {
+                for (name, reason) in &variables.left_out {
                     self.print(&format!("{}: {name} not set: {reason}", job.key));
                 }
             }
             let (spec, stage) = (Arc::clone(&self.plan.spec), self.stage.clone());
             let context = self.plan.name.as_deref();
             let context = context.map(|name| environment::hook_variables(name, &self.client));
-            let input = Input::from_change(context.unwrap_or_default(), &job.change, spec.json);
+            let input = Input {
+                context: context.unwrap_or_default(),
+                variables,
+                stdin: spec.json.then(|| job.change.json.clone()),
+            };
             self.running.spawn(async move {
                 let outcome = command::run(spec, input, stage).await;
                 (job.key, outcome)
@@ -265,33 +275,37 @@ impl Run {
         matches!(self.source, Source::Relist) && self.is_idle()
     }
 
-    fn handle_event(&mut self, event: Option<Result<WatchEvent, Error>>) -> Result<(), Error> {
+    fn handle_event(&mut self, event: Option<Result<Update, ReadError>>) -> Result<(), ReadError> {
         match event {
             None => self.watch_from(self.ledger.taken().saturating_add(1)),
-            Some(Ok(WatchEvent::Change(change))) => {
-                let position = change.event.node.modified_index;
-                if self.ledger.take(position) {
-                    self.queue.push(Item { position, change }, Instant::now());
-                }
+            Some(Ok(Update::Changes {
+                items,
+                index,
+                warnings,
+            })) => {
+                self.warn(&warnings);
+                // All events of a revision are taken at once, so that it is not handled before the last of them.
+                let new = items.into_iter().filter(|item| self.ledger.take_item(item));
+                self.backlog.extend(new);
+                self.ledger.skip_to(index);
             }
-            Some(Ok(WatchEvent::Progress { index })) => {
+            Some(Ok(Update::Progress(index))) => {
                 self.ledger.skip_to(index);
                 self.saver.add(&state::format_handled(&self.ledger), None);
             }
-            Some(Ok(WatchEvent::Established {
+            Some(Ok(Update::Established {
                 member,
                 index,
                 since,
-                ..
             })) => self.handle_established(&member, index, since),
-            Some(Ok(WatchEvent::Lost { cause })) => {
+            Some(Ok(Update::Lost(cause))) => {
                 self.mark_lost(&format!("watch interrupted ({cause}); trying all members"));
             }
-            Some(Err(error)) if error.is_history_cleared() => {
+            Some(Err(error)) if error.needs_listing() => {
                 self.print(&format!("{error}; reading all keys"));
                 self.source = Source::Relist;
             }
-            Some(Err(error @ (Error::NoMember(_) | Error::NoResponse { .. }))) => {
+            Some(Err(error)) if error.is_unavailable() => {
                 self.mark_lost(&format!("no member can be watched ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
             }
@@ -349,6 +363,7 @@ impl Run {
 
     /// Moves the ledger to the store of a listing, if that is another one than before.
     fn note_store(&mut self, listing: &Listing) {
+        self.warn(&listing.warnings);
         let is_another = self.is_in_another_cluster();
         let is_replaced = !is_another && listing.index < self.ledger.taken();
         if is_replaced {
@@ -363,11 +378,12 @@ impl Run {
     }
 
     /// Queues the values that have become readable since the watch passed their index.
-    fn audit(&mut self, listing: Result<Listing, Error>) {
+    fn audit(&mut self, listing: Result<Listing, ReadError>) {
         self.needs_audit = false;
         let handled = self.ledger.handled();
         match listing {
             Ok(listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+                self.warn(&listing.warnings);
                 if self.ledger.add_digests(listing.known_at(handled)) {
                     self.saver.request_rewrite();
                 }
@@ -414,16 +430,12 @@ impl Run {
     }
 
     fn watch_from(&mut self, since: u64) {
-        let subject = WatchSubject {
-            key: self.plan.subject.key.clone(),
-            recursive: self.plan.subject.recursive,
-            since: Some(since),
-        };
-        self.source = Source::Watch(Watch::start(Arc::clone(&self.client), subject));
+        let (client, subject) = (Arc::clone(&self.client), self.plan.subject.clone());
+        self.source = Source::Watch(Changes::start(client, subject, since));
     }
 
     /// The keys that exist. A hook retries until they can be read; `exec-watch` reports the error.
-    async fn list(&self, at_least: u64) -> Result<Listing, Error> {
+    async fn list(&self, at_least: u64) -> Result<Listing, ReadError> {
         if self.plan.name.is_some() {
             return Ok(list_until_success(
                 &self.client,
@@ -482,13 +494,15 @@ impl Run {
     fn mark_handled(&mut self, key: String, items: &[Item]) {
         let mut lines = String::new();
         for item in items {
-            let update = KeyUpdate::from_change(&item.change);
+            let update = KeyUpdate::from_change(&item.change, self.plan.subject.api);
             self.ledger.complete(item.position, &update);
             lines.push_str(&state::format_change(item.position, &update, &self.ledger));
-            if let Some(parent) = self
-                .ledger
-                .unknown_parent(&item.change, &self.plan.subject.key)
+            if let Some(place) = item.place
+                && self.ledger.add_place(item.position, place)
             {
+                lines.push_str(&state::format_place(item.position, place));
+            }
+            if let Some(parent) = self.ledger.unknown_parent(&item.change, &self.plan.subject) {
                 self.ledger.apply(&parent);
                 lines.push_str(&state::format_change(item.position, &parent, &self.ledger));
             }
@@ -534,10 +548,21 @@ impl Run {
     /// Change the status, and set the index up to which everything is handled.
     fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(self.hook_name(), |status| {
-            status.key.clone_from(&self.plan.subject.key);
+            status.key = self.plan.subject.label();
             status.index = Some(self.ledger.handled());
             change(status);
         });
+    }
+
+    /// Prints the warnings that are new.
+    fn warn(&mut self, warnings: &Warnings) {
+        let printed = self.warnings.clone();
+        for text in warnings.all() {
+            self.warnings.add(text.clone());
+        }
+        for text in self.warnings.since(&printed) {
+            self.print(&format!("warning: {text}"));
+        }
     }
 
     fn hook_name(&self) -> &str {
@@ -550,7 +575,7 @@ impl Run {
 }
 
 /// The next event; none when a watch is to be started.
-async fn next(source: &mut Source) -> Option<Result<WatchEvent, Error>> {
+async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
     match source {
         Source::Watch(watch) => Some(watch.next().await),
         Source::Relist => std::future::pending().await,

@@ -7,6 +7,9 @@
 //!
 //! The line of a value is followed by `{"key":"xxh3:DIGEST"}`. Earlier releases refuse unknown fields and skip a key
 //! without `at`, so in this form the file survives a downgrade.
+//!
+//! Format 2 is that of a v3 watch. Its indices are revisions, `places` has the handled events of revisions that are handled
+//! in part, and `gone` removes one key only.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -17,12 +20,14 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use crate::hook::api::Api;
 use crate::host::atomic_file;
 
-/// The format and its version, in the first line.
-const FORMAT: &str = "etcdctl exec-watch 1";
+/// The format and its version, in the first line, for a v2 watch and for a v3 watch.
+const FORMAT_V2: &str = "etcdctl exec-watch 1";
+const FORMAT_V3: &str = "etcdctl exec-watch 2";
 
-/// The prefix of the digest of a value. No key begins like this.
+/// The prefix of the digest of a value, in a line without `at`.
 const DIGEST: &str = "xxh3:";
 
 /// The file is rewritten when it has this many lines more than four times the number of existing keys.
@@ -49,6 +54,9 @@ struct Line {
     /// These positions are handled too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     above: Vec<u64>,
+    /// These events are handled too, each a revision and a place in it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    places: Vec<(u64, u64)>,
     /// A key that exists, last changed at index `at`.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -60,8 +68,9 @@ struct Line {
 }
 
 /// The subject of a watch; the state file of another subject is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
+    pub(crate) api: Api,
     pub(crate) key: String,
     pub(crate) recursive: bool,
 }
@@ -141,10 +150,17 @@ pub(crate) enum StateError {
     Write(io::Error),
 }
 
+impl Subject {
+    /// Returns the key as messages and tables show it.
+    pub(crate) fn label(&self) -> String {
+        self.api.label(&self.key)
+    }
+}
+
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let below = if self.recursive { " (recursive)" } else { "" };
-        write!(f, "{}{below}", self.key)
+        write!(f, "{}{below}", self.label())
     }
 }
 
@@ -221,7 +237,10 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
 pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
     let mut text = String::new();
     let head = Head {
-        format: FORMAT.to_owned(),
+        format: String::from(match subject.api {
+            Api::V2 => FORMAT_V2,
+            Api::V3 => FORMAT_V3,
+        }),
         key: subject.key.clone(),
         recursive: subject.recursive,
     };
@@ -230,6 +249,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         handled: Some(ledger.handled()),
         cluster: ledger.cluster().map(str::to_owned),
         above: ledger.above().collect(),
+        places: ledger.places().iter().copied().collect(),
         ..Line::default()
     };
     push(&mut text, &handled);
@@ -249,22 +269,33 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
 pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) -> String {
     let (key, at, gone) = match update {
         KeyUpdate::Set(key, version) => (Some(key.clone()), Some(version.index), None),
-        KeyUpdate::Removed(key) => (None, None, Some(key.clone())),
+        KeyUpdate::Removed(key) | KeyUpdate::Deleted(key) => (None, None, Some(key.clone())),
     };
     let handled = ledger.handled();
     let mut text = String::new();
     let line = Line {
         handled: Some(handled),
-        cluster: None,
         above: ledger.above().filter(|above| *above == position).collect(),
         key,
         at,
         gone,
+        ..Line::default()
     };
     push(&mut text, &line);
     if let KeyUpdate::Set(_, version) = update {
         push_digest(&mut text, *version);
     }
+    text
+}
+
+/// Returns the line for a handled event of a revision that is handled in part.
+pub(crate) fn format_place(position: u64, place: u64) -> String {
+    let mut text = String::new();
+    let line = Line {
+        places: vec![(position, place)],
+        ..Line::default()
+    };
+    push(&mut text, &line);
     text
 }
 
@@ -303,9 +334,14 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     let head: Head = lines
         .next()
         .and_then(|(_, line)| serde_json::from_str(line).ok())
-        .filter(|head: &Head| head.format == FORMAT)
+        .filter(|head: &Head| [FORMAT_V2, FORMAT_V3].contains(&head.format.as_str()))
         .ok_or_else(|| StateError::Format(path.to_owned()))?;
     let found = Subject {
+        api: if head.format == FORMAT_V3 {
+            Api::V3
+        } else {
+            Api::V2
+        },
         key: head.key,
         recursive: head.recursive,
     };
@@ -314,14 +350,16 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     }
     let (mut handled, mut above, mut cluster) = (0, Vec::new(), None);
     let mut ledger = Ledger::new(0, [], KnownKeys::new());
-    let mut previous = None;
+    let (mut previous, mut places) = (None, Vec::new());
     for (index, line) in lines {
         let line: Line = serde_json::from_str(line)
             .map_err(|error| StateError::Damaged(path.to_owned(), index + 1, error))?;
         handled = line.handled.unwrap_or(handled);
         cluster = line.cluster.or(cluster);
         above.extend(line.above);
-        let digest = line.key.as_ref().and_then(|key| key.strip_prefix(DIGEST));
+        places.extend(line.places);
+        let digest = line.key.as_ref().filter(|_| line.at.is_none());
+        let digest = digest.and_then(|key| key.strip_prefix(DIGEST));
         let digest = digest.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         if digest.is_none() {
             previous = line.key.zip(line.at);
@@ -330,10 +368,13 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
             ledger.apply(&KeyUpdate::Set(key, Version { index, digest }));
         }
         if let Some(key) = line.gone {
-            ledger.apply(&KeyUpdate::Removed(key));
+            ledger.apply(&KeyUpdate::from_removal(key, subject.api));
         }
     }
     let known = ledger.known().clone();
-    let ledger = Ledger::new(handled, above, known).in_cluster(cluster);
+    let mut ledger = Ledger::new(handled, above, known).in_cluster(cluster);
+    for (position, place) in places {
+        ledger.add_place(position, place);
+    }
     Ok(Loaded::Ledger(ledger))
 }

@@ -1,7 +1,8 @@
 //! One listing and one watch for all hooks by state on the same key. Events update the listing in place.
 //!
 //! The keys are listed again whenever the watch is established, since the rights or the store may have changed.
-//! A transaction arrives as several events, so a snapshot is handed out only at an index that the store has shown.
+//! A transaction arrives as several events, so a snapshot is handed out only at an index that the store has shown. In v3
+//! the events of a revision arrive together, so every state of the tree may be handed out.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,10 +16,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tree::Tree;
 use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
-use crate::client::{Client, Error, Event};
+use crate::client::{Client, Error, Event, v3};
 use crate::cluster::Address;
+use crate::hook::api::{Api, ReadError};
 use crate::hook::event::state::Subject;
 use crate::hook::listing;
+use crate::hook::v3::{RangeWatch, Warnings, read, to_index};
 
 /// The delay before a watch is started again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -38,9 +41,9 @@ const REQUESTS_MAX: usize = 1024;
 
 type Request = oneshot::Sender<Arc<Tree>>;
 
-/// The feeds of a process, by key and `recursive`.
+/// The feeds of a process, by subject.
 #[derive(Default)]
-pub(in crate::hook) struct Feeds(RefCell<BTreeMap<(String, bool), Weak<Feed>>>);
+pub(in crate::hook) struct Feeds(RefCell<BTreeMap<Subject, Weak<Feed>>>);
 
 /// The handle of a feed, which ends when the last hook drops it.
 pub(in crate::hook) struct Feed {
@@ -60,15 +63,15 @@ pub(super) struct FeedState {
     pub(super) outage: Option<String>,
     /// Whether a member has responded at any time.
     pub(super) was_reached: bool,
+    /// Warnings about the keys.
+    pub(super) warnings: Warnings,
 }
 
 impl Feeds {
     /// Returns the feed of a subject, and starts it if no hook uses it yet.
     pub(in crate::hook) fn subscribe(&self, client: &Arc<Client>, subject: &Subject) -> Rc<Feed> {
         let mut feeds = self.0.borrow_mut();
-        let known = feeds
-            .entry((subject.key.clone(), subject.recursive))
-            .or_default();
+        let known = feeds.entry(subject.clone()).or_default();
         known.upgrade().unwrap_or_else(|| {
             let feed = Rc::new(Feed::start(Arc::clone(client), subject.clone()));
             *known = Rc::downgrade(&feed);
@@ -82,7 +85,7 @@ impl Feed {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let (sender, state) = watch::channel(FeedState::default());
         let follower = Follower {
-            tree: Arc::new(Tree::new(&subject.key, 0, None)),
+            tree: Arc::new(Tree::empty(&subject.key, subject.api, 0)),
             client,
             subject,
             state: sender,
@@ -92,6 +95,7 @@ impl Feed {
             barrier: None,
             waiting: Vec::new(),
             list_at: Instant::now(),
+            warnings: Warnings::default(),
         };
         Self {
             state,
@@ -132,23 +136,28 @@ struct Follower {
     barrier: Option<(u64, Instant)>,
     waiting: Vec<Request>,
     list_at: Instant,
+    warnings: Warnings,
 }
 
 impl Follower {
     async fn run(mut self) {
         loop {
-            let Err(error) = self.follow().await else {
+            let followed = match self.subject.api {
+                Api::V2 => self.follow().await.map_err(ReadError::from),
+                Api::V3 => self.follow_v3().await.map_err(ReadError::from),
+            };
+            let Err(error) = followed else {
                 continue;
             };
             let what = match &error {
-                _ if error.is_history_cleared() => continue,
+                _ if error.needs_listing() => continue,
                 _ if error.is_unauthorized() => "may not read the keys",
-                Error::NoMember(_) | Error::NoResponse { .. } => "no member can be watched",
-                Error::Api(_) | Error::InvalidResponse { .. } => "cannot read the keys",
+                _ if error.is_unavailable() => "no member can be watched",
+                _ => "cannot read the keys",
             };
             self.state.send_modify(|state| {
                 state.outage = Some(format!("{what} ({error}); retrying"));
-                state.was_reached |= matches!(error, Error::Api(_));
+                state.was_reached |= error.is_refusal();
             });
             sleep(RETRY_AFTER).await;
         }
@@ -156,7 +165,7 @@ impl Follower {
 
     /// Follows one watch from the current index. Returns `Ok` if the store is another one.
     async fn follow(&mut self) -> Result<(), Error> {
-        let Subject { key, recursive } = self.subject.clone();
+        let Subject { key, recursive, .. } = self.subject.clone();
         let subject = WatchSubject {
             key,
             recursive,
@@ -176,11 +185,7 @@ impl Follower {
                     }
                     WatchEvent::Change(change) => self.apply(&change.event),
                     WatchEvent::Progress { index } => self.state.send_modify(|state| state.index = index),
-                    WatchEvent::Lost { cause } => {
-                        self.member = None;
-                        let outage = format!("watch interrupted ({cause}); trying all members");
-                        self.state.send_modify(|state| state.outage = Some(outage));
-                    }
+                    WatchEvent::Lost { cause } => self.mark_lost(&cause),
                 },
                 Some(request) = self.queue.recv(), if is_live => self.accept(request).await?,
                 () = sleep(PROBE_AFTER), if is_live && self.barrier.is_some() => self.probe(subject.clone()).await,
@@ -190,6 +195,47 @@ impl Follower {
                 }
             }
         }
+    }
+
+    /// Follows one v3 watch from the current revision, until it fails.
+    async fn follow_v3(&mut self) -> Result<(), v3::Error> {
+        let mut watch = RangeWatch::new(Arc::clone(&self.client), self.subject.clone(), 0, false);
+        self.member = None;
+        loop {
+            let event = tokio::select! {
+                event = watch.next() => event?,
+                Some(request) = self.queue.recv(), if self.member.is_some() => {
+                    self.waiting.push(request);
+                    self.serve();
+                    continue;
+                }
+            };
+            let (subject, warnings) = (&self.subject, &mut self.warnings);
+            match event {
+                v3::WatchEvent::Established { member, .. } => {
+                    let (index, range) = read(&self.client, subject, warnings).await?;
+                    self.tree = Arc::new(Tree::from_range(subject, index, range, warnings));
+                    self.member = Some(member);
+                    self.publish();
+                }
+                v3::WatchEvent::Events(response) => {
+                    let tree = Arc::make_mut(&mut self.tree);
+                    tree.apply_revisions(subject, &response.events, warnings);
+                    self.publish();
+                }
+                v3::WatchEvent::Progress { revision } => {
+                    self.state
+                        .send_modify(|state| state.index = to_index(revision));
+                }
+                v3::WatchEvent::Lost { cause } => self.mark_lost(&cause),
+            }
+        }
+    }
+
+    fn mark_lost(&mut self, cause: &str) {
+        self.member = None;
+        let outage = format!("watch interrupted ({cause}); trying all members");
+        self.state.send_modify(|state| state.outage = Some(outage));
     }
 
     async fn list(&mut self, at_least: u64) -> Result<(), Error> {
@@ -220,6 +266,7 @@ impl Follower {
                 index: self.tree.index,
                 outage: None,
                 was_reached: true,
+                warnings: self.warnings.clone(),
             };
         });
     }

@@ -63,10 +63,7 @@ impl StatePlan {
         variables.extend(hook.environment.iter().cloned());
         Ok(Self {
             name: String::from(name),
-            subject: Subject {
-                key: hook.key.clone(),
-                recursive: hook.recursive,
-            },
+            subject: hook.subject(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             spec: Arc::new(spec),

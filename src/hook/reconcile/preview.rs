@@ -10,8 +10,11 @@ use super::output::Rendered;
 use super::plan::StatePlan;
 use super::prepare::{PrepareError, prepare};
 use super::tree::Tree;
-use crate::client::{Client, Error};
-use crate::hook::listing;
+use crate::client::Client;
+use crate::hook::api::{Api, ReadError};
+use crate::hook::event::state::Subject;
+use crate::hook::v3::{self, Warnings};
+use crate::hook::{PrintLine, listing};
 
 /// The number of unchanged lines around each difference.
 const CONTEXT: usize = 3;
@@ -27,18 +30,28 @@ pub(crate) struct Preview {
 
 /// Renders hooks from one listing for each key.
 #[derive(Default)]
-pub(crate) struct Previewer(BTreeMap<(String, bool), Arc<Tree>>);
+pub(crate) struct Previewer(BTreeMap<Subject, Arc<Tree>>);
 
 impl Previewer {
-    /// Renders the templates of a hook. The outer error is that of reading the keys.
+    /// Renders the templates of a hook, and prints warnings about its keys. The outer error is that of reading the keys.
     pub(crate) async fn preview(
         &mut self,
         plan: &StatePlan,
         client: &Client,
-    ) -> Result<Result<Vec<Preview>, PrepareError>, Error> {
+        print: PrintLine,
+    ) -> Result<Result<Vec<Preview>, PrepareError>, ReadError> {
         let subject = &plan.subject;
-        let tree = match self.0.entry((subject.key.clone(), subject.recursive)) {
+        let tree = match self.0.entry(subject.clone()) {
             Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) if subject.api == Api::V3 => {
+                let mut warnings = Warnings::default();
+                let (index, range) = v3::read(client, subject, &mut warnings).await?;
+                let tree = Tree::from_range(subject, index, range, &mut warnings);
+                for text in warnings.all() {
+                    print(Some(&plan.name), &format!("warning: {text}"));
+                }
+                new.insert(Arc::new(tree))
+            }
             Entry::Vacant(new) => {
                 let (index, node) = listing::read_node(client, subject, 0).await?;
                 new.insert(Arc::new(Tree::new(&subject.key, index, node)))

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use minijinja::value::{Enumerator, Object, Value};
 use minijinja::{Environment, Error, State};
 
@@ -17,9 +19,11 @@ const KEYS_PER_FUEL: u64 = 4;
 pub(super) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     let of = Arc::clone(tree);
     engine.add_function("get", move |key: &Value, default: Option<Value>| {
-        let value = of
-            .find(&to_key(&of, key)?)
-            .and_then(|node| node.value.clone());
+        let node = of.find(&to_key(&of, key)?);
+        if let Some(node) = node.filter(|node| node.binary.is_some()) {
+            return Err(invalid(node.describe_binary()));
+        }
+        let value = node.and_then(|node| node.value.clone());
         Ok::<_, Error>(value.map(Value::from).or(default).unwrap_or_default())
     });
     let mut add = |name: &'static str, read: fn(&Tree, &str) -> Value| {
@@ -36,7 +40,7 @@ pub(super) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     add("tree", |tree, key| {
         tree.below(key)
             .into_iter()
-            .filter(|node| node.value.is_some())
+            .filter(|node| node.has_value())
             .map(to_value)
             .collect()
     });
@@ -60,7 +64,7 @@ pub(in crate::hook) fn glob<'t>(
 ) -> Result<Vec<&'t Arc<TreeNode>>, Error> {
     let mut nodes: Vec<_> = tree.scan(pattern.depth(), pattern.prefix()).collect();
     charge_scan(state, nodes.len())?;
-    nodes.retain(|node| node.value.is_some() && pattern.matches(&node.key));
+    nodes.retain(|node| node.has_value() && pattern.matches(&node.key));
     Ok(nodes)
 }
 
@@ -73,10 +77,11 @@ pub(in crate::hook) fn charge_scan(state: &State, keys: usize) -> Result<(), Err
 impl Object for TreeNode {
     fn get_value(self: &Arc<Self>, field: &Value) -> Option<Value> {
         match field.as_str()? {
-            "key" => Some(Value::from(Arc::clone(&self.key))),
+            "key" => Some(Value::from(self.stored_key())),
             "name" => Some(Value::from(self.name())),
             "value" => self.value.clone().map(Value::from),
-            "dir" => Some(Value::from(self.value.is_none())),
+            "dir" => Some(Value::from(self.is_dir)),
+            "base64" => self.bytes().map(|bytes| STANDARD.encode(bytes).into()),
             _ => None,
         }
     }
@@ -86,7 +91,7 @@ impl Object for TreeNode {
     }
 
     fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.key)
+        f.write_str(self.stored_key())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::hook::event::state::{Lock, StateError, replace_file};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// The key it watches.
+    /// The key it watches; a v3 key follows `v3:`.
     pub(super) key: String,
     /// The id of the cluster, if a member has told it.
     pub(super) cluster: Option<String>,

@@ -79,7 +79,7 @@ pub(in crate::hook) async fn run(
     print: PrintLine,
 ) -> Result<u8, RunError> {
     let (file, record) =
-        RecordFile::open(&plan.state, &plan.subject.key).map_err(RunError::State)?;
+        RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
         plan: Arc::new(plan),
@@ -256,6 +256,9 @@ impl Run {
 
     fn handle_feed(&mut self, state: FeedState) {
         let name = &self.plan.name;
+        for text in state.warnings.since(&self.seen.warnings) {
+            self.print(&format!("warning: {text}"));
+        }
         // With its files in place from an earlier run, the boot need not wait for the cluster.
         if state.was_reached || state.outage.is_some() && self.record.index > 0 {
             self.notify.mark_started(name);

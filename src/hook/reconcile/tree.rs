@@ -1,11 +1,18 @@
 //! A copy of the keys at and below the key of a hook. Pure.
+//!
+//! v3 keys are split at `/`, so a node may have a value and children. Those without a leading slash get one in the tree.
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::digest::digest;
 use crate::client::{Event, Node};
+use crate::hook::api::Api;
+use crate::hook::event::state::Subject;
+use crate::hook::v3::{Warnings, to_index, to_path};
+use crate::proto::{self, EventType, KeyValue};
 use crate::user_file::excerpt;
 
 /// The keys at one index. A clone shares their structure.
@@ -13,6 +20,9 @@ use crate::user_file::excerpt;
 pub(in crate::hook) struct Tree {
     /// The key of the hook.
     root: String,
+    api: Api,
+    /// Whether the keys have no leading slash in the store.
+    is_relative: bool,
     /// The index of the store.
     pub(super) index: u64,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
@@ -20,12 +30,16 @@ pub(in crate::hook) struct Tree {
     digest: OnceLock<String>,
 }
 
-/// A file or a directory.
-#[derive(Debug)]
+/// A file or a directory; in v3, it may be both.
+#[derive(Clone, Debug, Default)]
 pub(in crate::hook) struct TreeNode {
     pub(in crate::hook) key: Arc<str>,
-    /// The value of a file; none for a directory.
+    /// The value of a file, if that is text.
     pub(in crate::hook) value: Option<Arc<str>>,
+    /// The value of a v3 key, if that is not UTF-8.
+    pub(super) binary: Option<Bytes>,
+    pub(in crate::hook) is_dir: bool,
+    is_relative: bool,
 }
 
 /// A key that the hook does not watch, and the key of the hook.
@@ -40,14 +54,21 @@ pub(in crate::hook) enum NotWatched {
 }
 
 impl Tree {
-    /// Builds it from a listing; `node` is none if the key does not exist.
-    pub(in crate::hook) fn new(root: &str, index: u64, node: Option<Node>) -> Self {
-        let mut tree = Self {
+    /// Creates a tree without keys.
+    pub(in crate::hook) fn empty(root: &str, api: Api, index: u64) -> Self {
+        Self {
             root: clean(root),
+            api,
+            is_relative: !root.starts_with('/'),
             index,
             nodes: OrdMap::new(),
             digest: OnceLock::new(),
-        };
+        }
+    }
+
+    /// Builds it from a v2 listing; `node` is none if the key does not exist.
+    pub(in crate::hook) fn new(root: &str, index: u64, node: Option<Node>) -> Self {
+        let mut tree = Self::empty(root, Api::V2, index);
         let mut rest = Vec::from_iter(node);
         while let Some(node) = rest.pop() {
             tree.insert(&clean(&node.key), value_of(&node));
@@ -90,11 +111,95 @@ impl Tree {
     }
 
     fn insert(&mut self, key: &str, value: Option<Arc<str>>) {
-        let key = Arc::<str>::from(key);
-        self.nodes.insert(
-            (depth(&key), Arc::clone(&key)),
-            Arc::new(TreeNode { key, value }),
-        );
+        self.store(TreeNode {
+            key: key.into(),
+            is_dir: value.is_none(),
+            value,
+            ..TreeNode::default()
+        });
+    }
+
+    fn store(&mut self, node: TreeNode) {
+        let place = (depth(&node.key), Arc::clone(&node.key));
+        self.nodes.insert(place, Arc::new(node));
+    }
+
+    /// Builds it from the v3 keys of a hook's range.
+    pub(super) fn from_range(
+        subject: &Subject,
+        index: u64,
+        range: Vec<KeyValue>,
+        warnings: &mut Warnings,
+    ) -> Self {
+        let mut tree = Self::empty(&subject.key, Api::V3, index);
+        for kv in range {
+            tree.write(subject, &kv.key, Some(&kv.value), warnings);
+        }
+        tree
+    }
+
+    /// Applies those events of whole v3 revisions that are newer than the tree.
+    pub(super) fn apply_revisions(
+        &mut self,
+        subject: &Subject,
+        events: &[proto::Event],
+        warnings: &mut Warnings,
+    ) {
+        let listed = self.index;
+        for event in events {
+            if let Some(kv) = &event.kv
+                && to_index(kv.mod_revision) > listed
+            {
+                let value = (event.r#type != EventType::Delete as i32).then_some(&kv.value);
+                self.write(subject, &kv.key, value, warnings);
+                (self.index, self.digest) = (to_index(kv.mod_revision), OnceLock::new());
+            }
+        }
+    }
+
+    /// Sets or removes the value of a v3 key. A node exists while it has a value or children.
+    fn write(
+        &mut self,
+        subject: &Subject,
+        key: &[u8],
+        value: Option<&Bytes>,
+        warnings: &mut Warnings,
+    ) {
+        let Some(key) = to_path(subject, key, warnings) else {
+            return;
+        };
+        let mut node = self.find_or_new(&clean(key));
+        node.value = value.and_then(|value| Some(str::from_utf8(value).ok()?.into()));
+        node.binary = value.filter(|_| node.value.is_none()).cloned();
+        if node.binary.is_some() {
+            warnings.add(node.describe_binary());
+        }
+        loop {
+            let (key, exists) = (Arc::clone(&node.key), node.has_value() || node.is_dir);
+            if exists {
+                self.store(node);
+            } else {
+                self.nodes.remove(&(depth(&key), Arc::clone(&key)));
+            }
+            let Some(end) = key.rfind('/').filter(|_| key.len() > self.root.len()) else {
+                return;
+            };
+            node = self.find_or_new(&key[..end.max(1)]);
+            let is_dir = exists || self.children(&node.key).next().is_some();
+            if std::mem::replace(&mut node.is_dir, is_dir) == is_dir {
+                return;
+            }
+        }
+    }
+
+    fn find_or_new(&self, key: &str) -> TreeNode {
+        let new = || TreeNode {
+            key: key.into(),
+            is_relative: self.is_relative,
+            ..TreeNode::default()
+        };
+        self.find(key)
+            .map_or_else(new, |node| TreeNode::clone(node))
     }
 
     /// Returns the clean form of a key that the hook watches.
@@ -103,7 +208,7 @@ impl Tree {
         if !is_within(&key, &self.root) {
             return Err(NotWatched::Outside(excerpt(&key), self.root.clone()));
         }
-        if key[self.root.trim_end_matches('/').len()..].contains("/_") {
+        if self.api == Api::V2 && key[self.root.trim_end_matches('/').len()..].contains("/_") {
             return Err(NotWatched::Hidden(excerpt(&key), self.root.clone()));
         }
         Ok(key)
@@ -153,14 +258,42 @@ impl Tree {
             let mut nodes: Vec<_> = self.nodes.values().collect();
             nodes.sort_by(|one, other| one.key.cmp(&other.key));
             digest(nodes.into_iter().flat_map(|node| {
-                let kind = if node.value.is_some() { "file" } else { "dir" };
-                [kind, &node.key, node.value.as_deref().unwrap_or_default()].map(str::as_bytes)
+                let kind = if node.has_value() { "file" } else { "dir" };
+                [
+                    kind.as_bytes(),
+                    node.key.as_bytes(),
+                    node.bytes().unwrap_or_default(),
+                ]
             }))
         })
     }
 }
 
 impl TreeNode {
+    /// Returns its key as the store has it.
+    pub(super) fn stored_key(&self) -> &str {
+        &self.key[usize::from(self.is_relative)..]
+    }
+
+    /// Returns its value, whether that is text or not.
+    pub(super) fn bytes(&self) -> Option<&[u8]> {
+        let text = self.value.as_deref().map(str::as_bytes);
+        text.or(self.binary.as_deref())
+    }
+
+    /// Returns whether it is a file.
+    pub(super) fn has_value(&self) -> bool {
+        self.bytes().is_some()
+    }
+
+    /// Returns the message for a value that is not UTF-8.
+    pub(super) fn describe_binary(&self) -> String {
+        format!(
+            "the value of {} is not UTF-8; a template can read it only as node(KEY).base64",
+            excerpt(self.stored_key())
+        )
+    }
+
     /// Returns the last component of its key.
     pub(in crate::hook) fn name(&self) -> &str {
         self.key.rsplit('/').next().unwrap_or_default()

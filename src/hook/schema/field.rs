@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_yaml::Number;
 
+use crate::hook::api::Api;
 use crate::hook::reconcile::Wait;
 use crate::user_file::excerpt;
 use crate::yaml::node::{Node, Value};
@@ -117,8 +118,21 @@ fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
 }
 
 pub(super) fn key(node: &Node) -> Result<String, Expected> {
-    let key = require(as_name(node), "a key such as /services", node)?;
-    Ok(format!("/{}", key.trim_matches('/')))
+    let key = as_name(node).and_then(|key| Api::V2.to_key(key));
+    require(key, "a key such as /services", node)
+}
+
+pub(super) fn v3_key(node: &Node) -> Result<String, Expected> {
+    let key = as_name(node).and_then(|key| Api::V3.to_key(key));
+    require(
+        key,
+        "a key such as /services, without //, . or .. in it",
+        node,
+    )
+}
+
+pub(super) fn api(node: &Node) -> Result<Api, Expected> {
+    require(as_str(node).and_then(Api::from_name), "v2 or v3", node)
 }
 
 pub(super) fn command(node: &Node) -> Result<Vec<String>, Expected> {

@@ -4,10 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use super::field::{self, Expected, Reader};
+use super::keys::ALL_KEYS;
 use super::keys::HookKind::{self, Any, Events, State};
-use super::keys::KEYS;
 use super::template::{self, Template};
 use crate::config::nearest::nearest;
+use crate::hook::api::Api;
+use crate::hook::event::state::Subject;
 use crate::hook::reconcile::Wait;
 use crate::user_file::BOM;
 use crate::yaml::node::{Node, Value};
@@ -20,7 +22,8 @@ const UNKNOWN_KEYS_MAX: usize = 20;
 /// A hook as its file describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// The key to watch, with a leading slash and without a trailing one.
+    pub(crate) api: Api,
+    /// The key to watch, without a trailing slash. A v2 key has a leading one.
     pub(crate) key: String,
     pub(crate) recursive: bool,
     /// The command and its arguments; empty only with templates.
@@ -48,10 +51,13 @@ impl Hook {
         self.once || !self.templates.is_empty()
     }
 
-    /// The key it watches, for a table.
-    pub(crate) fn subject(&self) -> String {
-        let below = if self.recursive { " (recursive)" } else { "" };
-        format!("{}{below}", self.key)
+    /// Returns the keys that it watches.
+    pub(crate) fn subject(&self) -> Subject {
+        Subject {
+            api: self.api,
+            key: self.key.clone(),
+            recursive: self.recursive,
+        }
     }
 
     /// The files it writes and the command on one line, for a table.
@@ -123,7 +129,7 @@ impl fmt::Display for Problem {
                 name,
                 nearest: None,
             } => {
-                let mut names = KEYS.map(|key| key.name);
+                let mut names = ALL_KEYS.map(|key| key.name);
                 names.sort_unstable();
                 write!(
                     f,
@@ -210,8 +216,14 @@ impl Fields<'_> {
         } else {
             self.required("command", field::command)
         };
+        let api = self.optional("api", field::api).unwrap_or_default();
+        let key: Reader<String> = match api {
+            Api::V2 => field::key,
+            Api::V3 => field::v3_key,
+        };
         Hook {
-            key: self.required("key", field::key).unwrap_or_default(),
+            api,
+            key: self.required("key", key).unwrap_or_default(),
             recursive: self.switch("recursive", is_by_state),
             words: words.unwrap_or_default(),
             user: self.optional("user", field::user),
@@ -241,7 +253,7 @@ impl Fields<'_> {
 
     /// Report the keys that only the other kind of hook takes.
     fn check_kind(&mut self, kind: HookKind) {
-        let others = KEYS.iter().filter(|key| ![Any, kind].contains(&key.of));
+        let others = ALL_KEYS.iter().filter(|key| ![Any, kind].contains(&key.of));
         for key in others.filter(|key| !["templates", "once"].contains(&key.name)) {
             if let Some(value) = self.mapping.get(key.name) {
                 self.problems.push(Problem {
@@ -253,7 +265,7 @@ impl Fields<'_> {
     }
 
     fn check_names(&mut self) {
-        let known = KEYS.map(|key| key.name);
+        let known = ALL_KEYS.map(|key| key.name);
         for key in self.mapping.other_keys(&known).take(UNKNOWN_KEYS_MAX) {
             let name = field::name_of(key);
             self.problems.push(Problem {

@@ -57,7 +57,15 @@ const fn default(
     }
 }
 
-/// All keys, in the order they are shown. `key` is required, and `command` without `templates`.
+/// All keys, in the order they are shown. The length of [`KEYS`] is a part of its public type, so later keys are only here.
+pub(crate) const ALL_KEYS: [KeyDoc; KEYS.len() + 1] = {
+    let help = "Keyspace of the key: v2, or v3, where a key need not begin with a slash.";
+    let mut all = [default(Any, "api", "v2", help); KEYS.len() + 1];
+    all.split_at_mut(KEYS.len()).0.copy_from_slice(&KEYS);
+    all
+};
+
+/// The keys other than `api`, in the order they are shown. `key` is required, and `command` without `templates`.
 #[rustfmt::skip]
 pub const KEYS: [KeyDoc; 15] = [
     example(Any, "key", "/services", "Key to watch (required)."),

@@ -1,8 +1,9 @@
 use super::super::environment::{hook_variables, variables};
 use super::change;
+use crate::hook::Api;
 
 fn shown(json: &str) -> Vec<String> {
-    let variables = variables(&change(json));
+    let variables = variables(&change(json), Api::V2);
     let set = variables.set.iter();
     set.map(|(name, value)| format!("{}={value}", name.trim_start_matches("ETCD_WATCH_")))
         .collect()
@@ -30,7 +31,7 @@ fn all_variables_are_set() {
 #[test]
 fn the_daemon_knows_all_variables() {
     let json = r#"{"action":"get","node":{"key":"/a","modifiedIndex":1,"createdIndex":1}}"#;
-    let set = variables(&change(json)).set;
+    let set = variables(&change(json), Api::V2).set;
     let client = crate::client::Client::new(Vec::new());
     let hook = hook_variables("proxy", &client);
     let mut names: Vec<&str> = set.into_iter().chain(hook).map(|(name, _)| name).collect();
@@ -63,7 +64,7 @@ fn invalid_values_are_left_out() {
         let json = format!(
             r#"{{"action":"set","node":{{"key":"/a","value":"{value}","modifiedIndex":9,"createdIndex":3}}}}"#
         );
-        let variables = variables(&change(&json));
+        let variables = variables(&change(&json), Api::V2);
         assert_eq!(variables.set.len(), 6);
         assert_eq!(variables.left_out[0].0, "ETCD_WATCH_VALUE");
     }

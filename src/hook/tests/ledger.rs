@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::{removed_directory, set};
+use crate::hook::Api;
 use crate::hook::event::ledger::{KeyUpdate, KnownKeys, Ledger};
 
 fn above(ledger: &Ledger) -> Vec<u64> {
@@ -81,8 +82,11 @@ fn handled_rises_without_changes() {
 fn a_removed_directory_removes_the_keys_below() {
     let known = ["/d", "/d/a", "/d/b/c", "/da"].map(|key| (key.to_owned(), 1.into()));
     let mut ledger = Ledger::new(1, [], KnownKeys::from(known));
-    ledger.apply(&KeyUpdate::from_change(&removed_directory("/d", 2).change));
-    ledger.apply(&KeyUpdate::from_change(&set("/e", 3).change));
+    ledger.apply(&KeyUpdate::from_change(
+        &removed_directory("/d", 2).change,
+        Api::V2,
+    ));
+    ledger.apply(&KeyUpdate::from_change(&set("/e", 3).change, Api::V2));
     let left: Vec<&String> = ledger.known().keys().collect();
     assert_eq!(left, ["/da", "/e"]);
 }

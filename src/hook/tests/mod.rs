@@ -25,6 +25,7 @@ fn set(key: &str, index: u64) -> Item {
         r#"{{"action":"set","node":{{"key":"{key}","value":"{index}","modifiedIndex":{index},"createdIndex":1}}}}"#
     );
     Item {
+        place: None,
         position: index,
         change: change(&json),
     }
@@ -37,6 +38,7 @@ fn removed_directory(key: &str, index: u64) -> Item {
             "prevNode":{{"key":"{key}","dir":true,"modifiedIndex":1,"createdIndex":1}}}}"#
     );
     Item {
+        place: None,
         position: index,
         change: change(&json),
     }

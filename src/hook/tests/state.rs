@@ -7,6 +7,7 @@ use crate::hook::event::state::{
 
 fn subject(key: &str) -> Subject {
     Subject {
+        api: crate::hook::Api::V2,
         key: key.to_owned(),
         recursive: true,
     }

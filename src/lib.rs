@@ -18,6 +18,7 @@ pub mod consensus;
 pub mod console;
 pub mod ctl;
 pub mod discovery;
+mod grpc;
 pub mod hook;
 pub mod host;
 pub mod http;

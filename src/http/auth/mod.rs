@@ -5,3 +5,4 @@ pub(super) mod caller;
 pub(super) mod cors;
 pub(super) mod denied;
 pub(super) mod hosts;
+pub(super) mod token;

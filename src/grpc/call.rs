@@ -1,0 +1,78 @@
+//! The context of one call.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+use crate::access::Caller;
+use crate::cluster::{ClusterId, MemberId};
+use crate::limits::{Client, Resource, Share};
+use crate::proto::ResponseHeader;
+use crate::service::Service;
+
+/// The bytes of unary responses that one connection may have waiting for its client. Further responses wait to be encoded.
+const UNSENT_BYTES_MAX: u32 = 16 << 20;
+
+/// The member that serves a call, and the client that makes it. It is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Call {
+    pub(crate) service: Arc<Service>,
+    pub(crate) caller: Caller,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) member_id: MemberId,
+    /// Whether the client is a program on this host, and no proxy passed the call on.
+    pub(crate) is_local: bool,
+    /// The client's address; none at the unix socket.
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) client: Client,
+    pub(crate) unsent: UnsentBytes,
+}
+
+/// The room for unsent responses on a connection.
+#[derive(Clone)]
+pub(crate) struct UnsentBytes(Arc<Semaphore>);
+
+impl Call {
+    /// Returns the header of a response.
+    pub(crate) fn header(&self, revision: i64, raft_term: u64) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.cluster_id.get(),
+            member_id: self.member_id.get(),
+            revision,
+            raft_term,
+        }
+    }
+
+    /// Takes `amount` of a resource from the client's budget, until the share is dropped.
+    ///
+    /// # Errors
+    ///
+    /// `ResourceExhausted`, which names the limit.
+    pub(crate) fn take(&self, resource: Resource, amount: usize) -> Result<Share, Status> {
+        Ok(self.client.take(resource, amount)?)
+    }
+}
+
+impl From<crate::limits::Exceeded> for Status {
+    fn from(exceeded: crate::limits::Exceeded) -> Self {
+        Self::resource_exhausted(exceeded.to_string())
+    }
+}
+
+impl Default for UnsentBytes {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(UNSENT_BYTES_MAX as usize)))
+    }
+}
+
+impl UnsentBytes {
+    /// Waits for room for a response. One that is longer than all room waits until it is alone.
+    pub(super) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let room = self.0.clone();
+        let permit = room.acquire_many_owned(bytes.min(UNSENT_BYTES_MAX));
+        permit.await.ok()
+    }
+}

@@ -1,0 +1,28 @@
+//! The calls of the v3 API, for gRPC and for the JSON gateway.
+//!
+//! `table` lists the calls with their handlers, which translate between `proto` and `service`. `codec` encodes their
+//! messages, and `framing` finds them in a body. `http/v3` brings the requests.
+
+mod call;
+mod codec;
+mod counts;
+mod framing;
+mod table;
+
+// The handlers of keys.
+
+// The handlers of administration.
+
+// The handlers of locks and elections.
+
+use futures_util::stream::BoxStream;
+use tonic::Status;
+
+pub(crate) use call::{Call, UnsentBytes};
+pub(crate) use codec::{Format, PREFIX_BYTES};
+pub(crate) use counts::{Counts, Started};
+pub(crate) use framing::{Framing, Splitter, to_frame};
+pub(crate) use table::{Handler, Method};
+
+/// The requests or the responses of a streaming call. An error ends it.
+pub(crate) type Messages<T> = BoxStream<'static, Result<T, Status>>;

@@ -1,0 +1,221 @@
+//! The table of calls: their paths, their effects and their handlers.
+
+use std::ops::Deref;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tonic::Status;
+
+use super::{Call, Format, Messages};
+use crate::proto::{AlarmAction, AlarmRequest, OpRequest, TxnRequest};
+use Effect::{Depends, Reads, Waits, Writes};
+
+/// A method of the API: a row of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Method(usize);
+
+/// The description of a method.
+pub(crate) struct Row {
+    /// The path for gRPC.
+    pub(crate) path: &'static str,
+    /// The paths for the gateway, after `/v3/`.
+    bindings: &'static [&'static str],
+    effect: Effect,
+    pub(crate) handler: Handler,
+}
+
+/// A handler with its codec. It takes messages without gRPC's prefix, and returns them with it.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    Unary(fn(Method, Call, Format, Bytes) -> Outcome<Bytes>),
+    ServerStream(fn(Call, Format, Bytes) -> Outcome<Messages<Bytes>>),
+    Bidirectional(fn(Call, Format, Messages<Bytes>) -> Outcome<Messages<Bytes>>),
+}
+
+type Outcome<T> = BoxFuture<'static, Result<T, Status>>;
+
+#[derive(Clone, Copy)]
+enum Effect {
+    Reads,
+    Writes,
+    /// It writes, and then waits without a limit.
+    Waits,
+    /// The function returns whether a request only reads.
+    Depends(fn(Format, &[u8]) -> Result<bool, Status>),
+}
+
+/// Wraps `async fn(&Call, Request) -> Result<Response, Status>`. It is dropped when its client cancels the call.
+macro_rules! unary {
+    ($($name:ident)::+) => {
+        Handler::Unary(|method, call, format, request| {
+            Box::pin(async move {
+                let response = super::$($name)::+(&call, format.decode(request)?).await?;
+                format.encode_unary(&call, response, matches!(method.effect, Reads)).await
+            })
+        })
+    };
+}
+
+/// Wraps `async fn(Call, Request) -> Result<Messages<Response>, Status>`.
+macro_rules! server_stream {
+    ($($name:ident)::+) => {
+        Handler::ServerStream(|call, format, request| {
+            Box::pin(async move {
+                let request = format.decode(&request[..])?;
+                Ok(format.encode_all(super::$($name)::+(call, request).await?))
+            })
+        })
+    };
+}
+
+/// Wraps `async fn(Call, Messages<Request>) -> Result<Messages<Response>, Status>`.
+macro_rules! bidirectional {
+    ($($name:ident)::+) => {
+        Handler::Bidirectional(|call, format, requests| {
+            Box::pin(async move {
+                let requests = format.decode_all(requests);
+                Ok(format.encode_all(super::$($name)::+(call, requests).await?))
+            })
+        })
+    };
+}
+
+const UNIMPLEMENTED: Handler = Handler::Unary(|method, _, _, _| {
+    let why = format!("method {} is not implemented", method.path);
+    Box::pin(async { Err(Status::unimplemented(why)) })
+});
+
+#[rustfmt::skip]
+static TABLE: &[Row] = &[
+    row("/etcdserverpb.KV/Range", &["kv/range"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.KV/Put", &["kv/put"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), UNIMPLEMENTED),
+    row("/etcdserverpb.KV/Compact", &["kv/compaction"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Watch/Watch", &["watch"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Reads, UNIMPLEMENTED),
+
+    row("/v3lockpb.Lock/Lock", &["lock/lock"], Waits, UNIMPLEMENTED),
+    row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Writes, UNIMPLEMENTED),
+    row("/v3electionpb.Election/Campaign", &["election/campaign"], Waits, UNIMPLEMENTED),
+    row("/v3electionpb.Election/Proclaim", &["election/proclaim"], Writes, UNIMPLEMENTED),
+    row("/v3electionpb.Election/Leader", &["election/leader"], Reads, UNIMPLEMENTED),
+    row("/v3electionpb.Election/Observe", &["election/observe"], Reads, UNIMPLEMENTED),
+    row("/v3electionpb.Election/Resign", &["election/resign"], Writes, UNIMPLEMENTED),
+
+    row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Depends(is_reading_alarm), UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/MoveLeader", &["maintenance/transfer-leadership"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Maintenance/Downgrade", &["maintenance/downgrade"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/AuthDisable", &["auth/disable"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserGet", &["auth/user/get"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserList", &["auth/user/list"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleList", &["auth/role/list"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Writes, UNIMPLEMENTED),
+    row("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Writes, UNIMPLEMENTED),
+];
+
+const fn row(
+    path: &'static str,
+    bindings: &'static [&'static str],
+    effect: Effect,
+    handler: Handler,
+) -> Row {
+    Row {
+        path,
+        bindings,
+        effect,
+        handler,
+    }
+}
+
+impl Method {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        (0..TABLE.len()).map(Self)
+    }
+
+    pub(super) fn number(self) -> usize {
+        self.0
+    }
+
+    /// Returns the method at a path of gRPC.
+    pub(crate) fn from_grpc_path(path: &str) -> Option<Self> {
+        TABLE.iter().position(|row| row.path == path).map(Self)
+    }
+
+    /// Returns the method at a path of the gateway.
+    pub(crate) fn from_gateway_path(path: &str) -> Option<Self> {
+        let rest = path.strip_prefix("/v3")?;
+        let binding = rest
+            .strip_prefix("beta")
+            .unwrap_or(rest)
+            .strip_prefix('/')?;
+        Self::all().find(|method| method.bindings.contains(&binding))
+    }
+
+    /// Returns whether a call may last without a limit.
+    pub(crate) fn is_long_lived(self) -> bool {
+        matches!(self.effect, Waits) || !matches!(self.handler, Handler::Unary(_))
+    }
+
+    /// Returns whether a call with this request changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// The answer depends on the request, which is malformed.
+    pub(crate) fn is_read(self, format: Format, request: &[u8]) -> Result<bool, Status> {
+        match self.effect {
+            Reads => Ok(true),
+            Writes | Waits => Ok(false),
+            Depends(is_read) => is_read(format, request),
+        }
+    }
+}
+
+impl Deref for Method {
+    type Target = Row;
+
+    fn deref(&self) -> &Row {
+        &TABLE[self.0]
+    }
+}
+
+fn is_reading_txn(format: Format, request: &[u8]) -> Result<bool, Status> {
+    fn is_read(txn: &TxnRequest) -> bool {
+        let mut operations = txn.success.iter().chain(&txn.failure);
+        operations.all(|operation| match &operation.request {
+            Some(OpRequest::RequestRange(_)) | None => true,
+            Some(OpRequest::RequestTxn(nested)) => is_read(nested),
+            Some(OpRequest::RequestPut(_) | OpRequest::RequestDeleteRange(_)) => false,
+        })
+    }
+    Ok(is_read(&format.decode(request)?))
+}
+
+fn is_reading_alarm(format: Format, request: &[u8]) -> Result<bool, Status> {
+    Ok(format.decode::<AlarmRequest>(request)?.action == AlarmAction::Get as i32)
+}

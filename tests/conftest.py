@@ -1,0 +1,84 @@
+"""The options and fixtures of the suites that tests/v3/run starts."""
+
+import contextlib
+import os
+import random
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+from members import Cluster, UpstreamCluster
+from processes import Processes
+
+FAILED = pytest.StashKey[bool]()
+
+
+def pytest_addoption(parser):
+    parser.addoption("--programs", type=Path, help="folder with etcd and etcdctl of oxetcd")
+    parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3")
+    parser.addoption("--against-upstream", action="store_true", help="use etcd 3 as every server, to try a new test")
+    parser.addoption("--seed", type=int, default=random.randrange(1 << 31), help="repeats choices, though not timing")
+
+
+def pytest_configure():
+    for name in list(os.environ):
+        if name.startswith(("ETCD", "PATRONI", "PG")) or name.lower().endswith("_proxy"):
+            del os.environ[name]
+    os.environ["ETCDCTL_CONFIG"] = os.devnull
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    item.stash[FAILED] = item.stash.get(FAILED, False) or report.failed
+    return report
+
+
+def pytest_unconfigure(config):
+    """Print the line that .ci/run counts."""
+    stats = config.pluginmanager.get_plugin("terminalreporter").stats
+    passed, failed, errors, skipped = (len(stats.get(name, ())) for name in ("passed", "failed", "error", "skipped"))
+    print(f"{passed} passed, {failed + errors} failed, {skipped} skipped")
+
+
+@pytest.fixture
+def programs(pytestconfig):
+    return pytestconfig.getoption("programs")
+
+
+@pytest.fixture
+def upstream(pytestconfig):
+    return pytestconfig.getoption("upstream")
+
+
+@pytest.fixture
+def folder(request):
+    """A temporary folder. After a failure it is kept, and the ends of its logs are shown."""
+    path = Path(tempfile.mkdtemp(prefix="oxetcd-v3-"))
+    yield path
+    if not request.node.stash.get(FAILED, False):
+        shutil.rmtree(path)
+        return
+    print(f"files: {path}")
+    for log in sorted(path.rglob("*.log")):
+        print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n")
+
+
+@pytest.fixture
+def processes(folder):
+    with Processes(folder) as started:
+        yield started
+
+
+@pytest.fixture
+def start_cluster(pytestconfig, programs, upstream, processes):
+    """A function that starts a cluster, with the options of `members.Cluster`."""
+    with contextlib.ExitStack() as stack:
+
+        def start(is_upstream=False, **options):
+            if is_upstream or pytestconfig.getoption("against_upstream"):
+                return stack.enter_context(UpstreamCluster(upstream, processes, **options))
+            return stack.enter_context(Cluster(programs, processes, **options))
+
+        yield start

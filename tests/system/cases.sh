@@ -125,6 +125,9 @@ case_package() {
   host_reboot h1
   within 20 is_active h1 etcd
   is hello host_run h1 etcdctl get /message
+
+  check_v3_default h1
+  check_v3_cloud_config h1
 }
 
 # apply HOST: give the document on stdin to a running host as cloud-init does, and configure etcd by it. The data of the

@@ -35,7 +35,7 @@ case_first_boot() {
   host_boot h1
   is enabled host_run h1 systemctl is-enabled probe
   within 20 is_active h1 etcd
-  is "127.0.0.1:4001 127.0.0.1:7001" print_listeners h1
+  is "127.0.0.1:2379 127.0.0.1:4001 127.0.0.1:7001" print_listeners h1
   is "etcd-cloudinit.service etcd.service" \
     host_run h1 "systemctl list-unit-files --no-legend --state=enabled 'etcd*' | cut -d' ' -f1 | xargs"
   is "systemd (<< 251)" dpkg-deb -f "$SYSTEM_DEB" Breaks

@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use crate::access::Caller;
 use crate::cluster::{ClusterId, MemberId};
-use crate::limits::{Client, Resource, Share};
+use crate::limits::{Client, Exceeded, Resource, Share};
 use crate::proto::ResponseHeader;
 use crate::service::Service;
 
@@ -55,8 +56,20 @@ impl Call {
     }
 }
 
-impl From<crate::limits::Exceeded> for Status {
-    fn from(exceeded: crate::limits::Exceeded) -> Self {
+impl Service {
+    /// Returns for how long this member has been without a leader; none if it has one.
+    pub(crate) fn leaderless_for(&self) -> Option<Duration> {
+        let applied = self.applied();
+        let status = &applied.raft_status;
+        status
+            .leader
+            .is_none()
+            .then(|| applied.origin.elapsed().saturating_sub(status.led_since))
+    }
+}
+
+impl From<Exceeded> for Status {
+    fn from(exceeded: Exceeded) -> Self {
         Self::resource_exhausted(exceeded.to_string())
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! A request passes `conn` (connections and workers), `http1` (framing), `route` and `auth` (the caller), and reaches its
 //! handler in `v2`, `admin` or `ops`; a standby has `standby` instead. Handlers of client operations only translate for
-//! `service`. `reply` makes the response, and is the only file that names status numbers.
+//! `service`. `reply` makes the response, and names the status numbers.
+//!
+//! `v3` takes the requests of the gateway after `http1`, and those of gRPC from `conn/http2`.
 
 mod admin;
 mod auth;
@@ -17,6 +19,7 @@ mod route;
 mod standby;
 mod starting;
 mod v2;
+mod v3;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +52,10 @@ pub use port::Port;
 pub use route::clean;
 pub use standby::StandbyPages;
 pub use starting::starting;
+
+pub(crate) use conn::serve::serve_listeners;
+pub(crate) use conn::unix::serve_unix_with;
+pub(crate) use v3::V3Options;
 
 use crate::access::{Caller, Need};
 use crate::cluster::{ClusterId, MemberId};

@@ -1,4 +1,4 @@
-//! Responses: status numbers, headers and JSON. The only file of this server that names status numbers.
+//! Responses: status numbers, headers and JSON. Only this file and `v3/statuses` name status numbers.
 
 use bytes::{Bytes, BytesMut};
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
@@ -62,8 +62,11 @@ pub(super) fn written(outcome: &Outcome, position: Position, clock: &Clock) -> R
 
 /// The response to a watch, with `events` as its body.
 pub(super) fn watching(position: Position, events: Body) -> Reply {
-    let mut reply = indexed(StatusCode::OK, position, events);
-    // By default nginx holds the head and the events back until its buffer is full.
+    unbuffered(indexed(StatusCode::OK, position, events))
+}
+
+/// Marks a stream of events: by default nginx holds the head and the events back until its buffer is full.
+pub(super) fn unbuffered(mut reply: Reply) -> Reply {
     reply
         .headers_mut()
         .insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));

@@ -50,6 +50,18 @@ impl StandbyPages {
         &self.policy
     }
 
+    /// Returns the error text for gRPC, which has no redirects.
+    pub(super) fn describe_members(&self) -> String {
+        let name = &self.name;
+        match &*self.leader.borrow() {
+            Some(leader) => format!(
+                "{name} is a standby and has no keys: use a member, such as the leader {} at {}",
+                leader.name, leader.client_url
+            ),
+            None => format!("{name} is a standby and has no keys, and it knows no leader"),
+        }
+    }
+
     /// Answer one request. The peer port has none of a member's pages: tools of 0.4 recognise a standby by that.
     pub(super) async fn answer(&self, port: &Port, request: &Request<Incoming>) -> Reply {
         let path = match route::clean(request.uri().path()) {

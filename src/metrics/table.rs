@@ -135,6 +135,8 @@ pub static TABLE: &[Metric] = &[
     row("etcd_http_received_total", Counter, Count, &["method"], "Requests to the client port, by method."),
     row("etcd_http_failed_total", Counter, Count, &["method", "code"], "Requests that were answered with an error, by method and status."),
     row("etcd_http_successful_duration_seconds", Histogram, Seconds, &["method"], "Time from the head of a request to that of its answer, by method; without errors and watches."),
+    row("grpc_server_started_total", Counter, Count, &["grpc_method", "grpc_service", "grpc_type"], "Calls of the v3 API that were started, by gRPC or by the gateway."),
+    row("grpc_server_handled_total", Counter, Count, &["grpc_code", "grpc_method", "grpc_service", "grpc_type"], "Calls of the v3 API that have ended, by status code."),
     row("oxetcd_limit_used", Gauge, Count, &["port", "resource"], "What clients use of a limited resource, by port."),
     row("oxetcd_limit", Gauge, Count, &["port", "resource"], "Limit of that resource."),
     row("oxetcd_limit_refused_total", Counter, Count, &["port", "resource"], "Clients that were refused because of a limit."),

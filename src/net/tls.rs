@@ -47,6 +47,8 @@ pub struct Acceptor {
 #[derive(Clone)]
 struct Accepting {
     acceptor: TlsAcceptor,
+    /// The same with ALPN, for gRPC.
+    with_h2: TlsAcceptor,
     /// Verifies clients; none without a CA file.
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// When its certificate expires, in seconds since 1970.
@@ -249,6 +251,14 @@ impl Acceptor {
         with_timeout(self.current().acceptor.accept(stream)).await
     }
 
+    /// Performs the handshake as [`Acceptor::accept`] does, and agrees on HTTP/2 with a client that offers nothing else.
+    pub(crate) async fn accept_with_h2(
+        &self,
+        stream: tokio::net::TcpStream,
+    ) -> io::Result<server::TlsStream<tokio::net::TcpStream>> {
+        with_timeout(self.current().with_h2.accept(stream)).await
+    }
+
     /// Continue a handshake whose first message was read, within [`HANDSHAKE_TIMEOUT`].
     ///
     /// # Errors
@@ -404,7 +414,11 @@ pub(super) async fn with_timeout<T>(
 fn acceptor(files: &TlsFiles) -> Result<Accepting, Error> {
     let (config, clients) = server_config(files, provider(), VERSIONS)?;
     let chain = certificates(&files.cert)?;
+    let mut with_h2 = config.clone();
+    // In this order, only clients without HTTP/1 get HTTP/2, on which the v2 API is not served.
+    with_h2.alpn_protocols = ["http/1.1", "http/1.0", "h2"].map(Vec::from).into();
     Ok(Accepting {
+        with_h2: TlsAcceptor::from(Arc::new(with_h2)),
         acceptor: TlsAcceptor::from(Arc::new(config)),
         clients,
         expiry: chain.first().and_then(certificate::expiry).unwrap_or(0),

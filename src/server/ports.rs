@@ -13,7 +13,8 @@ use tracing::{info, warn};
 
 use crate::config::{Config, Listen, PortAddress};
 use crate::host::Failure;
-use crate::http::{self, Endpoint, Protocols};
+use crate::http::proxy::ProxyApi;
+use crate::http::{self, Endpoint, Protocols, V3Options};
 use crate::limits::Budget;
 
 /// The length of a port's accept queue.
@@ -30,6 +31,8 @@ pub(crate) struct Port {
     v3_sockets: Vec<TcpSocket>,
     /// The addresses of the listeners whose `/version` is that of the v3 API.
     v3_listeners: Vec<SocketAddr>,
+    /// Forwards the v3 calls, if it is the client port of a proxy.
+    pub(super) proxy: Option<Arc<ProxyApi>>,
     budget: Arc<Budget>,
     state: State,
 }
@@ -132,6 +135,7 @@ impl Port {
             socket: None,
             v3_sockets: Vec::new(),
             v3_listeners: Vec::new(),
+            proxy: None,
             budget,
             state,
         })
@@ -262,13 +266,29 @@ impl Port {
             error,
         })?;
         let (protocols, budget) = (self.protocols.clone(), self.budget.clone());
+        let v3 = |address: Option<SocketAddr>| V3Options {
+            has_v3_version: address.is_some_and(|address| self.v3_listeners.contains(&address)),
+            proxy: self.proxy.clone(),
+        };
+        let listeners = listeners.into_iter().map(|listener| {
+            let options = v3(listener.local_addr().ok());
+            (listener, options)
+        });
+        let (listeners, socket_options) = (listeners.collect(), v3(None));
         let serving = self.runtime.spawn(async move {
             let at_socket = async {
                 if let Some(socket) = socket {
-                    http::serve_unix(socket, endpoints.clone(), budget.clone()).await;
+                    http::serve_unix_with(
+                        socket,
+                        endpoints.clone(),
+                        budget.clone(),
+                        socket_options,
+                    )
+                    .await;
                 }
             };
-            let at_port = http::serve(listeners, endpoints.clone(), protocols, budget.clone());
+            let at_port =
+                http::serve_listeners(listeners, endpoints.clone(), protocols, budget.clone());
             tokio::join!(at_port, at_socket);
         });
         self.state = State::Open(shown, serving);

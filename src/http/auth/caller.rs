@@ -76,7 +76,7 @@ pub(crate) async fn identify(
     rules: &Rules,
     passwords: &Passwords,
 ) -> Result<Caller, Unidentified> {
-    let is_direct = headers.get_all(VIA).iter().all(|via| via != VIA_PROXY);
+    let is_direct = !is_via_proxy(headers);
     let peer_certificate = peer_certificate(port, source).filter(|_| is_direct);
     let is_for = |name: &String| peer_certificate.is_some_and(|own| net::is_for_name(own, name));
     if names.allowed.iter().any(is_for) || *source == Source::Internal {
@@ -141,6 +141,11 @@ pub(crate) fn is_of_host(origin: &HeaderValue, headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).map(HeaderValue::as_bytes);
     let scheme = host.and_then(|host| origin.as_bytes().strip_suffix(host));
     scheme.is_some_and(|scheme| scheme.ends_with(b"://"))
+}
+
+/// Returns whether `-proxy` passed the request on.
+pub(crate) fn is_via_proxy(headers: &HeaderMap) -> bool {
+    headers.get_all(VIA).iter().any(|via| via == VIA_PROXY)
 }
 
 /// Whether a proxy passed the request on.

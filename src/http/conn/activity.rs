@@ -96,6 +96,8 @@ pub(crate) struct RequestGuard {
     activity: Arc<Activity>,
     /// The response's share of the budget.
     share: Option<Share>,
+    /// Whether the body of the request is read while the response is sent.
+    is_duplex: AtomicBool,
 }
 
 impl Activity {
@@ -116,6 +118,11 @@ impl Activity {
         })
     }
 
+    /// Returns the client of the connection.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Note that the head of a request was parsed, with a body of this length.
     pub(crate) fn start_request(self: &Arc<Self>, body: BodyLength) -> RequestGuard {
         let length = match body {
@@ -130,6 +137,7 @@ impl Activity {
         RequestGuard {
             activity: self.clone(),
             share: None,
+            is_duplex: AtomicBool::new(false),
         }
     }
 
@@ -286,7 +294,8 @@ impl Activity {
     ///
     /// [`Exceeded`]: too many bytes of requests are being received.
     pub(crate) fn charge(&self, received: usize) -> Result<(), Exceeded> {
-        if received <= FREE_BYTES_MAX {
+        // The body of a v3 stream has no end; its messages are counted one by one.
+        if received <= FREE_BYTES_MAX || self.is_watch() {
             return Ok(());
         }
         let mut charged = self.charged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -354,6 +363,16 @@ impl RequestGuard {
     pub(crate) fn take(&mut self, resource: Resource) -> Result<(), Exceeded> {
         self.share = Some(self.activity.client.take(resource, 1)?);
         Ok(())
+    }
+
+    /// Notes that the body of the request is read while the response is sent.
+    pub(crate) fn set_duplex(&self) {
+        self.is_duplex.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the body of the request is read while the response is sent.
+    pub(crate) fn is_duplex(&self) -> bool {
+        self.is_duplex.load(Ordering::Relaxed)
     }
 
     /// Note that the response is a watch, to which other timeouts apply.

@@ -3,6 +3,7 @@
 pub(super) mod accept;
 pub(super) mod activity;
 pub(super) mod balance;
+mod http2;
 pub(super) mod policy;
 pub(super) mod protocols;
 pub(super) mod serve;

@@ -55,18 +55,29 @@ pub(crate) enum HttpStream {
 
 impl Protocols {
     /// Find out what an accepted connection speaks, and perform the TLS handshake for HTTP. The
-    /// client may wait for `idle_max` before it begins; zero for no limit.
+    /// client may wait for `idle_max` before it begins; zero for no limit. With `has_grpc`, TLS offers HTTP/2.
     ///
     /// # Errors
     ///
     /// The handshake failed or timed out, or the client sent nothing.
-    pub(crate) async fn open(&self, stream: TcpStream, idle_max: Duration) -> io::Result<Opened> {
+    pub(crate) async fn open(
+        &self,
+        stream: TcpStream,
+        idle_max: Duration,
+        has_grpc: bool,
+    ) -> io::Result<Opened> {
         if self.links.is_none() {
             return Ok(Opened::Pages(match &self.tls {
                 None => HttpStream::Plain(stream),
                 Some(tls) => {
                     let acceptor = tls.clone();
-                    let handshake = async move { acceptor.accept(stream).await };
+                    let handshake = async move {
+                        if has_grpc {
+                            acceptor.accept_with_h2(stream).await
+                        } else {
+                            acceptor.accept(stream).await
+                        }
+                    };
                     let stream = match &self.lanes {
                         Some(workers) => workers.offload(handshake).await?,
                         None => handshake.await?,

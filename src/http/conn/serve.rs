@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
-use hyper::{Method, Request};
+use hyper::{HeaderMap, Method, Request};
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -26,8 +26,9 @@ use tracing::{debug, warn};
 
 use super::accept::accept_all;
 use super::activity::{Activity, IdleEvent, RequestGuard};
-use super::balance;
 use super::protocols::{HttpStream, Opened, Protocols};
+use super::{balance, http2};
+use crate::grpc;
 use crate::host::log_limit::{LogLimit, network};
 use crate::http::auth::browser::{self, Invalid};
 use crate::http::auth::{caller, cors};
@@ -37,6 +38,7 @@ use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
 use crate::http::http1::socket::Socket;
 use crate::http::ops::observed::Observed;
 use crate::http::reply::Reply;
+use crate::http::v3::{self, Session, V3Options};
 use crate::http::{Endpoint, Limits, Source, reply};
 use crate::limits::{Budget, Client, Resource};
 use crate::transport::{Ticket, UnauthenticatedConnections};
@@ -48,6 +50,8 @@ pub const GRACE: Duration = Duration::from_secs(1);
 /// that disappeared must not accumulate.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
+const CLOSE: HeaderValue = HeaderValue::from_static("close");
+
 /// Serve the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the sender is
 /// dropped, no connection is accepted any more, and the function returns when the last request has ended: at
 /// most [`GRACE`] after the stop signal of the last endpoint. No more connections are served at once than `budget`
@@ -56,6 +60,19 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// one.
 pub async fn serve(
     listeners: Vec<TcpListener>,
+    endpoints: watch::Receiver<Endpoint>,
+    protocols: Protocols,
+    budget: Arc<Budget>,
+) {
+    let listeners = listeners
+        .into_iter()
+        .map(|listener| (listener, V3Options::default()));
+    serve_listeners(listeners.collect(), endpoints, protocols, budget).await;
+}
+
+/// Serves listeners as [`serve`] does, each with its options for the v3 API.
+pub(crate) async fn serve_listeners(
+    listeners: Vec<(TcpListener, V3Options)>,
     endpoints: watch::Receiver<Endpoint>,
     protocols: Protocols,
     budget: Arc<Budget>,
@@ -73,7 +90,11 @@ pub async fn serve(
         let (before, after) = listeners.split_at(first);
         poll_fn(|context| {
             let polled = after.iter().chain(before);
-            let mut polled = polled.map(|listener| listener.poll_accept(context));
+            let mut polled = polled.map(|(listener, v3)| {
+                listener
+                    .poll_accept(context)
+                    .map_ok(|accepted| (accepted, v3.clone()))
+            });
             polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
         })
         .await
@@ -83,7 +104,7 @@ pub async fn serve(
         endpoints,
         accept,
         |accepted, endpoint, permit| {
-            let (stream, address) = accepted;
+            let ((stream, address), v3) = accepted;
             let client = Client::new(budget.clone(), address.ip());
             // A connection that is refused is closed; the budget logs it.
             let Ok(share) = client.take(Resource::Connections, 1) else {
@@ -94,7 +115,7 @@ pub async fn serve(
                 .map(|unproved| unproved.enter(client.address()));
             let spoken = protocols.clone();
             let serve = move |stream| async move {
-                serve_stream(stream, endpoint, &spoken, client, ticket).await;
+                serve_stream(stream, endpoint, &spoken, client, ticket, v3).await;
                 drop((share, permit));
             };
             match &protocols.lanes {
@@ -112,6 +133,7 @@ async fn serve_stream(
     protocols: &Protocols,
     client: Client,
     ticket: Option<Ticket>,
+    v3: V3Options,
 ) {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
@@ -130,15 +152,16 @@ async fn serve_stream(
     };
     let address = stream.peer_addr();
     let mut stop = endpoint.policy().stop.clone();
+    let has_grpc = endpoint.is_client_port() || v3.proxy.is_some();
     let opened = tokio::select! {
         biased;
         _ = stop.wait_for(|&stop| stop) => return,
         () = closed(ticket.as_ref()) => return,
-        opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read)) => opened,
+        opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read, has_grpc)) => opened,
     };
     match opened {
         Ok(Opened::Pages(stream)) => {
-            let pages = serve_http(stream, source, endpoint, client);
+            let pages = serve_http(stream, source, endpoint, client, v3);
             match &ticket {
                 Some(ticket) => tokio::select! {
                     () = ticket.closed() => {}
@@ -164,14 +187,20 @@ async fn closed(ticket: Option<&Ticket>) {
     }
 }
 
-async fn serve_http(stream: HttpStream, source: Source, endpoint: Endpoint, client: Client) {
+async fn serve_http(
+    stream: HttpStream,
+    source: Source,
+    endpoint: Endpoint,
+    client: Client,
+    v3: V3Options,
+) {
     match stream {
-        HttpStream::Plain(stream) => serve_connection(stream, source, endpoint, client).await,
+        HttpStream::Plain(stream) => serve_protocols(stream, source, endpoint, client, v3).await,
         HttpStream::Tls(stream, names) => {
-            serve_connection(stream, source.with_certificate(names), endpoint, client).await;
+            serve_protocols(stream, source.with_certificate(names), endpoint, client, v3).await;
         }
         HttpStream::Peer(stream, names) => {
-            serve_connection(stream, source.with_certificate(names), endpoint, client).await;
+            serve_protocols(stream, source.with_certificate(names), endpoint, client, v3).await;
         }
     }
 }
@@ -198,6 +227,7 @@ struct Connection {
     /// The host that the first valid request was for.
     host: OnceLock<HeaderValue>,
     handover: Handover,
+    v3: V3Options,
 }
 
 impl Connection {
@@ -233,7 +263,6 @@ impl Connection {
         let endpoint = &self.endpoint;
         let observed = Observed::new(request);
         let policy = endpoint.policy();
-        let origin = policy.cors.allowed(request.headers());
         let bytes_max = body::bytes_max(policy.limits.value_bytes);
         let has_unknown_coding = body::has_unknown_coding(request);
         let mut reply = if has_unknown_coding {
@@ -244,6 +273,11 @@ impl Connection {
             reply::empty()
         } else if let Some(refusal) = self.refuse(request) {
             refusal
+        } else if self.v3.has_v3_version
+            && request.uri().path() == "/version"
+            && request.method().is_safe()
+        {
+            v3::version()
         } else {
             endpoint.answer(&self.source, request).await
         };
@@ -255,27 +289,65 @@ impl Connection {
         if reply.status() == 401 {
             caller::challenge(request.headers(), reply.headers_mut());
         }
-        if let Some(origin) = origin {
-            cors::allow(reply.headers_mut(), origin);
-        }
-        reply.headers_mut().insert(SERVER, reply::SERVER_NAME);
-        if let Some(cluster) = &self.cluster {
-            reply::name_cluster(&mut reply, cluster.clone());
-        }
+        self.add_headers(request.headers(), &mut reply);
         observed.finish(endpoint, request, &mut reply);
         if reply.body().is_watch() {
             guard.set_watch();
         } else if has_unknown_coding || guard.has_unread_body() {
-            let close = HeaderValue::from_static("close");
-            reply.headers_mut().insert(CONNECTION, close);
+            reply.headers_mut().insert(CONNECTION, CLOSE);
         }
         reply
+    }
+
+    /// Returns the method and the session of a request to the gateway. A standby redirects it like any other.
+    fn route_to_gateway(
+        &self,
+        request: &Request<Incoming>,
+        activity: &Activity,
+    ) -> Option<(grpc::Method, Box<Session>)> {
+        let method = grpc::Method::from_gateway_path(request.uri().path())?;
+        if matches!(self.endpoint, Endpoint::Standby(..))
+            || *request.method() == Method::OPTIONS
+            || body::has_unknown_coding(request)
+        {
+            return None;
+        }
+        let session = Session::open(&self.endpoint, &self.v3, &self.source, activity.client())?;
+        Some((method, Box::new(session)))
+    }
+
+    async fn respond_to_call(
+        &self,
+        method: grpc::Method,
+        session: &Session,
+        guard: RequestGuard,
+        request: Request<Incoming>,
+    ) -> Reply {
+        let (request, mut reply) = v3::gateway::respond(session, method, request, &guard).await;
+        self.add_headers(request.headers(), &mut reply);
+        // hyper must go on reading such a body, and so it also sends the response.
+        if guard.is_duplex() || guard.has_unread_body() {
+            reply.headers_mut().insert(CONNECTION, CLOSE);
+        }
+        self.handover.put(&request, &mut reply, guard);
+        reply
+    }
+
+    /// Adds the headers that every response has.
+    fn add_headers(&self, request: &HeaderMap, reply: &mut Reply) {
+        if let Some(origin) = self.endpoint.policy().cors.allowed(request) {
+            cors::allow(reply.headers_mut(), origin);
+        }
+        reply.headers_mut().insert(SERVER, reply::SERVER_NAME);
+        if let Some(cluster) = &self.cluster {
+            reply::name_cluster(reply, cluster.clone());
+        }
     }
 }
 
 /// An interruption of a connection that its client keeps open.
 #[derive(Clone, Copy)]
-enum Interrupt {
+pub(super) enum Interrupt {
     IdleEvent(IdleEvent),
     Stopping,
 }
@@ -303,17 +375,48 @@ pub async fn serve_connection<S>(stream: S, source: Source, endpoint: Endpoint, 
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    serve_protocols(stream, source, endpoint, client, V3Options::default()).await;
+}
+
+/// Serves a connection in the version of HTTP that it begins with.
+pub(super) async fn serve_protocols<S>(
+    stream: S,
+    source: Source,
+    endpoint: Endpoint,
+    client: Client,
+    v3: V3Options,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let activity = Activity::new(client);
     let limits = endpoint.policy().limits.clone();
     let stop = endpoint.policy().stop.clone();
     let mut socket = Socket::new(stream, activity.clone(), endpoint.clone());
+    let mut interrupts = interrupts(activity.clone(), limits, stop.clone());
+    if !wait_for_request(&mut socket, &mut interrupts).await {
+        return;
+    }
+    if socket.has_http2_preface()
+        && let Some(session) = Session::open(&endpoint, &v3, &source, activity.client())
+    {
+        let (stream, early) = socket.into_parts();
+        return Box::pin(http2::serve(
+            Box::new(stream),
+            early,
+            session,
+            activity,
+            &mut interrupts,
+        ))
+        .await;
+    }
     let noted = activity.clone();
     let connection = Arc::new(Connection {
         cluster: endpoint.cluster().and_then(reply::cluster_id),
         endpoint,
         source,
         host: OnceLock::new(),
-        handover: Handover::new(stop.clone()),
+        handover: Handover::new(stop),
+        v3,
     });
     let shared = connection.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -323,13 +426,18 @@ where
             request.extensions_mut().insert(LongQuery(query));
         }
         let connection = shared.clone();
+        let call = connection.route_to_gateway(&request, &noted);
         async move {
+            if let Some((method, session)) = call {
+                return Ok(
+                    Box::pin(connection.respond_to_call(method, &session, guard, request)).await,
+                );
+            }
             let mut reply = connection.respond(&mut guard, &mut request).await;
             connection.handover.put(&request, &mut reply, guard);
             Ok::<_, Infallible>(reply)
         }
     });
-    let mut interrupts = interrupts(activity.clone(), limits, stop);
     loop {
         if balance::leave().await {
             socket.reregister();

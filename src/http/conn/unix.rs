@@ -7,8 +7,8 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 
 use super::accept::accept_all;
-use super::serve::serve_connection;
-use crate::http::{Endpoint, Source};
+use super::serve::serve_protocols;
+use crate::http::{Endpoint, Source, V3Options};
 use crate::limits::{Budget, Client};
 
 /// The largest number of open connections; further ones wait to be accepted.
@@ -19,6 +19,16 @@ pub async fn serve_unix(
     listener: UnixListener,
     endpoints: watch::Receiver<Endpoint>,
     budget: Arc<Budget>,
+) {
+    serve_unix_with(listener, endpoints, budget, V3Options::default()).await;
+}
+
+/// Serves a unix socket as [`serve_unix`] does, with options for the v3 API.
+pub(crate) async fn serve_unix_with(
+    listener: UnixListener,
+    endpoints: watch::Receiver<Endpoint>,
+    budget: Arc<Budget>,
+    v3: V3Options,
 ) {
     // Clients of the port cannot use up the share of this address.
     let client = Client::new(budget, Ipv4Addr::UNSPECIFIED.into());
@@ -32,9 +42,9 @@ pub async fn serve_unix(
         endpoints,
         accept,
         |accepted, endpoint, permit| {
-            let ((stream, source), client) = (accepted, client.clone());
+            let ((stream, source), client, v3) = (accepted, client.clone(), v3.clone());
             tokio::spawn(async move {
-                serve_connection(stream, source, endpoint, client).await;
+                serve_protocols(stream, source, endpoint, client, v3).await;
                 drop(permit);
             });
         },

@@ -351,6 +351,12 @@ impl FieldLength {
     }
 }
 
+/// Returns the limit that made the reading of a body fail, if it was one.
+pub(crate) fn find_exceeded(error: &hyper::Error) -> Option<Exceeded> {
+    let cause = error.source()?.downcast_ref::<io::Error>()?.get_ref()?;
+    cause.downcast_ref().copied()
+}
+
 /// The next piece of data; trailers are skipped.
 async fn next(body: &mut Incoming) -> Result<Option<Bytes>, Rejection> {
     loop {
@@ -360,12 +366,8 @@ async fn next(body: &mut Incoming) -> Result<Option<Bytes>, Rejection> {
         match frame.await {
             None => return Ok(None),
             Some(Err(error)) => {
-                let exceeded = error
-                    .source()
-                    .and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref())
-                    .and_then(|cause| cause.downcast_ref::<Exceeded>());
-                return Err(match exceeded {
-                    Some(exceeded) => Rejection::Exceeded(*exceeded),
+                return Err(match find_exceeded(&error) {
+                    Some(exceeded) => Rejection::Exceeded(exceeded),
                     None => Rejection::Form(format!("the body is broken: {error}")),
                 });
             }

@@ -8,7 +8,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::chunks::Chunks;
@@ -17,6 +17,9 @@ use crate::http::conn::activity::{Activity, BodyLength, SKIPPED_BYTES_MAX};
 
 /// Maximum number of bytes received during a watch. If a client sends more, the connection is closed.
 const EARLY_BYTES_MAX: usize = 16 << 10;
+
+/// The first line of a connection of HTTP/2.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
 /// Bytes that a client sent and hyper has not read.
 pub(crate) struct Input {
@@ -104,13 +107,27 @@ impl Input {
         stream: &mut S,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.waiting.is_empty() && !self.has_ended {
+        // A part of the preface may also be the start of a `PUT`.
+        while self.waiting.len() < PREFACE.len()
+            && PREFACE.starts_with(&self.waiting)
+            && !self.has_ended
+        {
             let mut bytes = [0; 1024];
             let mut buffer = ReadBuf::new(&mut bytes);
             ready!(poll_stream(stream, context, &mut buffer))?;
             self.keep(&mut buffer);
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Returns whether the client began with the preface of HTTP/2.
+    pub(crate) fn has_http2_preface(&self) -> bool {
+        self.waiting.starts_with(PREFACE)
+    }
+
+    /// Returns the bytes that hyper has not read.
+    pub(crate) fn into_waiting(self) -> Bytes {
+        self.waiting.freeze()
     }
 
     /// Count `read` more bytes of a request. What a client merely announces takes no memory.

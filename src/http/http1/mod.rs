@@ -9,6 +9,7 @@
 //! - `chunks`: only CR LF ends a trailer line, and a malformed body ends the connection.
 //! - `socket`: it responds to a malformed request itself, in one write without a body, and then closes. It repeats a write
 //!   that returned `Pending`.
+//!   It also flushes while the service is pending, which lets a waiting v3 call notice the end of its connection.
 //! - `events`: it flushes the head of a response while the body is pending. Its buffers are then empty, as they are between
 //!   requests, so `into_parts` loses no bytes.
 //! - `linger`: it ends a connection with `poll_shutdown`, and waits for that.

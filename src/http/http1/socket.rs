@@ -50,6 +50,16 @@ impl<S> Socket<S> {
         }
     }
 
+    /// Returns whether the client began with the preface of HTTP/2.
+    pub(crate) fn has_http2_preface(&self) -> bool {
+        self.input.has_http2_preface()
+    }
+
+    /// Returns the stream, and the bytes that were read from it and not used.
+    pub(crate) fn into_parts(self) -> (S, Bytes) {
+        (self.stream, self.input.into_waiting())
+    }
+
     /// Let the other tasks of this thread that are ready run before a response is written. Returns whether the write is deferred;
     /// until it is repeated, the connection counts as blocked.
     ///
@@ -130,7 +140,8 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     ///
     /// The errors of [`Input::receive_early`].
     pub(crate) fn check_watch(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.activity.is_watch() {
+        // Until the end of the body of a v3 stream, hyper does read.
+        if self.activity.is_watch() && self.activity.has_body() {
             self.input.receive_early(&mut self.stream, context)?;
         }
         Ok(())

@@ -17,6 +17,8 @@ const ERRORS: usize = 200;
 #[derive(Debug, Default)]
 pub struct Requests {
     methods: [Counts; METHODS.len()],
+    /// The calls of the v3 API.
+    pub(crate) calls: crate::grpc::Counts,
 }
 
 #[derive(Debug)]
@@ -53,6 +55,7 @@ impl Requests {
 
     /// Add the counts to a sample.
     pub(crate) fn sample(&self, sample: &mut Sample) {
+        self.calls.sample(sample);
         for (method, counts) in METHODS.into_iter().zip(&self.methods) {
             let received = counts.received.get();
             if received == 0 {

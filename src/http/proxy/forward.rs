@@ -22,7 +22,7 @@ use crate::membership::client::list_reasons;
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 
 /// The timeout for the head of a response, in connect timeouts: longer than a member waits for its cluster.
-const HEAD_TIMEOUTS: u32 = 8;
+pub(super) const HEAD_TIMEOUTS: u32 = 8;
 
 /// Headers that concern one hop. `Origin` is among them because the proxy applies its own `-cors`.
 const HOP_HEADERS: [&str; 9] = [
@@ -95,13 +95,15 @@ pub(super) async fn forward(upstream: &Arc<Upstream>, request: &Request<Full<Byt
             Err(error) => reasons.push((member, error)),
         }
     }
-    let reasons = route
-        .fault
+    reply::not_forwarded(describe_failure(route.fault, &reasons))
+}
+
+/// Returns the error text for a request that no member took.
+pub(super) fn describe_failure(fault: Option<String>, reasons: &[(Address, SendError)]) -> String {
+    let reasons = fault
         .filter(|_| reasons.is_empty())
-        .unwrap_or_else(|| list_reasons(&reasons));
-    reply::not_forwarded(format!(
-        "the proxy reaches no member ({reasons}); the request was not carried out"
-    ))
+        .unwrap_or_else(|| list_reasons(reasons));
+    format!("the proxy reaches no member ({reasons}); the request was not carried out")
 }
 
 async fn attempt(
@@ -110,25 +112,11 @@ async fn attempt(
     member: &Address,
     request: &Request<Full<Bytes>>,
 ) -> Result<Reply, SendError> {
-    let connection = upstream
-        .connect(member)
-        .await
-        .map_err(|error| SendError::Unsent(error.to_string()))?;
-    if connection.cluster != cluster {
-        return Err(SendError::Unsent(format!(
-            "it belongs to cluster {}",
-            connection.cluster
-        )));
-    }
+    let connection = upstream.connect_to_member(member, cluster).await?;
     upstream.prefer(member);
-    let given_up = async {
-        upstream.abandoned(member).await;
-        // A member that only lost its leader still responds.
-        tokio::time::sleep(upstream.time_limit).await;
-    };
     tokio::select! {
         reply = exchange(upstream, connection, member, request) => reply,
-        () = given_up => Err(SendError::Unknown("it failed a health check".to_owned())),
+        () = upstream.given_up(member) => Err(SendError::Unknown("it failed a health check".to_owned())),
     }
 }
 

@@ -1,16 +1,17 @@
 //! The client API of a proxy: it serves health checks and `/v2/machines` itself, and forwards the rest.
 
+mod calls;
 mod forward;
 mod upstream;
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{HOST, VIA};
+use hyper::header::HOST;
+use hyper::{HeaderMap, Request, Uri};
 
-use super::auth::caller::VIA_PROXY;
+use super::auth::caller::is_via_proxy;
 use super::http1::body;
 use super::ops::health::Check;
 use super::ops::monitoring::{self, MonitoringPage};
@@ -67,12 +68,7 @@ impl ProxyApi {
             .unwrap_or_default()
             .into_owned();
         let reads = is_read(request.method());
-        if request
-            .headers()
-            .get_all(VIA)
-            .iter()
-            .any(|via| via == VIA_PROXY)
-        {
+        if is_via_proxy(request.headers()) {
             return Err(Rejection::Form(
                 "a proxy does not forward for another proxy".to_owned(),
             ));
@@ -81,7 +77,9 @@ impl ProxyApi {
             Some(route::Route::Monitoring(page)) if reads => self.monitor(page, request).await,
             _ if !forwards => reply::not_found(),
             // Clients that synchronize their endpoints must keep using the proxy.
-            Some(route::Route::Machines) if reads => reply::text(self.own_url(source, request)),
+            Some(route::Route::Machines) if reads => {
+                reply::text(self.own_url(source, request.uri(), request.headers()))
+            }
             _ if self.is_read_only && !reads => reply::read_only(),
             _ => {
                 let content = body::whole(request, &self.policy.limits).await?;
@@ -91,11 +89,13 @@ impl ProxyApi {
     }
 
     /// Returns the URL by which the client reached this proxy.
-    fn own_url<B>(&self, source: &Source, request: &Request<B>) -> String {
-        let host = request
-            .headers()
-            .get(HOST)
-            .and_then(|host| host.to_str().ok());
+    fn own_url(&self, source: &Source, uri: &Uri, headers: &HeaderMap) -> String {
+        let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+        // HTTP/2 has it in the URI. Old clients of etcd put a name of their own there, without a port.
+        let authority = uri
+            .authority()
+            .filter(|authority| authority.port().is_some());
+        let host = host.or(authority.map(|authority| authority.as_str()));
         match (source, self.url.split_once("://"), host) {
             (Source::Tcp { .. }, Some((scheme, _)), Some(host)) => format!("{scheme}://{host}"),
             _ => self.url.clone(),

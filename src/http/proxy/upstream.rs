@@ -14,10 +14,11 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::calls::Channels;
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, connect};
+use crate::net::{ConnectOptions, Stream, connect};
 use crate::transport::http::ANSWER_BYTES_MAX;
 
 /// The number of idle connections that are kept; further ones are closed.
@@ -66,6 +67,7 @@ pub(crate) struct Upstream {
     /// The timeout for connecting, and for requests that a member answers without the cluster.
     pub(super) time_limit: Duration,
     idle: Mutex<Vec<(Connection, Instant)>>,
+    pub(super) channels: Channels,
 }
 
 impl Upstream {
@@ -75,6 +77,7 @@ impl Upstream {
             tls,
             time_limit,
             idle: Mutex::default(),
+            channels: Channels::default(),
         }
     }
 
@@ -86,12 +89,7 @@ impl Upstream {
                 return Ok(connection);
             }
         }
-        let options = ConnectOptions {
-            timeout: self.time_limit,
-            keepalive: Some(KEEPALIVE),
-        };
-        let stream = timeout(self.time_limit, connect(address, &self.tls, options)).await;
-        let stream = stream.map_err(io::Error::from)?.map_err(io::Error::from)?;
+        let stream = self.open(address).await?;
         let (sender, driver) = handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
@@ -112,6 +110,32 @@ impl Upstream {
             .ok_or_else(|| io::Error::other("it is not a member of a cluster"))?
             .to_owned();
         Ok(connection)
+    }
+
+    /// Returns a connection as [`Upstream::connect`] does, if the host is a member of `cluster`.
+    pub(super) async fn connect_to_member(
+        &self,
+        member: &Address,
+        cluster: &str,
+    ) -> Result<Connection, SendError> {
+        let connection = self.connect(member).await;
+        let connection = connection.map_err(|error| SendError::Unsent(error.to_string()))?;
+        if connection.cluster != cluster {
+            return Err(SendError::Unsent(format!(
+                "it belongs to cluster {}",
+                connection.cluster
+            )));
+        }
+        Ok(connection)
+    }
+
+    /// Opens a byte stream to a host.
+    pub(super) async fn open(&self, address: &Address) -> io::Result<Stream> {
+        let options = ConnectOptions {
+            timeout: self.time_limit,
+            keepalive: Some(KEEPALIVE),
+        };
+        Ok(timeout(self.time_limit, connect(address, &self.tls, options)).await??)
     }
 
     /// Returns a connection to the pool after its response was read to the end.
@@ -141,6 +165,13 @@ impl Upstream {
         let _ = route
             .wait_for(|route| route.members.first() != Some(member))
             .await;
+    }
+
+    /// Waits until a request to `member` has no more prospect of a response.
+    pub(super) async fn given_up(&self, member: &Address) {
+        self.abandoned(member).await;
+        // A member that only lost its leader still responds.
+        tokio::time::sleep(self.time_limit).await;
     }
 
     fn take_idle(&self, address: &Address) -> Option<Connection> {

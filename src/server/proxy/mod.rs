@@ -83,6 +83,7 @@ impl Proxy {
             api.url
         );
         warn_if_exposed(&config);
+        client.proxy = Some(api.clone());
         client.show(api.endpoint(&http::Port::Client))?;
         let monitoring =
             monitoring::open_port(&config, api.endpoint(&http::Port::Monitoring)).await?;

@@ -1,0 +1,259 @@
+//! Forwarding of v3 calls. All go to a member as gRPC, those of the gateway with messages in JSON, so that thousands of
+//! streams share a connection. As in v2, a read is retried at every member, and a write only while none has received it.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
+use hyper::http::request::Parts;
+use hyper::{Request, Uri};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tonic::Status;
+
+use super::ProxyApi;
+use super::forward::{HEAD_TIMEOUTS, describe_failure};
+use super::upstream::{SendError, Upstream, describe};
+use crate::cluster::Address;
+use crate::grpc::{Format, Handler, Messages, Method, to_frame};
+use crate::http::Source;
+use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
+use crate::http::v3::reader::{Reader, read_status};
+use crate::http::v3::{Payload, grpc};
+use crate::proto::MemberListResponse;
+
+/// The open calls on one connection to a member; with more, another connection is opened.
+const CALLS_MAX: usize = 1000;
+
+/// The bytes that a member may send to one call before its client reads them.
+const STREAM_WINDOW: u32 = 256 << 10;
+
+/// The window of a connection, which has room for all calls: a slow client must not stall the others.
+const CONNECTION_WINDOW: u32 = 1 << 30;
+
+/// The metadata that is forwarded.
+const METADATA: [&str; 5] = [
+    "authorization",
+    "token",
+    "hasleader",
+    "grpc-metadata-token",
+    "grpc-metadata-hasleader",
+];
+
+type RequestBody = StreamBody<Messages<Frame<Bytes>>>;
+
+/// The connections of HTTP/2 to members.
+#[derive(Default)]
+pub(super) struct Channels(Mutex<Vec<Arc<Channel>>>);
+
+/// A connection. Each of its calls holds a reference.
+struct Channel {
+    member: Address,
+    sender: SendRequest<RequestBody>,
+}
+
+impl ProxyApi {
+    /// Runs a call at the first member that takes it.
+    ///
+    /// # Errors
+    ///
+    /// The member's error; `Unavailable` without its response; `PermissionDenied` for a write at a read-only proxy.
+    pub(in crate::http) async fn forward_call(
+        &self,
+        method: Method,
+        format: Format,
+        head: &Parts,
+        source: &Source,
+        requests: Payload,
+    ) -> Result<Payload, Status> {
+        if is_via_proxy(&head.headers) {
+            return Err(Status::failed_precondition(
+                "a proxy does not forward for another proxy",
+            ));
+        }
+        let single = requests.single();
+        if self.is_read_only && !method.is_read(format, &single)? {
+            return Err(Status::permission_denied(
+                "this proxy is read-only (-proxy readonly)",
+            ));
+        }
+        let (upstream, mut requests, mut reasons) = (&self.upstream, Some(requests), Vec::new());
+        let route = upstream.route.borrow().clone();
+        for member in route.members {
+            let channel = match open_channel(upstream, &member, &route.cluster).await {
+                Ok(channel) => channel,
+                Err(error) => {
+                    reasons.push((member, error));
+                    continue;
+                }
+            };
+            upstream.prefer(&member);
+            let sent = requests
+                .take()
+                .unwrap_or_else(|| Payload::One(single.clone()));
+            let can_repeat = matches!(sent, Payload::One(_));
+            let given_up = async {
+                let timeout = tokio::time::sleep(upstream.time_limit * HEAD_TIMEOUTS);
+                tokio::select! {
+                    () = upstream.given_up(&member) => "it failed a health check",
+                    () = timeout, if !method.is_long_lived() => "timeout",
+                }
+            };
+            let result = tokio::select! {
+                result = exchange(upstream, channel, method, format, head, sent) => result,
+                reason = given_up => Err(SendError::Unknown(reason.to_owned())),
+            };
+            match result {
+                Ok(Ok(Payload::One(list))) if method.path == "/etcdserverpb.Cluster/MemberList" => {
+                    return replace_client_urls(
+                        format,
+                        &list,
+                        &self.own_url(source, &head.uri, &head.headers),
+                    );
+                }
+                Ok(Ok(Payload::One(response))) => return to_frame(&response).map(Payload::One),
+                Ok(response) => return response,
+                Err(error @ SendError::Unsent(_)) if can_repeat => reasons.push((member, error)),
+                Err(error) if can_repeat && method.is_read(format, &single)? => {
+                    reasons.push((member, error))
+                }
+                Err(error) => {
+                    return Err(Status::unavailable(format!(
+                        "the proxy has no response from {member} ({error}); a write may still be applied"
+                    )));
+                }
+            }
+        }
+        Err(Status::unavailable(describe_failure(route.fault, &reasons)))
+    }
+}
+
+/// Names the proxy as the URL of every member: clients replace their endpoints with these, and may not reach the members.
+fn replace_client_urls(format: Format, list: &[u8], url: &str) -> Result<Payload, Status> {
+    let mut list: MemberListResponse = format.decode(list)?;
+    for member in &mut list.members {
+        member.client_urls = vec![url.to_owned()];
+    }
+    Ok(Payload::One(format.encode(&list)?.into()))
+}
+
+/// Sends a call. Returns the member's error, its one response without the prefix, or its stream.
+async fn exchange(
+    upstream: &Arc<Upstream>,
+    channel: Arc<Channel>,
+    method: Method,
+    format: Format,
+    head: &Parts,
+    requests: Payload,
+) -> Result<Result<Payload, Status>, SendError> {
+    // A malformed request resets the stream to the member, and is the reason that the client must see.
+    let malformed = Arc::new(OnceLock::new());
+    let noted = malformed.clone();
+    let frames = requests.into_stream().map(move |request| {
+        let frame = request.and_then(|request| to_frame(&request));
+        frame
+            .map(Frame::data)
+            .inspect_err(|status| drop(noted.set(status.clone())))
+    });
+    let mut request = Request::new(StreamBody::new(frames.boxed()));
+    *request.method_mut() = hyper::Method::POST;
+    let uri = Uri::try_from(format!("{}{}", channel.member.url(), method.path));
+    *request.uri_mut() = uri.map_err(|error| SendError::Unsent(error.to_string()))?;
+    let headers = request.headers_mut();
+    headers.insert(CONTENT_TYPE, grpc::content_type(format));
+    headers.insert(TE, HeaderValue::from_static("trailers"));
+    headers.insert(VIA, VIA_PROXY);
+    for name in METADATA {
+        if let Some(value) = head.headers.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    let response = channel.sender.clone().try_send_request(request).await;
+    if let Some(status) = malformed.get() {
+        return Ok(Err(status.clone()));
+    }
+    let response = response.map_err(|mut error| match error.take_message() {
+        Some(_) => SendError::Unsent(describe(&error.into_error())),
+        None => SendError::Unknown(describe(&error.into_error())),
+    })?;
+    if let Some(Err(status)) = read_status(response.headers()) {
+        return Ok(Err(status));
+    }
+    let reader = Reader::of_response(response.into_body());
+    if matches!(method.handler, Handler::Unary(_)) {
+        let response = reader
+            .single()
+            .await
+            .map_err(|status| SendError::Unknown(status.message().to_owned()))?;
+        return Ok(Ok(Payload::One(response.unwrap_or_default())));
+    }
+    let state = (reader, upstream.clone(), channel, malformed);
+    let responses = stream::unfold(
+        state,
+        |(mut reader, upstream, channel, malformed)| async move {
+            let next = tokio::select! {
+                biased;
+                next = reader.next() => next?.and_then(|response| to_frame(&response)),
+                () = upstream.abandoned(&channel.member) => Err(Status::unavailable("the proxy has changed to another member")),
+            };
+            let next = next.map_err(|status| malformed.get().cloned().unwrap_or(status));
+            Some((next, (reader, upstream, channel, malformed)))
+        },
+    );
+    Ok(Ok(Payload::Many(responses.boxed())))
+}
+
+/// Returns a connection to `member` with room for a call.
+async fn open_channel(
+    upstream: &Upstream,
+    member: &Address,
+    cluster: &str,
+) -> Result<Arc<Channel>, SendError> {
+    if let Some(channel) = upstream.channels.find(member) {
+        return Ok(channel);
+    }
+    // A response in HTTP/1 shows that it is a running member of this cluster.
+    upstream.release(upstream.connect_to_member(member, cluster).await?);
+    let unsent = |error: &dyn std::fmt::Display| SendError::Unsent(error.to_string());
+    let stream = upstream
+        .open(member)
+        .await
+        .map_err(|error| unsent(&error))?;
+    let (sender, driver) = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(upstream.time_limit * 2)
+        .keep_alive_timeout(upstream.time_limit * 4)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(|error| unsent(&error))?;
+    tokio::spawn(driver);
+    // Concurrent calls have opened connections too: the first one stays.
+    Ok(upstream.channels.find(member).unwrap_or_else(|| {
+        let channel = Arc::new(Channel {
+            member: member.clone(),
+            sender,
+        });
+        upstream.channels.lock().push(channel.clone());
+        channel
+    }))
+}
+
+impl Channels {
+    fn find(&self, member: &Address) -> Option<Arc<Channel>> {
+        let mut channels = self.lock();
+        channels.retain(|channel| !channel.sender.is_closed());
+        let has_room = |channel: &&Arc<Channel>| {
+            channel.member == *member && Arc::strong_count(channel) <= CALLS_MAX
+        };
+        channels.iter().find(has_room).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Channel>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,152 @@
+//! gRPC: a call as a request and a response of HTTP/2.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use hyper::body::{Body, Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Request, Response};
+use tonic::Status;
+
+use super::reader::Reader;
+use super::statuses;
+use super::{Payload, Session};
+use crate::grpc::{Format, Framing, Handler, Messages, Method, Splitter};
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// The body of a response.
+pub(crate) enum GrpcBody {
+    /// One message, and then the status OK.
+    One(Option<Bytes>),
+    /// Messages, and then their status.
+    Many(Messages<Bytes>),
+    End,
+}
+
+/// Returns the content type of gRPC with messages in this format. A proxy sends the calls of the gateway in JSON.
+pub(crate) fn content_type(format: Format) -> HeaderValue {
+    match format {
+        Format::Protobuf => const { HeaderValue::from_static("application/grpc") },
+        Format::Json => const { HeaderValue::from_static("application/grpc+json") },
+    }
+}
+
+/// Handles a request of HTTP/2.
+pub(in crate::http) async fn respond(
+    session: &Session,
+    request: Request<Incoming>,
+) -> Response<GrpcBody> {
+    let (head, body) = request.into_parts();
+    let mut response = Response::new(GrpcBody::End);
+    let format = read_format(&head);
+    let headers = response.headers_mut();
+    headers.insert(
+        CONTENT_TYPE,
+        content_type(format.unwrap_or(Format::Protobuf)),
+    );
+    let Some(format) = format else {
+        add_status(
+            &Status::invalid_argument("only gRPC is served over HTTP/2: use HTTP/1.1"),
+            headers,
+        );
+        *response.status_mut() = statuses::NOT_GRPC;
+        return response;
+    };
+    match call(session, format, &head, body).await {
+        Ok(Payload::One(message)) => *response.body_mut() = GrpcBody::One(Some(message)),
+        Ok(Payload::Many(messages)) => *response.body_mut() = GrpcBody::Many(messages),
+        Err(status) => add_status(&status, headers),
+    }
+    response
+}
+
+fn read_format(head: &Parts) -> Option<Format> {
+    let kind = head.headers.get(CONTENT_TYPE)?.as_bytes();
+    let format = match kind.strip_prefix(b"application/grpc")? {
+        b"" | b"+proto" | [b';', ..] => Format::Protobuf,
+        b"+json" => Format::Json,
+        _ => return None,
+    };
+    (head.method == hyper::Method::POST).then_some(format)
+}
+
+async fn call(
+    session: &Session,
+    format: Format,
+    head: &Parts,
+    body: Incoming,
+) -> Result<Payload, Status> {
+    let path = head.uri.path();
+    let unknown = || Status::unimplemented(format!("unknown method {path}"));
+    let method = Method::from_grpc_path(path).ok_or_else(unknown)?;
+    let requests = async {
+        // etcd has no decompressor either.
+        if let Some(encoding) = head
+            .headers
+            .get("grpc-encoding")
+            .filter(|encoding| *encoding != "identity")
+        {
+            let why = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
+            return Err(Status::unimplemented(why));
+        }
+        let splitter = Splitter::new(
+            Framing::Prefixed,
+            format.request_bytes_max(),
+            Some(session.client.clone()),
+        );
+        let reader = Reader::of_request(body, splitter);
+        if matches!(method.handler, Handler::Bidirectional(_)) {
+            return Ok(Payload::Many(reader.boxed()));
+        }
+        let time_max = session.policy().limits.read;
+        let request = if time_max.is_zero() {
+            reader.single().await
+        } else {
+            // The timer starts only if the message is not here yet.
+            let read = tokio::time::timeout(time_max, reader.single()).await;
+            read.map_err(|_| Status::deadline_exceeded("timeout while reading the request"))?
+        };
+        let missing = || Status::internal("cardinality violation: no message in a unary call");
+        request?.map(Payload::One).ok_or_else(missing)
+    };
+    session.call(method, format, head, requests).await
+}
+
+fn add_status(status: &Status, headers: &mut HeaderMap) {
+    if status.add_header(headers).is_err() {
+        headers.insert(GRPC_STATUS, HeaderValue::from(status.code() as i32));
+    }
+}
+
+impl Body for GrpcBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let next = match &mut *self {
+            Self::One(message) => message.take().map(Ok),
+            Self::Many(messages) => ready!(messages.poll_next_unpin(context)),
+            Self::End => return Poll::Ready(None),
+        };
+        let mut trailers = HeaderMap::new();
+        match next {
+            Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
+            Some(Err(status)) => add_status(&status, &mut trailers),
+            None => drop(trailers.insert(GRPC_STATUS, const { HeaderValue::from_static("0") })),
+        }
+        *self = Self::End;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self, Self::End)
+    }
+}

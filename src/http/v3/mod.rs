@@ -1,0 +1,279 @@
+//! The transports of the v3 API. `grpc` and `gateway` read requests and write responses; between them a [`Session`] runs
+//! the call: at a member its handler in `crate::grpc`, at a proxy by forwarding.
+
+pub(super) mod gateway;
+pub(super) mod grpc;
+pub(super) mod reader;
+mod statuses;
+
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
+use hyper::http::request::Parts;
+use tonic::{Code, Status};
+use tracing::trace;
+
+use super::auth::{caller, token};
+use super::proxy::ProxyApi;
+use super::reply::{self, Reply};
+use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
+use crate::access::Caller;
+use crate::grpc::{Call, Format, Handler, Messages, Method, Started, UnsentBytes};
+use crate::limits::{Client, Resource, Share};
+
+/// The election timeouts without a leader after which a call with `hasleader` is ended, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// The shortest time between two checks for a leader.
+const LEADER_CHECK_MIN: Duration = Duration::from_millis(100);
+
+/// The v3 properties of a listener that its endpoint does not have.
+#[derive(Clone, Default)]
+pub(crate) struct V3Options {
+    /// Whether `/version` is that of etcd 3.
+    pub(crate) has_v3_version: bool,
+    /// The proxy that forwards the calls, if the endpoint is its client port.
+    pub(crate) proxy: Option<Arc<ProxyApi>>,
+}
+
+/// The state that the calls of a connection share.
+pub(super) struct Session {
+    backend: Backend,
+    source: Source,
+    client: Client,
+    unsent: UnsentBytes,
+}
+
+enum Backend {
+    Member(Arc<ApiState>),
+    Standby(Arc<StandbyPages>),
+    Proxy(Arc<ProxyApi>),
+}
+
+/// The requests of a call without gRPC's prefix, or its responses with it.
+pub(super) enum Payload {
+    One(Bytes),
+    Many(Messages<Bytes>),
+}
+
+/// Returns the response to `/version` at the v3 address.
+pub(super) fn version() -> Reply {
+    reply::json(r#"{"etcdserver":"3.5.30","etcdcluster":"3.5.0"}"#)
+}
+
+impl Payload {
+    /// Returns the only message; an empty one for a stream.
+    pub(super) fn single(&self) -> Bytes {
+        match self {
+            Self::One(message) => message.clone(),
+            Self::Many(_) => Bytes::new(),
+        }
+    }
+
+    pub(super) fn into_stream(self) -> Messages<Bytes> {
+        match self {
+            Self::One(message) => stream::iter([Ok(message)]).boxed(),
+            Self::Many(messages) => messages,
+        }
+    }
+}
+
+impl Session {
+    /// Returns the session of a client; none at a port without the v3 API.
+    pub(super) fn open(
+        endpoint: &Endpoint,
+        options: &V3Options,
+        source: &Source,
+        client: &Client,
+    ) -> Option<Self> {
+        let backend = match endpoint {
+            Endpoint::Member(Port::Client, api) => Backend::Member(api.clone()),
+            Endpoint::Standby(Port::Client, standby) => Backend::Standby(standby.clone()),
+            Endpoint::Service(..) => Backend::Proxy(options.proxy.clone()?),
+            Endpoint::Member(..) | Endpoint::Standby(..) => return None,
+        };
+        Some(Self {
+            backend,
+            source: source.clone(),
+            client: client.clone(),
+            unsent: UnsentBytes::default(),
+        })
+    }
+
+    fn policy(&self) -> &ConnectionPolicy {
+        match &self.backend {
+            Backend::Member(api) => &api.policy,
+            Backend::Standby(standby) => standby.policy(),
+            Backend::Proxy(proxy) => &proxy.policy,
+        }
+    }
+
+    /// Runs a call once `requests` has arrived, and counts it.
+    async fn call(
+        &self,
+        method: Method,
+        format: Format,
+        head: &Parts,
+        requests: impl Future<Output = Result<Payload, Status>>,
+    ) -> Result<Payload, Status> {
+        let started = self.policy().metrics.requests.calls.start(method);
+        let result = match requests.await {
+            // Boxed, since the future of each short call would have room for this one.
+            Ok(requests) if method.is_long_lived() => {
+                match Box::pin(self.start_long_lived(method, format, head, requests)).await {
+                    Ok((Payload::Many(responses), end, share)) => {
+                        trace!(method = method.path, client = %self.source, "stream opened");
+                        return Ok(Payload::Many(supervise(responses, end, started, share)));
+                    }
+                    result => result.map(|(response, ..)| response),
+                }
+            }
+            Ok(request) => self.dispatch(method, format, head, request).await,
+            Err(status) => Err(status),
+        };
+        let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        trace!(method = method.path, client = %self.source, ?code, "call handled");
+        started.finish(code);
+        result
+    }
+
+    /// Starts a call that may last for days. Returns its response, the event that must end it, and its share of the watches.
+    async fn start_long_lived(
+        &self,
+        method: Method,
+        format: Format,
+        head: &Parts,
+        requests: Payload,
+    ) -> Result<(Payload, BoxFuture<'static, Status>, Share), Status> {
+        let share = self.client.take(Resource::Watches, 1)?;
+        let mut stop = self.policy().stop.clone();
+        let member = match &self.backend {
+            Backend::Member(api) if requires_leader(head) => Some(api.clone()),
+            Backend::Member(_) | Backend::Standby(_) | Backend::Proxy(_) => None,
+        };
+        let mut end = Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => Status::unavailable("etcdserver: server stopped"),
+                Some(()) = wait_for_leader_loss(member) => no_leader(),
+            }
+        });
+        let response = tokio::select! {
+            biased;
+            status = &mut end => return Err(status),
+            response = self.dispatch(method, format, head, requests) => response?,
+        };
+        Ok((response, end, share))
+    }
+
+    async fn dispatch(
+        &self,
+        method: Method,
+        format: Format,
+        head: &Parts,
+        requests: Payload,
+    ) -> Result<Payload, Status> {
+        let api = match &self.backend {
+            Backend::Member(api) => api,
+            Backend::Standby(standby) => {
+                return Err(Status::unavailable(standby.describe_members()));
+            }
+            Backend::Proxy(proxy) => {
+                return Box::pin(proxy.forward_call(method, format, head, &self.source, requests))
+                    .await;
+            }
+        };
+        if requires_leader(head) && api.service.leaderless_for().is_some() {
+            return Err(no_leader());
+        }
+        // A client whose token has expired still sends it when it asks for a new one.
+        let caller = if method.path == "/etcdserverpb.Auth/Authenticate" {
+            Caller::Anonymous
+        } else {
+            token::identify(&head.headers, &self.source, &api.service).await?
+        };
+        let call = Call {
+            service: api.service.clone(),
+            caller,
+            cluster_id: api.member.cluster,
+            member_id: api.member.id,
+            is_local: self.source.is_local() && !caller::is_proxied(&head.headers),
+            address: match self.source {
+                Source::Tcp { client, .. } => Some(client),
+                Source::Unix { .. } | Source::Internal => None,
+            },
+            client: self.client.clone(),
+            unsent: self.unsent.clone(),
+        };
+        Ok(match method.handler {
+            Handler::Unary(run) => {
+                Payload::One(run(method, call, format, requests.single()).await?)
+            }
+            Handler::ServerStream(run) => {
+                Payload::Many(run(call, format, requests.single()).await?)
+            }
+            Handler::Bidirectional(run) => {
+                Payload::Many(run(call, format, requests.into_stream()).await?)
+            }
+        })
+    }
+}
+
+/// Passes responses on until they end, fail, or `end` completes. Then the call is counted and its resources are freed.
+fn supervise(
+    responses: Messages<Bytes>,
+    end: BoxFuture<'static, Status>,
+    started: Started,
+    share: Share,
+) -> Messages<Bytes> {
+    let mut running = Some((responses, end, started, share));
+    Box::pin(stream::poll_fn(move |context| {
+        let Some((responses, end, ..)) = &mut running else {
+            return Poll::Ready(None);
+        };
+        let next = match end.poll_unpin(context) {
+            Poll::Ready(status) => Some(Err(status)),
+            Poll::Pending => std::task::ready!(responses.poll_next_unpin(context)),
+        };
+        let code = match &next {
+            Some(Ok(_)) => return Poll::Ready(next),
+            Some(Err(status)) => status.code(),
+            None => Code::Ok,
+        };
+        if let Some((_, _, started, _)) = running.take() {
+            started.finish(code);
+        }
+        Poll::Ready(next)
+    }))
+}
+
+/// Returns whether the call has the metadata `hasleader`.
+pub(super) fn requires_leader(head: &Parts) -> bool {
+    let mut headers = head.headers.iter();
+    headers.any(|(name, value)| {
+        matches!(name.as_str(), "hasleader" | "grpc-metadata-hasleader") && value == "true"
+    })
+}
+
+fn no_leader() -> Status {
+    Status::unavailable("etcdserver: no leader")
+}
+
+/// Waits until the member has been without a leader for longer than an election takes. Returns none without a member.
+async fn wait_for_leader_loss(member: Option<Arc<ApiState>>) -> Option<()> {
+    let api = member?;
+    let timeout = api.policy.metrics.election_timeout.max(LEADER_CHECK_MIN);
+    let patience = LEADERLESS_TIMEOUTS * timeout;
+    loop {
+        // Idle streams cost one wakeup in this time, and the end is still on time.
+        let leaderless = api.service.leaderless_for().unwrap_or_default();
+        match patience.checked_sub(leaderless) {
+            Some(rest) => tokio::time::sleep(rest).await,
+            None => return Some(()),
+        }
+    }
+}

@@ -51,7 +51,7 @@ def test_template_follows_keys_across_a_restart(member, start_hook, folder):
 
 def test_events_are_handled_once_across_a_stop_and_a_compaction(member, start_hook, folder):
     gateway, seen, lines = member.gateway, folder / "seen", []
-    settings = {"recursive": True, "initial": True, "command": f'echo "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY" >>{seen}'}
+    settings = {"recursive": True, "command": f'echo "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY" >>{seen}'}
 
     def expect(*more):
         lines.extend(more)
@@ -62,7 +62,7 @@ def test_events_are_handled_once_across_a_stop_and_a_compaction(member, start_ho
         hook.wait(TIMEOUT)
 
     gateway.put("/app/a", "1")
-    hook = start_hook(**settings)
+    hook = start_hook(initial=True, **settings)
     expect("get /app/a")
     stop(hook)
     gateway.call("kv/txn", {"success": [{"request_put": {"key": encode(key)}} for key in ("/app/b", "/app/c")]})

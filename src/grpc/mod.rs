@@ -9,7 +9,10 @@ mod counts;
 mod framing;
 mod table;
 
-// The handlers of keys.
+mod kv;
+mod lease;
+mod status;
+mod watch;
 
 // The handlers of administration.
 

@@ -87,17 +87,17 @@ const UNIMPLEMENTED: Handler = Handler::Unary(|method, _, _, _| {
 
 #[rustfmt::skip]
 static TABLE: &[Row] = &[
-    row("/etcdserverpb.KV/Range", &["kv/range"], Reads, UNIMPLEMENTED),
-    row("/etcdserverpb.KV/Put", &["kv/put"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), UNIMPLEMENTED),
-    row("/etcdserverpb.KV/Compact", &["kv/compaction"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.Watch/Watch", &["watch"], Reads, UNIMPLEMENTED),
-    row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Writes, UNIMPLEMENTED),
-    row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Reads, UNIMPLEMENTED),
-    row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Reads, UNIMPLEMENTED),
+    row("/etcdserverpb.KV/Range", &["kv/range"], Reads, unary!(kv::range)),
+    row("/etcdserverpb.KV/Put", &["kv/put"], Writes, unary!(kv::put)),
+    row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Writes, unary!(kv::delete_range)),
+    row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), unary!(kv::txn)),
+    row("/etcdserverpb.KV/Compact", &["kv/compaction"], Writes, unary!(kv::compact)),
+    row("/etcdserverpb.Watch/Watch", &["watch"], Reads, bidirectional!(watch::watch)),
+    row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Writes, unary!(lease::grant)),
+    row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Writes, unary!(lease::revoke)),
+    row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Writes, bidirectional!(lease::keep_alive)),
+    row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Reads, unary!(lease::time_to_live)),
+    row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Reads, unary!(lease::leases)),
 
     row("/v3lockpb.Lock/Lock", &["lock/lock"], Waits, UNIMPLEMENTED),
     row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Writes, UNIMPLEMENTED),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::range::LONG_KEYS;
 use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision};
 use crate::access::Caller;
 use crate::cluster::MemberId;
@@ -142,6 +143,18 @@ pub enum OpResult {
         succeeded: bool,
         results: Vec<OpResult>,
     },
+}
+
+impl OpResult {
+    /// Returns whether reading and converting its keys takes long enough to delay other requests.
+    pub(crate) fn is_long(&self) -> bool {
+        match self {
+            Self::Range(view) => view.is_long(),
+            Self::Put { .. } => false,
+            Self::Delete { previous, .. } => previous.len() > LONG_KEYS,
+            Self::Txn { results, .. } => results.iter().any(Self::is_long),
+        }
+    }
 }
 
 impl Operation {

@@ -7,7 +7,7 @@ use super::keyspace::Versions;
 use super::{KeyRange, KeyValue, Revision};
 
 /// Number of keys above which a range is read on another thread.
-const LONG_KEYS: usize = 500;
+pub(super) const LONG_KEYS: usize = 500;
 
 /// A read of keys. A number that is 0 sets no condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,7 +98,7 @@ pub struct RangeResult {
 
 impl RangeView {
     /// Returns whether reading it takes long enough to delay other requests.
-    pub(crate) fn is_long(&self) -> bool {
+    pub(super) fn is_long(&self) -> bool {
         let Range {
             range, revision, ..
         } = &self.request;

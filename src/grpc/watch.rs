@@ -1,0 +1,224 @@
+//! The Watch service.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, Fuse};
+use futures_util::{FutureExt, StreamExt};
+use prost::Message;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tonic::Status;
+
+use super::kv::{REQUEST_BYTES_MAX, to_message};
+use super::{Call, Messages};
+use crate::limits::{Resource, Share};
+use crate::proto::{
+    Event, EventType, FilterType, RequestUnion, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use crate::service::v3::{self, Header, V3Error, Watches};
+use crate::store::mvcc::{KeyRange, WatchEvent, WatchId, WatchSpec};
+
+/// The id in a response that is about no watch, or about all.
+const NO_WATCH: WatchId = -1;
+
+/// The interval of `progress_notify`, as in etcd.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The bytes of a range that count as one more watch, which bounds the memory of long keys.
+const BYTES_PER_WATCH: usize = 4096;
+
+/// The state of one call.
+struct Session {
+    call: Call,
+    requests: Fuse<Messages<WatchRequest>>,
+    watches: Watches,
+    /// The part of the client's budget that each watch has, and whether its responses may be split.
+    open: BTreeMap<WatchId, (Share, bool)>,
+    /// The remaining fragments of a response.
+    fragments: VecDeque<WatchResponse>,
+    progress: Interval,
+}
+
+pub(super) async fn watch(
+    call: Call,
+    requests: Messages<WatchRequest>,
+) -> Result<Messages<WatchResponse>, Status> {
+    let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+    progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let session = Session {
+        watches: call.service.open_stream(call.caller.clone()),
+        call,
+        requests: requests.fuse(),
+        open: BTreeMap::new(),
+        fragments: VecDeque::new(),
+        progress,
+    };
+    let responses = stream::unfold(session, async |mut session| {
+        Some((session.next().await, session))
+    });
+    Ok(responses.boxed())
+}
+
+impl Session {
+    /// Waits for the next response. Requests are read only here, so a client that does not read cannot queue any.
+    async fn next(&mut self) -> Result<WatchResponse, Status> {
+        loop {
+            if let Some(fragment) = self.fragments.pop_front() {
+                return Ok(fragment);
+            }
+            // The end of the requests does not end the watches.
+            let request = tokio::select! {
+                Some(request) = self.requests.next() => request?.request_union,
+                (response, header) = self.watches.next() => return Ok(self.translate(response, header)),
+                _ = self.progress.tick() => {
+                    self.watches.notify_idle();
+                    continue;
+                }
+            };
+            match request {
+                Some(RequestUnion::CreateRequest(request)) => return self.create(request).await,
+                Some(RequestUnion::CancelRequest(request)) => {
+                    if self.watches.cancel(request.watch_id) {
+                        let header = self.call.service.header();
+                        return Ok(self.ended(request.watch_id, header));
+                    }
+                }
+                Some(RequestUnion::ProgressRequest(_)) => {
+                    self.watches.request_progress();
+                    // Before the next request, which would share its response.
+                    if let Some((response, header)) = self.watches.next().now_or_never() {
+                        return Ok(self.translate(response, header));
+                    }
+                }
+                None => {}
+            }
+        }
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<WatchResponse, Status> {
+        let weight = 1 + (request.key.len() + request.range_end.len()) / BYTES_PER_WATCH;
+        let may_split = request.fragment;
+        let taken = self.call.take(Resource::Watches, weight);
+        let (share, spec) = match taken.and_then(|share| Ok((share, to_spec(request)?))) {
+            Ok(accepted) => accepted,
+            Err(status) => return Ok(self.refused(status.message().to_owned())),
+        };
+        match self.watches.create(spec).await {
+            Ok((Ok(id), header)) => {
+                self.open.insert(id, (share, may_split));
+                Ok(WatchResponse {
+                    created: true,
+                    ..self.about(id, header)
+                })
+            }
+            Ok((Err(error), _)) => Ok(self.refused(error.to_string())),
+            Err(V3Error::Store(error)) => Ok(self.refused(to_reason(&error.into()))),
+            // The client tries another member when the stream ends.
+            Err(V3Error::Unavailable(refused)) => Err(refused.into()),
+        }
+    }
+
+    fn translate(&mut self, response: v3::WatchResponse, header: Header) -> WatchResponse {
+        match response {
+            v3::WatchResponse::Events(id, events) => self.with_events(id, header, &events),
+            v3::WatchResponse::Progress(id) => self.about(id.unwrap_or(NO_WATCH), header),
+            v3::WatchResponse::Compacted(id, compact_revision) => WatchResponse {
+                compact_revision,
+                ..self.ended(id, header)
+            },
+            v3::WatchResponse::Denied(id, error) => WatchResponse {
+                cancel_reason: to_reason(&error.into()),
+                ..self.ended(id, header)
+            },
+        }
+    }
+
+    /// Returns a response with events, or its first fragment.
+    fn with_events(&mut self, id: WatchId, header: Header, events: &[WatchEvent]) -> WatchResponse {
+        let may_split = self.open.get(&id).is_some_and(|(_, may_split)| *may_split);
+        let (mut response, mut bytes) = (self.about(id, header), 0);
+        for event in events.iter().map(to_event) {
+            // With its tag and its length.
+            let length = event.encoded_len() + 4;
+            if may_split && bytes > 0 && bytes + length > REQUEST_BYTES_MAX {
+                response.fragment = true;
+                let next = self.about(id, header);
+                (self.fragments).push_back(std::mem::replace(&mut response, next));
+                bytes = 0;
+            }
+            bytes += length;
+            response.events.push(event);
+        }
+        let Some(first) = self.fragments.pop_front() else {
+            return response;
+        };
+        self.fragments.push_back(response);
+        first
+    }
+
+    fn about(&self, watch_id: WatchId, header: Header) -> WatchResponse {
+        WatchResponse {
+            header: self.call.respond(header),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    fn refused(&self, cancel_reason: String) -> WatchResponse {
+        WatchResponse {
+            created: true,
+            canceled: true,
+            cancel_reason,
+            ..self.about(NO_WATCH, self.call.service.header())
+        }
+    }
+
+    fn ended(&mut self, id: WatchId, header: Header) -> WatchResponse {
+        self.open.remove(&id);
+        WatchResponse {
+            canceled: true,
+            ..self.about(id, header)
+        }
+    }
+}
+
+fn to_spec(request: WatchCreateRequest) -> Result<WatchSpec, Status> {
+    let has = |filter: FilterType| request.filters.contains(&(filter as i32));
+    if (request.filters.iter()).any(|filter| FilterType::try_from(*filter).is_err()) {
+        return Err(Status::invalid_argument("a watch has an unknown filter"));
+    }
+    // The smallest key stands for an empty one.
+    let key = Some(request.key).filter(|key| !key.is_empty());
+    Ok(WatchSpec {
+        id: request.watch_id,
+        range: KeyRange {
+            key: key.unwrap_or(Bytes::from_static(&[0])),
+            end: request.range_end,
+        },
+        start: request.start_revision,
+        no_put: has(FilterType::Noput),
+        no_delete: has(FilterType::Nodelete),
+        prev_kv: request.prev_kv,
+        progress_notify: request.progress_notify,
+    })
+}
+
+fn to_event(event: &WatchEvent) -> Event {
+    let kind = if event.kv.is_tombstone() {
+        EventType::Delete
+    } else {
+        EventType::Put
+    };
+    Event {
+        r#type: kind as i32,
+        kv: Some(to_message(&event.kv)),
+        prev_kv: event.previous.as_deref().map(to_message),
+    }
+}
+
+/// Spells a status as Go does. etcd's client compares this text to decide whether to authenticate again.
+fn to_reason(status: &Status) -> String {
+    let (code, message) = (status.code(), status.message());
+    format!("rpc error: code = {code:?} desc = {message}")
+}

@@ -13,6 +13,7 @@ use crate::host::Failure;
 use crate::store::image::{self, ImageError};
 use crate::store::lossy;
 use crate::store::{HistoryLimits, Listing, Path as Key, Store};
+use crate::wal::snapshot::digest::strip_digest;
 use crate::wal::{InvalidSnapshot, SnapshotMeta, decode_snapshot};
 
 /// A backup that was read and checked as a whole.
@@ -78,7 +79,7 @@ impl Backup {
     /// [`BackupError::Invalid`] and [`BackupError::Image`].
     pub fn decode(path: &Path, file: &[u8]) -> Result<Self, BackupError> {
         let invalid = |error| BackupError::Invalid(path.into(), error);
-        let (meta, image) = decode_snapshot(file).map_err(invalid)?;
+        let (meta, image) = decode_snapshot(strip_digest(file)).map_err(invalid)?;
         let store = image::decode(image, HistoryLimits::default())
             .map_err(|error| BackupError::Image(path.into(), error))?;
         Ok(Self {

@@ -13,6 +13,7 @@
 //! A file is written under a temporary name, and gets its final name once it is complete and synced: a file
 //! with a snapshot's name is complete. The log determines which one is used.
 
+pub(crate) mod digest;
 pub(super) mod snapshot_file;
 
 use std::io;

@@ -1,5 +1,6 @@
 //! The way to the driver for requests: writes, barriers before reads, watches and membership changes.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
 use super::v3::{V3Link, V3Write, V3Written};
-use crate::cluster::Refusal;
+use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
 
@@ -78,6 +79,12 @@ impl Handle {
         });
         wake_driver(&self.inputs);
         answered.await.unwrap_or(Err(Refused::Stopping))
+    }
+
+    /// Asks once for a leadership transfer to `member`: any voter if this member leads, otherwise this member itself.
+    pub(crate) fn request_leader(&self, member: MemberId) {
+        self.v3.transferee.store(member.get(), Ordering::Relaxed);
+        wake_driver(&self.inputs);
     }
 
     fn write_permit(&self) -> Result<OwnedSemaphorePermit, Refused> {

@@ -4,6 +4,7 @@
 //! cannot grow.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -36,4 +37,6 @@ pub struct V3Written {
 pub(super) struct V3Link {
     pub(super) writes: mpsc::UnboundedSender<V3Write>,
     pub(super) watches: Arc<WatchIndex>,
+    /// The id of the member that a client wants to lead, until the driver takes it; otherwise 0.
+    pub(super) transferee: Arc<AtomicU64>,
 }

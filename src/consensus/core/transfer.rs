@@ -11,6 +11,15 @@ impl Core {
         self.transfer_leadership_beyond(0);
     }
 
+    /// Transfers leadership to `member` if it is reachable; or asks the leader for it, if it is this follower.
+    pub(in crate::consensus) fn request_leader(&mut self, member: MemberId) {
+        if self.leads() {
+            self.transfer_leadership_if(|id, _| id == member.get());
+        } else if member == self.settings.member && self.may_campaign() {
+            self.raft.transfer_leader(member.get());
+        }
+    }
+
     /// Transfers leadership to a voter that has an entry above `index`, unless that is 0.
     pub(super) fn transfer_leadership_beyond(&mut self, index: u64) {
         self.transfer_leadership_if(|_, progress| index == 0 || progress.matched > index);

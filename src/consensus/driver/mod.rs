@@ -10,6 +10,7 @@ pub(super) mod wal_thread;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -53,6 +54,7 @@ pub(super) struct Driver<O> {
     /// An input follows each of these, to wake the driver.
     pub(super) v3_writes: UnboundedReceiver<V3Write>,
     pub(super) watches: Arc<WatchIndex>,
+    pub(super) transferee: Arc<AtomicU64>,
     /// Receives the results of the jobs the driver starts.
     pub(super) reports: Inputs,
     pub(super) wal: WalQueue,
@@ -113,6 +115,9 @@ impl<O: Outbox> Driver<O> {
             is_busy = batch.len() > 1;
             for write in v3_writes.drain(..) {
                 self.core.request_v3(write, now);
+            }
+            if let Some(member) = MemberId::new(self.transferee.swap(0, Ordering::Relaxed)) {
+                self.core.request_leader(member);
             }
             for input in batch {
                 if let Some(end) = self.accept(input, now) {

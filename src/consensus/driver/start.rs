@@ -56,7 +56,11 @@ impl Start {
             applied: Arc::new(RwLock::new(applied)),
             origin,
             removed_ids: watch::Sender::default(),
-            v3: Arc::new(V3Link { writes, watches }),
+            v3: Arc::new(V3Link {
+                writes,
+                watches,
+                transferee: Arc::default(),
+            }),
             v3_writes,
         }
     }
@@ -109,6 +113,7 @@ impl Start {
             inputs: self.received,
             v3_writes: self.v3_writes,
             watches: self.v3.watches.clone(),
+            transferee: self.v3.transferee.clone(),
             reports: inputs.clone(),
             wal,
             outbox,

@@ -23,7 +23,7 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
     pub(crate) cluster_id: ClusterId,
     pub(crate) member_id: MemberId,
-    /// Whether the client is a program on this host, and no proxy passed the call on.
+    /// Whether the client is a program on this host, and the call comes from no proxy or foreign web page.
     pub(crate) is_local: bool,
     /// The client's address; none at the unix socket.
     pub(crate) address: Option<SocketAddr>,

@@ -14,7 +14,9 @@ mod lease;
 mod status;
 mod watch;
 
-// The handlers of administration.
+mod auth;
+mod cluster;
+mod maintenance;
 
 // The handlers of locks and elections.
 

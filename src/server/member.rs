@@ -26,6 +26,7 @@ use crate::membership::{
 };
 use crate::net::RuntimeThread;
 use crate::net::tls::Connector;
+use crate::service::Service;
 use crate::store::image::{self, ImageError};
 use crate::store::{HistoryLimits, Store};
 use crate::transport::{
@@ -52,7 +53,7 @@ pub(super) struct Member {
     listener: Arc<Listener>,
     membership: Membership,
     /// Looks for members that moved, records the members of the cluster, and watches the disk, until this is dropped.
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
     /// Ends with the damage for which the member is to be replaced.
     damaged: JoinSet<String>,
     /// Ends if the member must stop in favour of another cluster.
@@ -149,7 +150,7 @@ impl Member {
             handle,
             listener,
             membership,
-            _tasks: tasks,
+            tasks,
             damaged,
             superseded,
             announcing: Some(announcing),
@@ -159,6 +160,13 @@ impl Member {
             named_members,
             needed_index: Some(needed_index),
         })
+    }
+
+    /// Has the cluster record this URL of `-v3-addr`, or that there is none.
+    pub(super) fn announce_v3_url(&mut self, url: Option<String>) {
+        let service = Service::new(self.handle());
+        self.tasks
+            .spawn(service.announce_v3_url(self.identity.id, url));
     }
 
     /// The handle on its driver and its store.

@@ -276,7 +276,8 @@ impl Server {
             }
             other @ (Role::Standby(_) | Role::None) => other,
         };
-        if let Role::Member(member) = &self.role {
+        if let Role::Member(member) = &mut self.role {
+            member.announce_v3_url(self.v3_url.clone());
             let condition = Condition::Member(member.handle());
             self.condition.send_replace(condition);
         }

@@ -30,6 +30,7 @@ use crate::store::{self, ClusterTime, WallTime};
 pub(crate) struct Service {
     handle: Handle,
     watches: AtomicU64,
+    tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
 }
 
@@ -83,6 +84,7 @@ impl Service {
         Arc::new(Self {
             handle,
             watches: AtomicU64::new(0),
+            tokens: v3::Tokens::default(),
             passwords: passwords::Passwords::default(),
         })
     }

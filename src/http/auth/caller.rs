@@ -131,7 +131,7 @@ fn peer_certificate<'a>(port: &Port, source: &'a Source) -> Option<&'a Certifica
 
 /// Whether the request comes from the program at the other end of the connection, and not through a proxy or from a web page
 /// of another origin. Pages that `-cors` allows may use keys, but do not get the rights of a local program.
-fn is_from_here(headers: &HeaderMap) -> bool {
+pub(crate) fn is_from_here(headers: &HeaderMap) -> bool {
     let is_of_host = |origin| is_of_host(origin, headers);
     !is_proxied(headers) && headers.get(ORIGIN).is_none_or(is_of_host)
 }

@@ -3,19 +3,52 @@
 use hyper::HeaderMap;
 use tonic::Status;
 
+use super::caller::{self, Unidentified};
 use crate::access::Caller;
-use crate::http::Source;
+use crate::http::{PeerNames, Port, Source};
 use crate::service::Service;
+use crate::service::passwords::Busy;
+use crate::service::v3::AdminError;
 
-/// Returns the caller of a gRPC or gateway call with these headers.
+/// Returns the caller of a gRPC or gateway call with these headers: the user of a token, or else as for the v2 API.
+///
+/// Without access control nobody is root: a write is authorized again when it is applied, and access control may be on by then.
 ///
 /// # Errors
 ///
-/// The credentials are not valid.
+/// The token or the password is not valid, or cannot be verified now.
 pub(crate) async fn identify(
-    _headers: &HeaderMap,
-    _source: &Source,
-    _service: &Service,
+    headers: &HeaderMap,
+    source: &Source,
+    service: &Service,
 ) -> Result<Caller, Status> {
-    Ok(Caller::Anonymous)
+    // Boxed, since the future of each call would have room for these.
+    if let Some(token) = find_token(headers) {
+        return Ok(Box::pin(service.verify_token(&String::from_utf8_lossy(token))).await?);
+    }
+    let rules = service.rules();
+    if !rules.enabled {
+        return Ok(Caller::Anonymous);
+    }
+    let listener = (&Port::Client, &PeerNames::default());
+    let identify = caller::identify(listener, source, headers, &rules, &service.passwords);
+    Box::pin(identify).await.map_err(|error| match error {
+        Unidentified::Denied(_) => AdminError::AuthFailed.into(),
+        Unidentified::Busy => AdminError::from(Busy).into(),
+    })
+}
+
+fn find_token(headers: &HeaderMap) -> Option<&[u8]> {
+    let mut values = ["token", "grpc-metadata-token", "authorization"]
+        .into_iter()
+        .filter_map(|name| headers.get(name));
+    // Some clients send the header without a value if they have no user.
+    let value = values.find(|value| !value.is_empty())?.as_bytes();
+    let after = |scheme: &[u8]| {
+        let (start, rest) = value.split_at_checked(scheme.len())?;
+        start.eq_ignore_ascii_case(scheme).then_some(rest)
+    };
+    after(b"Basic ")
+        .is_none()
+        .then(|| after(b"Bearer ").unwrap_or(value))
 }

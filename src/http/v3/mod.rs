@@ -201,7 +201,7 @@ impl Session {
             caller,
             cluster_id: api.member.cluster,
             member_id: api.member.id,
-            is_local: self.source.is_local() && !caller::is_proxied(&head.headers),
+            is_local: self.source.is_local() && caller::is_from_here(&head.headers),
             address: match self.source {
                 Source::Tcp { client, .. } => Some(client),
                 Source::Unix { .. } | Source::Internal => None,

@@ -40,13 +40,20 @@ impl Service {
         physical: bool,
     ) -> Result<Header, V3Error> {
         let (_, header) = self.submit(caller, &Operation::Compact(revision)).await?;
+        if physical {
+            self.wait_for_sweep(revision).await?;
+        }
+        Ok(header)
+    }
+
+    /// Waits until the memory of the versions before `revision` is freed.
+    pub(crate) async fn wait_for_sweep(&self, revision: Revision) -> Result<(), Refused> {
         let swept = async {
-            while physical && !self.applied().store.keyspace().is_swept_to(revision) {
+            while !self.applied().store.keyspace().is_swept_to(revision) {
                 tokio::time::sleep(SWEEP_POLL).await;
             }
         };
         let waited = tokio::time::timeout(SWEEP_WAIT_MAX, swept).await;
-        waited.map_err(|_| Refused::Unanswered)?;
-        Ok(header)
+        waited.map_err(|_| Refused::Unanswered)
     }
 }

@@ -1,13 +1,23 @@
 //! The operations of the v3 API, for gRPC and the gateway alike.
 //!
 //! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
+//! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
 
+mod admin_error;
+mod auth;
+mod cluster;
 mod error;
 mod kv;
 mod lease;
+mod maintenance;
+mod token;
 mod watch;
 
+pub(crate) use admin_error::AdminError;
+pub(crate) use auth::Restriction;
+pub(crate) use cluster::client_url;
 pub(crate) use error::V3Error;
+pub(super) use token::Tokens;
 pub(crate) use watch::{WatchResponse, Watches};
 
 use super::Service;

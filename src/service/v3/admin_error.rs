@@ -1,0 +1,54 @@
+//! The failures of the services Auth and Maintenance.
+
+use super::V3Error;
+use crate::consensus::Refused;
+use crate::service::passwords::Busy;
+use crate::store::mvcc::Error;
+
+/// The failure of an administrative call. Clients match the texts that begin with `etcdserver:` exactly.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AdminError {
+    #[error(transparent)]
+    V3(#[from] V3Error),
+    #[error("etcdserver: authentication is not enabled")]
+    AuthNotEnabled,
+    #[error("etcdserver: authentication failed, invalid user ID or password")]
+    AuthFailed,
+    #[error("etcdserver: invalid auth management")]
+    InvalidAuthManagement,
+    #[error("etcdserver: root user does not exist")]
+    NoRootUser,
+    #[error("etcdserver: user name already exists")]
+    UserExists,
+    #[error("etcdserver: user name not found")]
+    UserNotFound,
+    #[error("etcdserver: role name is empty")]
+    RoleEmpty,
+    #[error("etcdserver: role name already exists")]
+    RoleExists,
+    #[error("etcdserver: role is not granted to the user")]
+    RoleNotGranted,
+    #[error("etcdserver: bad leader transferee")]
+    BadTransferee,
+    /// The change breaks a rule that etcd does not have.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<Error> for AdminError {
+    fn from(error: Error) -> Self {
+        Self::V3(error.into())
+    }
+}
+
+impl From<Refused> for AdminError {
+    fn from(refused: Refused) -> Self {
+        Self::V3(refused.into())
+    }
+}
+
+impl From<Busy> for AdminError {
+    fn from(Busy: Busy) -> Self {
+        Refused::Busy.into()
+    }
+}

@@ -1,0 +1,135 @@
+//! The tokens that `Authenticate` issues: `NAME.EXPIRY.SIGNATURE`.
+//!
+//! The key of the signature is derived from the user's password hash, which is salted and replicated. So every member
+//! accepts a token without a write to the log, and a new password or the removal of the user ends it.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
+
+use crate::access::{Caller, Rules, User};
+
+/// The lifetime of a token, in seconds.
+const LIFETIME: u64 = 3600;
+
+/// The longest pause, in seconds, after which a member still accepts an expired token that is in use there. etcd's tokens
+/// last while they are used, and many clients never authenticate again.
+const IDLE_MAX: u64 = 300;
+
+/// The number of tokens whose last use is recorded. Further ones end with their lifetime.
+const IN_USE_MAX: usize = 65_536;
+
+/// The password hash of a user who was created without a password. It is no secret, so it signs no token.
+pub(super) const NO_PASSWORD: &str = "!";
+
+/// Verifies tokens.
+#[derive(Default)]
+pub(crate) struct Tokens(Mutex<InUse>);
+
+/// The tokens near or beyond their expiry.
+#[derive(Default)]
+struct InUse {
+    /// The time of the last use, by signature.
+    last_use: HashMap<Vec<u8>, u64>,
+    pruned_at: u64,
+}
+
+/// Returns a new token. `now` is in seconds since 1970.
+pub(super) fn issue(name: &str, user: &User, now: u64) -> Option<String> {
+    let claims = format!("{}.{}", URL_SAFE_NO_PAD.encode(name), now + LIFETIME);
+    let signature = hmac::sign(&derive_key(user)?, claims.as_bytes());
+    Some(format!("{claims}.{}", URL_SAFE_NO_PAD.encode(signature)))
+}
+
+fn derive_key(user: &User) -> Option<hmac::Key> {
+    (user.password != NO_PASSWORD).then(|| {
+        let secret = format!("oxetcd token 1 {} {}", user.password_number, user.password);
+        hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())
+    })
+}
+
+impl Tokens {
+    /// Returns the user of a valid token.
+    pub(super) fn verify(&self, token: &str, rules: &Rules, now: u64) -> Option<Caller> {
+        let (claims, signature) = token.rsplit_once('.')?;
+        let (name, expiry) = claims.split_once('.')?;
+        let name = String::from_utf8(URL_SAFE_NO_PAD.decode(name).ok()?).ok()?;
+        let (user, signature) = (
+            rules.users.get(&name)?,
+            URL_SAFE_NO_PAD.decode(signature).ok()?,
+        );
+        hmac::verify(&derive_key(user)?, claims.as_bytes(), &signature).ok()?;
+        let expiry: u64 = expiry.parse().ok()?;
+        let is_valid = now + IDLE_MAX < expiry || self.record_use(signature, now < expiry, now);
+        let password = user.password_number;
+        is_valid.then_some(Caller::User { name, password })
+    }
+
+    /// Records the use of a token, unless it has expired and was idle. Returns whether it is valid.
+    fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
+        let mut in_use = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = |used: u64| now.abs_diff(used) <= IDLE_MAX;
+        if !is_recent(in_use.pruned_at) {
+            in_use.last_use.retain(|_, used| is_recent(*used));
+            in_use.pruned_at = now;
+        }
+        let was_used = in_use
+            .last_use
+            .get(&signature)
+            .is_some_and(|used| is_recent(*used));
+        if was_used || is_unexpired && in_use.last_use.len() < IN_USE_MAX {
+            in_use.last_use.insert(signature, now);
+        }
+        was_used || is_unexpired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(password: &str) -> Rules {
+        let user = User {
+            password: password.to_owned(),
+            password_number: 1,
+            roles: Default::default(),
+        };
+        Rules {
+            users: ["alice", "root"]
+                .map(|name| (name.to_owned(), user.clone()))
+                .into(),
+            ..Rules::default()
+        }
+    }
+
+    #[test]
+    fn a_token_outlives_its_expiry_only_while_it_is_used() {
+        let (rules, here, elsewhere) = (rules("hash"), Tokens::default(), Tokens::default());
+        let token = issue("alice", &rules.users["alice"], 0).expect("a token");
+        let is_valid = |tokens: &Tokens, now| tokens.verify(&token, &rules, now).is_some();
+        for now in (0..=2 * LIFETIME).step_by(299) {
+            assert!(is_valid(&here, now), "{now}");
+        }
+        assert!(!is_valid(&elsewhere, LIFETIME));
+        assert!(!is_valid(&here, 2 * LIFETIME + IDLE_MAX + 1));
+    }
+
+    #[test]
+    fn a_changed_token_and_one_without_a_secret_are_invalid() {
+        let (tokens, old) = (Tokens::default(), rules("hash"));
+        let token = issue("alice", &old.users["alice"], 0).expect("a token");
+        assert_eq!(tokens.verify(&token, &rules("new hash"), 0), None);
+        for changed in [
+            token.replace("YWxpY2U", "cm9vdA"),
+            token.replace(".3600.", ".9600."),
+            "..".to_owned(),
+        ] {
+            assert_eq!(tokens.verify(&changed, &old, 0), None, "{changed}");
+        }
+        let open = rules(NO_PASSWORD);
+        assert_eq!(issue("root", &open.users["root"], 0), None);
+    }
+}

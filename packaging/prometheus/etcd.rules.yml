@@ -42,7 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The store of {{ $labels.instance }} has {{ $value | humanize1024 }}B, more than 80 % of its quota. At the quota, writes are refused."
-          action: "Delete keys, or raise -quota-backend-bytes on all members."
+          action: "Delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members."
 
       - alert: EtcdLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3

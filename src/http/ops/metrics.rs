@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
+use crate::access::GUEST;
 use crate::cluster::ClusterVersion;
 use crate::consensus::{AppliedState, Metrics, Role};
 use crate::http::reply::{self, Reply};
@@ -20,8 +21,12 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
         let view = api.service.applied();
         sample_raft(&mut sample, api, &view);
         sample_store(&mut sample, &view);
+        sample_v3(&mut sample, &view);
         sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
     }
+    let (streams, watches) = api.service.count_streams();
+    sample.set("oxetcd_v3_watch_streams", streams as u64);
+    sample.set("oxetcd_v3_watches", watches as u64);
     let pending = api.service.pending_writes();
     sample.set("etcd_server_proposals_pending", pending as u64);
     sample_peers(
@@ -97,6 +102,38 @@ fn sample_store(sample: &mut Sample, view: &AppliedState) {
     sample.set("oxetcd_history_events", size.events as u64);
     sample.set("oxetcd_history_size_bytes", size.event_bytes as u64);
     sample.set("oxetcd_history_oldest_index", size.oldest_index);
+}
+
+fn sample_v3(sample: &mut Sample, view: &AppliedState) {
+    let (store, keyspace) = (&view.store, view.store.keyspace());
+    for (name, number) in [
+        ("etcd_mvcc_db_total_size_in_bytes", store.size().bytes),
+        (
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            store.size().bytes,
+        ),
+        ("oxetcd_v3_keys", keyspace.count()),
+        ("oxetcd_v3_size_bytes", keyspace.bytes()),
+        ("oxetcd_v3_history_size_bytes", keyspace.past_bytes()),
+        ("oxetcd_v3_leases", store.leases().count()),
+    ] {
+        sample.set(name, number as u64);
+    }
+    for (name, revision) in [
+        ("etcd_debugging_mvcc_current_revision", keyspace.revision()),
+        ("etcd_debugging_mvcc_compact_revision", keyspace.compacted()),
+    ] {
+        sample.set(name, u64::try_from(revision).unwrap_or(0));
+    }
+    let rules = store.access();
+    let may_write = rules
+        .roles
+        .get(GUEST)
+        .is_some_and(|guest| !guest.write.is_empty());
+    sample.set(
+        "oxetcd_guest_may_write",
+        (rules.enabled && may_write).into(),
+    );
 }
 
 /// Add what the driver and the thread of the log measure.

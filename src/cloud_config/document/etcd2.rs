@@ -34,6 +34,7 @@ const SAME: &[(&str, &str, Kind)] = &[
     ("peer_key_file", "ETCD_PEER_KEY_FILE", Kind::Text),
     ("proxy", "ETCD_PROXY", Kind::Text),
     ("snapshot_count", "ETCD_SNAPSHOTCOUNT", Kind::Integer),
+    ("v3_addr", "ETCD_V3_ADDR", Kind::Text),
 ];
 
 /// Options that name URLs or members, and need each other.

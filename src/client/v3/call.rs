@@ -47,6 +47,9 @@ calls! {
     LeaseKeepAliveRequest -> LeaseKeepAliveResponse, "/v3/lease/keepalive", true, true;
     LeaseTimeToLiveRequest -> LeaseTimeToLiveResponse, "/v3/lease/timetolive", true, false;
     LeaseLeasesRequest -> LeaseLeasesResponse, "/v3/lease/leases", true, false;
+    AuthRoleGetRequest -> AuthRoleGetResponse, "/v3/auth/role/get", true, false;
+    AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse, "/v3/auth/role/grant", true, false;
+    AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse, "/v3/auth/role/revoke", false, false;
 }
 
 /// The error of a call at one member.

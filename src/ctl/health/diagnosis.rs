@@ -2,6 +2,7 @@
 
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
+use crate::cluster::ClusterVersion;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +86,7 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings.push(clocks(&members));
     findings.push(versions(&members));
     findings.push(cluster_version(&members));
+    findings.extend(guest_writes(&members));
     for (name, _) in members
         .iter()
         .filter(|(_, report)| report.route == Route::Summary)
@@ -293,12 +295,34 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     } else {
         format!("upgrade {}, then", older.join(", "))
     };
+    let v3 = f64::from(ClusterVersion::V3.0);
+    let effect = if current < v3 && available >= v3 {
+        ", which keeps the v3 API off"
+    } else {
+        ""
+    };
     finding(
         Level::Warning,
         "upgrade",
-        format!("{text}; {available} is available"),
+        format!("{text}{effect}; {available} is available"),
         format!("{first}: etcdctl cluster-version raise"),
     )
+}
+
+/// Warns if access control protects the v3 keys while the tree is open: operators who know only etcd 3 do not expect it.
+fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
+    let is_open = members.iter().any(|(_, report)| {
+        let of = |metric| report.metrics.number_or_0(metric);
+        of("oxetcd_guest_may_write") > 0.0 && of("etcd_debugging_mvcc_current_revision") > 1.0
+    });
+    is_open.then(|| {
+        finding(
+            Level::Warning,
+            "access",
+            "access control protects the v3 keys, but clients without a user may still write the v2 tree and fill the quota",
+            "unless they need it: etcdctl role revoke guest --path '/*' --readwrite (etcdctl role get guest shows its paths)",
+        )
+    })
 }
 
 fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
@@ -344,7 +368,8 @@ fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     let quota = metrics.number("etcd_server_quota_backend_bytes")?;
     let used = metrics.number_or_0("oxetcd_store_size_bytes") / quota.max(1.0);
     let text = format!("the store uses {:.0} % of its quota", used * 100.0);
-    let advice = "delete keys, or raise -quota-backend-bytes on all members";
+    let advice =
+        "delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members";
     (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, advice))
 }
 

@@ -4,6 +4,7 @@ pub(super) mod auth;
 mod browser;
 pub(super) mod certificates;
 pub(super) mod role;
+mod role_ranges;
 pub(super) mod secret;
 pub(super) mod tls;
 pub(super) mod user;

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use super::role_ranges;
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Global, args, session};
@@ -43,17 +44,19 @@ pub(crate) fn command() -> Command {
             .after_help(format!("Example: etcdctl role {example}"))
     };
     let change = |command: Command| {
-        command.args([
-            name("ROLE", "Name of the role."),
-            args::option(
-                "path",
-                "PATH",
-                "Key, or prefix of keys if it ends with *, such as /web/*.",
-            ),
-            args::switch("read", "Permission to read."),
-            args::switch("write", "Permission to write."),
-            args::switch("readwrite", "Permission to read and write.").alias("rw"),
-        ])
+        command
+            .args([
+                name("ROLE", "Name of the role."),
+                args::option(
+                    "path",
+                    "PATH",
+                    "Key of the tree, or prefix of keys if it ends with *, such as /web/*.",
+                ),
+                args::switch("read", "Permission to read."),
+                args::switch("write", "Permission to write."),
+                args::switch("readwrite", "Permission to read and write.").alias("rw"),
+            ])
+            .args(role_ranges::options())
     };
     Command::new("role")
         .about("Manage the roles of access control.")
@@ -98,7 +101,19 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             }
             "get" => {
                 let answer = send(session, Method::GET, &path, None).await?;
-                print_answer(session, &answer, &format_role(&parse(&answer)?))
+                let (mut text, mut json): (_, Value) =
+                    (format_role(&parse(&answer)?), parse(&answer)?);
+                let ranges = if answer.is_oxetcd {
+                    role_ranges::list(session, name).await?
+                } else {
+                    Vec::new()
+                };
+                if let Some(fields) = json.as_object_mut().filter(|_| !ranges.is_empty()) {
+                    let (sections, ranges) = role_ranges::format(&ranges);
+                    text.push_str(&sections);
+                    fields.insert("v3".to_owned(), ranges);
+                }
+                Ok(session.output.print_result(&text, &json)?)
             }
             "list" => {
                 let answer = send(session, Method::GET, "roles", None).await?;
@@ -123,6 +138,10 @@ async fn change(
     (name, path): (&str, &str),
     matches: &ArgMatches,
 ) -> Result<(), Exit> {
+    if let Some(range) = role_ranges::read_range(matches) {
+        role_ranges::change(session, name, range, read_rights(matches)?, verb == "grant").await?;
+        return print_done(session, &format!("Role {name} updated"));
+    }
     let pattern = args::text(matches, "path").filter(|pattern| !pattern.is_empty());
     let pattern = pattern.ok_or_else(|| fail("No path specified; please use `-path`"))?;
     // No key has another form, so such a pattern would match none.
@@ -131,19 +150,25 @@ async fn change(
         let why = format!("Not canonical path; please use `-path={clean}`");
         return Err(fail(why));
     }
-    let flags = ["read", "write", "readwrite"].map(|flag| matches.get_flag(flag));
-    let permissions: Value = match flags {
-        [true, false, false] => json!({"read": [pattern]}),
-        [false, true, false] => json!({"write": [pattern]}),
-        [false, false, true] => json!({"read": [pattern], "write": [pattern]}),
-        _ => {
-            let why = "Please specify exactly one of -read, -write or -readwrite";
-            return Err(fail(why));
-        }
+    let permissions: Value = match read_rights(matches)? {
+        [true, false] => json!({"read": [pattern]}),
+        [false, _] => json!({"write": [pattern]}),
+        [true, true] => json!({"read": [pattern], "write": [pattern]}),
     };
     let change = json!({"role": name, verb: {"kv": permissions}});
     expect(&send(session, Method::PUT, path, Some(change)).await?)?;
     print_done(session, &format!("Role {name} updated"))
+}
+
+/// Returns whether the options name reading, and writing.
+fn read_rights(matches: &ArgMatches) -> Result<[bool; 2], Exit> {
+    match ["read", "write", "readwrite"].map(|flag| matches.get_flag(flag)) {
+        [read, write, false] if read != write => Ok([read, write]),
+        [false, false, true] => Ok([true, true]),
+        _ => Err(fail(
+            "Please specify exactly one of -read, -write or -readwrite",
+        )),
+    }
 }
 
 fn format_role(role: &Role) -> String {

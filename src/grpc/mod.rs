@@ -19,6 +19,7 @@ mod cluster;
 mod maintenance;
 
 // The handlers of locks and elections.
+mod concurrency;
 
 use futures_util::stream::BoxStream;
 use tonic::Status;

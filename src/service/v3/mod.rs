@@ -2,10 +2,12 @@
 //!
 //! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
 //! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
+//! - `concurrency`: locks and elections, on top of keys, leases and watches.
 
 mod admin_error;
 mod auth;
 mod cluster;
+mod concurrency;
 mod error;
 mod kv;
 mod lease;
@@ -16,6 +18,7 @@ mod watch;
 pub(crate) use admin_error::AdminError;
 pub(crate) use auth::Restriction;
 pub(crate) use cluster::client_url;
+pub(crate) use concurrency::{First, Observer};
 pub(crate) use error::V3Error;
 pub(super) use token::Tokens;
 pub(crate) use watch::{WatchResponse, Watches};

@@ -171,7 +171,8 @@ impl Rights<'_> {
         !wanted.contains(&uncovered)
     }
 
-    fn granted(&self, need: Permission) -> impl Iterator<Item = &KeyRange> {
+    /// Returns the ranges that are granted for a use; none for [`Rights::All`].
+    pub(crate) fn granted(&self, need: Permission) -> impl Iterator<Item = &KeyRange> {
         let ranges = match self {
             Self::All => &[][..],
             Self::Ranges(ranges) => ranges,

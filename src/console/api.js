@@ -44,7 +44,8 @@ function keyUrl(key, parameters = {}) {
   return `/v2/keys${path}${query && `?${query}`}`;
 }
 
-async function send(url, options = {}) {
+/** Send a request with the credentials; throws an `ApiError` unless it succeeds. */
+export async function send(url, options = {}) {
   const headers = authorization ? { Authorization: authorization } : {};
   // Keeps the member from asking the browser for its own login dialog.
   headers['X-Requested-With'] = 'XMLHttpRequest';

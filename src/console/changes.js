@@ -5,7 +5,9 @@ import { byId, element } from './dom.js';
 import { nameOf, parentOf, toHash } from './paths.js';
 
 /** The longest list. */
-const SHOWN_MAX = 100;
+export const CHANGES_MAX = 100;
+
+const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hour12: false });
 
 /** The name of an action for people. */
 export const describeAction = (action) => ({
@@ -16,31 +18,31 @@ export const describeAction = (action) => ({
 /** Add changes, the latest first. */
 export function addChanges(events) {
   const list = byId('changes');
-  const time = new Date().toLocaleTimeString(undefined, { hour12: false });
-  list.prepend(...events.slice(-SHOWN_MAX).reverse().map((event) => createEntry(event, time)));
-  while (list.children.length > SHOWN_MAX) list.lastChild.remove();
+  list.prepend(...events.slice(-CHANGES_MAX).reverse().map(createEntry));
+  while (list.children.length > CHANGES_MAX) list.lastChild.remove();
   byId('changes-empty').hidden = true;
 }
 
-function createEntry(event, time) {
+function createEntry(event) {
   const { node } = event;
   const directory = parentOf(node.key);
-  const link = element(
-    'a',
+  return createChange(
+    describeAction(event.action),
+    isRemoval(event),
     { href: toHash(node.key, node.dir), title: `${node.key}, index ${node.modifiedIndex}` },
-    // A long path is cut at its start; the inner element keeps its own direction.
-    element(
-      'bdi',
-      { dir: 'ltr' },
-      element('span', { class: 'above' }, directory === '/' ? '/' : `${directory}/`),
-      nameOf(node.key) + (node.dir ? '/' : ''),
-    ),
+    element('span', { class: 'above' }, directory === '/' ? '/' : `${directory}/`),
+    nameOf(node.key) + (node.dir ? '/' : ''),
   );
+}
+
+/** An entry for a change that has just arrived; `link` has the attributes of the link around `name`. */
+export function createChange(action, removes, link, ...name) {
   return element(
     'li',
     {},
-    element('time', {}, time),
-    element('span', { class: isRemoval(event) ? 'action removal' : 'action' }, describeAction(event.action)),
-    link,
+    element('time', {}, TIME.format()),
+    element('span', { class: removes ? 'action removal' : 'action' }, action),
+    // A long path is cut at its start; the inner element keeps its own direction.
+    element('a', link, element('bdi', { dir: 'ltr' }, ...name)),
   );
 }

@@ -12,7 +12,7 @@ import { join, parentOf, toHash } from './paths.js';
  * Open a dialog. `submit` is called for its first button; the dialog closes unless that throws, whose message is then
  * shown in it. Returns whether it was submitted.
  */
-function ask(name, submit) {
+export function ask(name, submit) {
   const dialog = byId(`${name}-dialog`);
   const error = byId(`${name}-error`);
   const form = dialog.querySelector('form');

@@ -193,7 +193,8 @@ function flatten(nodes) {
   return nodes.flatMap(({ nodes: below, ...node }) => [node, ...flatten(below ?? [])]);
 }
 
-function createRow() {
+/** An empty row with four cells. */
+export function createRow() {
   const cell = (name, ...children) => element('span', { class: name, role: 'gridcell' }, ...children);
   const link = element('a', { tabindex: '-1' });
   return element(

@@ -23,6 +23,7 @@ export class LiveChanges {
   #collected = [];
   #connection = null;
   #isPaused = false;
+  #isSuspended = false;
   /** Whether the user may watch the whole tree; otherwise the stream is that of the directory shown. */
   #isWhole = true;
 
@@ -50,7 +51,7 @@ export class LiveChanges {
     this.#next = index + 1;
     let wait = PAUSE_MIN;
     for (;;) {
-      if (!this.#isPaused && await this.#connect()) wait = PAUSE_MIN;
+      if (this.#isSuspended || (!this.#isPaused && await this.#connect())) wait = PAUSE_MIN;
       else wait = Math.min(PAUSE_MAX, wait * 2);
       await pause(this.#isPaused ? PAUSE_MIN : wait);
     }
@@ -60,6 +61,12 @@ export class LiveChanges {
   reconnect() {
     this.#isWhole = true;
     this.#connection?.abort();
+  }
+
+  /** Close the stream while the other keyspace is shown, or open it again. */
+  suspend(isSuspended) {
+    this.#isSuspended = isSuspended;
+    if (isSuspended) this.#connection?.abort();
   }
 
   /** Another directory is shown. */
@@ -94,7 +101,7 @@ export class LiveChanges {
         if (index !== null) this.#next = index + 1;
       }
     }
-    if (!this.#isPaused) this.#actions.show(state);
+    if (!this.#isPaused && !this.#isSuspended) this.#actions.show(state);
     return established;
   }
 

@@ -13,6 +13,7 @@ import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
 import { LiveChanges } from './live.js';
 import { fromHash, join, toHash } from './paths.js';
+import { V3View } from './v3/view.js';
 
 const listing = new Listing();
 const panel = new KeyPanel();
@@ -24,6 +25,16 @@ let mayRead = [];
 let hasAsked = false;
 /** Whether the user may list the directory that the URL names. */
 let isListed = false;
+let lastStatus = null;
+
+const STATES = {
+  live: 'Live', interrupted: 'Reconnecting', denied: 'No access', off: 'v3 is off',
+};
+
+/** Whether the URL names a place in the v3 keyspace. */
+const isV3 = () => window.location.hash.startsWith('#v3/');
+
+const v3 = new V3View({ connection: (state) => showConnection(state, STATES[state]), denied: askOnce });
 
 const live = new LiveChanges({
   receive: (events) => {
@@ -37,20 +48,22 @@ const live = new LiveChanges({
     return index;
   },
   directory: () => (isListed ? join(listing.directory, '') : panel.key ?? '/'),
-  show: (state) => showConnection(state, { live: 'Live', interrupted: 'Reconnecting', denied: 'No access' }[state]),
+  show: (state) => showConnection(state, STATES[state]),
 });
 
 const cluster = new Cluster({
   update: (status) => {
     setText(byId('member'), status.member);
-    document.title = `${listing.directory ?? ''} on ${status.member}, oxetcd`;
+    document.title = `${isV3() ? 'v3' : listing.directory ?? ''} on ${status.member}, oxetcd`;
     allowEditing(status.edit);
+    lastStatus = status;
     showAccount(status);
+    v3.update(status.v3);
     mayRead = status.mayRead;
     if (byId('notice').dataset.about === 'member') showNotice(null);
     const index = status.members.find(({ name }) => name === status.member)?.status?.etcdIndex ?? 0;
     if (lastIndex === null) live.follow(index);
-    else if (listing.needsPolling && index !== lastIndex) {
+    else if (!isV3() && listing.needsPolling && index !== lastIndex) {
       listing.reload().catch(() => {});
       panel.reload();
     }
@@ -90,7 +103,9 @@ function allowEditing(isAllowed) {
 }
 
 /** Show who uses the page, and whether it can change keys. */
-function showAccount({ edit, accessControl, user }) {
+function showAccount(status) {
+  const { accessControl, user } = status;
+  const edit = isV3() ? status.v3.edit || !status.v3.enabled : status.edit;
   setText(byId('mode'), [user, edit ? null : 'Read-only'].filter(Boolean).join(', '));
   const advice = accessControl ? 'Log in to change keys here.' : 'Start etcd with -console=edit to change keys here.';
   byId('mode').title = edit ? '' : advice;
@@ -100,6 +115,13 @@ function showAccount({ edit, accessControl, user }) {
 
 /** Show what the URL names. */
 async function route() {
+  showKeyspace();
+  if (isV3()) {
+    if (panel.key) panel.close();
+    v3.show(window.location.hash);
+    return;
+  }
+  v3.hide();
   const named = fromHash(window.location.hash);
   const { key } = named;
   // What a search has found stays when one of its keys is opened.
@@ -112,6 +134,7 @@ async function route() {
       if (key && error.status === 401) return false;
       throw error;
     });
+    if (isV3()) return;
     byId('remove-directory').hidden = !canEdit || !isListed || directory === '/';
     if (key) await panel.open(key);
     live.move();
@@ -123,10 +146,22 @@ async function route() {
       return;
     }
     await cluster.update();
+    if (isV3()) return;
     const start = mayRead.length === 1 ? hashOfPattern(mayRead[0]) : '#/';
     if (!key && directory === '/' && start !== '#/') window.location.replace(start);
     else showNotice('directory', `You have no access to ${key ?? directory}.`, ...suggestKeys());
   }
+}
+
+/** Show the parts of the page that belong to the keyspace of the URL. */
+function showKeyspace() {
+  const keyspace = isV3() ? 'v3' : 'v2';
+  document.body.dataset.keyspace = keyspace;
+  document.querySelectorAll('.keyspaces a').forEach((link) => {
+    link.setAttribute('aria-current', link.textContent === keyspace);
+  });
+  live.suspend(isV3());
+  if (lastStatus) showAccount(lastStatus);
 }
 
 /** Returns the URL of the key or directory that a pattern of a role names. */
@@ -178,7 +213,7 @@ function press(event) {
     if (event.key === 'Escape') event.target.blur();
     return;
   }
-  const action = shortcuts[event.key];
+  const action = (isV3() ? v3.shortcuts : shortcuts)[event.key];
   if (!action) return;
   event.preventDefault();
   action();
@@ -190,7 +225,7 @@ function listen() {
   document.querySelectorAll('[data-show]').forEach((button) => {
     button.addEventListener('click', () => showView(button.dataset.show));
   });
-  byId('changes').addEventListener('click', (event) => event.target.closest('a') && showView('keys'));
+  document.querySelector('.feed').addEventListener('click', (event) => event.target.closest('a') && showView('keys'));
   byId('create').addEventListener('click', () => createKey(listing.directory));
   byId('remove-directory').addEventListener('click', () => deleteDirectory(listing.directory));
   byId('key-delete').addEventListener('click', () => deleteKey(panel.node));
@@ -217,27 +252,32 @@ async function askForUser(reason) {
   if (!document.querySelector('dialog[open]') && await logIn(reason, readStatus)) await readAgain();
 }
 
+/** Ask for them, unless the page has done so before. */
+function askOnce(reason) {
+  if (!hasAsked) askForUser(reason);
+  hasAsked = true;
+}
+
 /** Read everything again, with the rights of the user as of now. */
 async function readAgain() {
   live.reconnect();
+  v3.forget();
   await cluster.update();
-  await listing.reload().catch(() => {});
+  if (!isV3() || listing.directory) await listing.reload().catch(() => {});
   await route();
 }
 
 function start() {
   listen();
-  whenUnauthorized((error) => {
-    if (!hasAsked) askForUser(error.message);
-    hasAsked = true;
-  });
+  whenUnauthorized((error) => askOnce(error.message));
   setInterval(() => {
     listing.tick();
     panel.tick();
+    v3.tick();
   }, 1000);
   route();
   cluster.follow();
-  byId('rows').focus({ preventScroll: true });
+  byId(isV3() ? 'v3-rows' : 'rows').focus({ preventScroll: true });
 }
 
 start();

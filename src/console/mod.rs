@@ -1,4 +1,4 @@
-//! The console: a page for browsers that shows the tree and the cluster.
+//! The console: a page for browsers that shows both keyspaces and the cluster.
 //!
 //! The page is in the program and loads nothing from elsewhere. It uses the API of the member that served it, like
 //! any other client, and has no rights of its own. Values of the tree are text to it, never markup: the policy below
@@ -56,6 +56,15 @@ static FILES: &[File] = &[
     file!("plot.js", JAVASCRIPT),
     file!("rows.js", JAVASCRIPT),
     file!("value.js", JAVASCRIPT),
+    file!("v3/api.js", JAVASCRIPT),
+    file!("v3/bytes.js", JAVASCRIPT),
+    file!("v3/edit.js", JAVASCRIPT),
+    file!("v3/elements.js", JAVASCRIPT),
+    file!("v3/listing.js", JAVASCRIPT),
+    file!("v3/live.js", JAVASCRIPT),
+    file!("v3/panel.js", JAVASCRIPT),
+    file!("v3/place.js", JAVASCRIPT),
+    file!("v3/view.js", JAVASCRIPT),
 ];
 
 impl File {
@@ -123,10 +132,21 @@ mod tests {
         assert_eq!(File::find("mod.rs").map(|file| file.name), None);
         for file in FILES {
             // `src="x.js"`, `href="x.css"`, `from './x.js'`: each names a file of the table.
-            for (before, after) in [("src=\"", '"'), ("href=\"", '"'), ("from './", '\'')] {
+            let folder = if file.name.starts_with("v3/") {
+                "v3/"
+            } else {
+                ""
+            };
+            for (before, after, folder) in [
+                ("src=\"", '"', ""),
+                ("href=\"", '"', ""),
+                ("from './", '\'', folder),
+                ("from '../", '\'', ""),
+            ] {
                 for rest in file.text.split(before).skip(1) {
                     let name = rest.split(after).next().unwrap_or_default();
-                    let found = name.starts_with('#') || File::find(name).is_some();
+                    let found =
+                        name.starts_with('#') || File::find(&format!("{folder}{name}")).is_some();
                     assert!(found, "{}: {name}", file.name);
                 }
             }

@@ -88,13 +88,13 @@ export class Rows {
       this.#place(row, index, height);
     }
     unused.forEach((row) => { row.hidden = true; });
-    if (this.#selected >= 0) this.#viewport.setAttribute('aria-activedescendant', `row-${this.#selected}`);
+    if (this.#selected >= 0) this.#viewport.setAttribute('aria-activedescendant', `${this.#viewport.id}-${this.#selected}`);
     else this.#viewport.removeAttribute('aria-activedescendant');
   }
 
   #place(row, index, height) {
     row.hidden = false;
-    row.id = `row-${index}`;
+    row.id = `${this.#viewport.id}-${index}`;
     row.style.transform = `translateY(${index * height}px)`;
     row.setAttribute('aria-rowindex', index + 1);
     row.setAttribute('aria-selected', index === this.#selected);

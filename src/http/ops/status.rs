@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
@@ -13,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::access::Caller;
+use crate::access::ranges::{KeyRange, Permission};
 use crate::cluster::Member;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
@@ -46,8 +49,27 @@ struct ConsoleStatus<'a> {
     user: Option<&'a str>,
     /// Patterns of the keys that the caller may read.
     may_read: BTreeSet<String>,
+    v3: V3Status,
     #[serde(flatten)]
     cluster: &'a ClusterStatus,
+}
+
+/// The same for the v3 keyspace.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct V3Status {
+    /// Whether the cluster version allows the v3 API.
+    enabled: bool,
+    edit: bool,
+    may_read: Vec<EncodedRange>,
+}
+
+/// A range of v3 keys, in base64.
+#[derive(PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EncodedRange {
+    key: String,
+    range_end: String,
 }
 
 #[derive(Serialize)]
@@ -111,19 +133,47 @@ pub(crate) async fn console(api: &ApiState, caller: &Caller, request: &HeaderMap
     let rules = api.service.rules();
     let permissions = rules.permissions_of(caller);
     let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
+    let may_edit = api.member.console_edits || has_logged_in;
     let user = match caller {
         Caller::User { name, .. } => Some(name.as_str()),
         Caller::Anonymous | Caller::Root => None,
     };
     let mut json = json::encode(&ConsoleStatus {
-        edit: !permissions.write.is_empty() && (api.member.console_edits || has_logged_in),
+        edit: !permissions.write.is_empty() && may_edit,
         access_control: rules.enabled,
         user,
         may_read: permissions.read,
+        v3: v3_status(api, caller, may_edit),
         cluster: &cluster,
     });
     json.extend_from_slice(b"\n");
     reply::json(json)
+}
+
+fn v3_status(api: &ApiState, caller: &Caller, may_edit: bool) -> V3Status {
+    let view = api.service.applied();
+    let enabled = view.store.has_v3();
+    let Ok(rights) = view.store.rights(caller) else {
+        return V3Status {
+            enabled,
+            ..V3Status::default()
+        };
+    };
+    let all = rights.is_all().then(|| KeyRange::prefix(b""));
+    let readable = all.iter().chain(rights.granted(Permission::Read));
+    let mut may_read: Vec<_> = readable
+        .map(|range| EncodedRange {
+            key: STANDARD.encode(&range.key),
+            range_end: STANDARD.encode(&range.end),
+        })
+        .collect();
+    may_read.dedup();
+    let may_write = rights.is_all() || rights.granted(Permission::Write).next().is_some();
+    V3Status {
+        enabled,
+        edit: may_edit && may_write,
+        may_read,
+    }
 }
 
 /// The last responses of all members, or new ones; none if the member is stopping.

@@ -1,0 +1,173 @@
+// @ts-check
+// Creating, changing and deleting a key. Each write is guarded by the revision of the key that the user has seen.
+
+import { ask } from '../dialogs.js';
+import { byId, element, setText, showMessage } from '../dom.js';
+import { showDifference } from '../value.js';
+import { messageOf, writeKey } from './api.js';
+import { fromEscaped, fromText, toDisplay, toEscaped, toText } from './bytes.js';
+import { input, part, typed } from './elements.js';
+import { formatLease, parseLease } from './place.js';
+
+/** @typedef {import('./api.js').KeyValue} KeyValue */
+
+/** The fields for a value and a lease, in the dialog `create` or the form `edit`. */
+class Fields {
+  /** @param {'create' | 'edit'} form */
+  constructor(form) {
+    this.value = typed(`${form}-value`, HTMLTextAreaElement);
+    this.escaped = input(`${form}-escaped`);
+    this.lease = input(`${form}-lease`);
+    // The switch changes the notation, never the bytes.
+    this.escaped.addEventListener('change', () => {
+      const wantsEscapes = this.escaped.checked;
+      this.escaped.checked = !wantsEscapes;
+      try {
+        this.#showValue(this.#readValue(), wantsEscapes);
+        const isRefused = this.escaped.checked !== wantsEscapes;
+        showMessage(part(`${form}-error`), isRefused ? 'This value is not text, so it needs escapes.' : null);
+      } catch (error) {
+        showMessage(part(`${form}-error`), messageOf(error));
+      }
+    });
+  }
+
+  /** @param {{value: string, lease: bigint}} key */
+  show({ value, lease }) {
+    this.#showValue(value, false);
+    this.lease.value = formatLease(lease);
+  }
+
+  /** Returns the value and the lease; throws if one is malformed. */
+  read() {
+    return { value: this.#readValue(), lease: parseLease(this.lease.value) };
+  }
+
+  /** @type {(value: string, wantsEscapes: boolean) => void} */
+  #showValue(value, wantsEscapes) {
+    const text = wantsEscapes ? null : toText(value);
+    this.escaped.checked = text === null;
+    this.value.value = text ?? toEscaped(value, '\n');
+  }
+
+  #readValue() {
+    return (this.escaped.checked ? fromEscaped : fromText)(this.value.value);
+  }
+}
+
+const newFields = new Fields('create');
+
+/**
+ * Asks for a new key and creates it. Returns the key, or nothing if the user cancelled.
+ * @param {string} prefix
+ */
+export async function createKey(prefix) {
+  let key = '';
+  input('create-key').value = toEscaped(prefix);
+  newFields.show({ value: '', lease: 0n });
+  const isCreated = await ask('v3-create', async () => {
+    key = fromEscaped(input('create-key').value);
+    if (!(await writeKey(key, null, newFields.read())).isWritten) throw new Error('This key exists already.');
+  });
+  return isCreated ? key : '';
+}
+
+/**
+ * Deletes a key after a confirmation. Returns whether it is gone.
+ * @param {KeyValue} shown
+ * @returns {Promise<boolean>}
+ */
+export function deleteKey(shown) {
+  let seen = shown;
+  setText(byId('delete-title'), 'Delete key');
+  setText(byId('delete-what'), toEscaped(shown.key));
+  setText(byId('delete-below'), '');
+  return ask('delete', async () => {
+    const { current } = await writeKey(shown.key, seen, null);
+    if (!current) return;
+    seen = current;
+    throw new Error(`The key was changed meanwhile, at revision ${current.modified}. Delete it nevertheless?`);
+  });
+}
+
+/** The form that changes a key. */
+export class Editor {
+  #fields = new Fields('edit');
+  #key = '';
+  /** @type {KeyValue | null} */
+  #seen = null;
+  #close;
+
+  /** @param {() => void} close Called when the form is saved or cancelled. */
+  constructor(close) {
+    this.#close = close;
+    const form = typed('edit', HTMLFormElement);
+    form.addEventListener('submit', (event) => {
+      event.preventDefault();
+      this.#save();
+    });
+    form.addEventListener('keydown', (event) => {
+      if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();
+    });
+    part('edit-cancel').addEventListener('click', close);
+  }
+
+  /**
+   * Fills the form from a key.
+   * @param {KeyValue} current
+   */
+  start(current) {
+    this.#key = current.key;
+    this.#see(current);
+    this.#fields.show(current);
+    showMessage(part('edit-error'), null);
+    this.#fields.value.focus();
+  }
+
+  /**
+   * Shows what changed since the user has seen the key.
+   * @param {KeyValue | null} current
+   */
+  compare(current) {
+    const revision = String(current?.modified ?? 0);
+    const conflict = part('conflict');
+    const isShown = !conflict.hidden && conflict.dataset.revision === revision;
+    if (isShown || current?.modified === this.#seen?.modified) return;
+    /** @type {(text: string, click: () => void) => HTMLElement} */
+    const button = (text, click) => element('button', { type: 'button', class: 'quiet', click }, text);
+    conflict.replaceChildren(...(current
+      ? [
+        element('p', {}, `This key was changed while you were editing it, at revision ${revision}:`),
+        showDifference(this.#seen ? toDisplay(this.#seen.value) : undefined, toDisplay(current.value)),
+        button('Use the new value', () => this.start(current)),
+        button('Replace it with mine', () => this.#see(current)),
+      ]
+      : [
+        element('p', {}, 'This key was deleted while you were editing it.'),
+        button('Create it again', () => this.#see(null)),
+        button('Discard my change', this.#close),
+      ]));
+    conflict.dataset.revision = revision;
+    conflict.hidden = false;
+  }
+
+  /** @param {KeyValue | null} current */
+  #see(current) {
+    // A lease that the user has not touched follows the key.
+    const { lease } = this.#fields;
+    if (current && lease.value === formatLease(this.#seen?.lease ?? 0n)) lease.value = formatLease(current.lease);
+    this.#seen = current;
+    part('conflict').hidden = true;
+  }
+
+  async #save() {
+    showMessage(part('edit-error'), null);
+    try {
+      const { isWritten, current } = await writeKey(this.#key, this.#seen, this.#fields.read());
+      if (isWritten) this.#close();
+      else this.compare(current);
+    } catch (error) {
+      showMessage(part('edit-error'), `Not saved: ${messageOf(error)}`);
+    }
+  }
+}

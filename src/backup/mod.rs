@@ -1,5 +1,7 @@
 //! Backups: the file that `etcdctl snapshot save` writes, and what is made of it.
 
+mod v3;
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,6 +17,7 @@ use crate::store::lossy;
 use crate::store::{HistoryLimits, Listing, Path as Key, Store};
 use crate::wal::snapshot::digest::strip_digest;
 use crate::wal::{InvalidSnapshot, SnapshotMeta, decode_snapshot};
+pub(crate) use v3::V3Summary;
 
 /// A backup that was read and checked as a whole.
 pub struct Backup {
@@ -32,7 +35,7 @@ pub struct Summary {
     pub raft_index: u64,
     /// The term in which it was made.
     pub raft_term: u64,
-    /// The number of keys and directories, without those of the cluster itself.
+    /// The number of keys and directories in both keyspaces, without those of the cluster itself.
     pub keys: usize,
     /// The names of the members.
     pub members: Vec<String>,

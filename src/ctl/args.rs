@@ -114,7 +114,12 @@ pub(crate) fn read_put(matches: &ArgMatches) -> Result<Put, Exit> {
     })
 }
 
-fn read_stdin() -> Result<Vec<u8>, Exit> {
+/// Reads a value from stdin.
+///
+/// # Errors
+///
+/// Stdin is empty or cannot be read.
+pub(crate) fn read_stdin() -> Result<Vec<u8>, Exit> {
     let mut value = Vec::new();
     match stdin().read_to_end(&mut value) {
         Ok(read) if read > 0 => Ok(value),

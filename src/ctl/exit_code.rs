@@ -4,7 +4,7 @@ use std::io;
 
 use serde_json::json;
 
-use crate::client::{Answer, ApiError, Cause, Error};
+use crate::client::{Answer, ApiError, Cause, Error, v3};
 use crate::net::ConnectError;
 
 /// Invalid arguments.
@@ -141,6 +141,15 @@ impl From<Error> for Exit {
                 Self::refused(error.to_string())
             }
         }
+    }
+}
+
+impl From<v3::Error> for Exit {
+    fn from(error: v3::Error) -> Self {
+        if let v3::Error::Client(error) = error {
+            return error.into();
+        }
+        Self::refused(error.to_string())
     }
 }
 

@@ -74,15 +74,18 @@ pub(super) fn flags() -> [Arg; 15] {
             "ca-file",
             "ETCDCTL_CA_FILE",
             "CA certificate for verifying the server (PEM; default: those of the system).",
-        ),
-        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM)."),
-        file("key-file", "ETCDCTL_KEY_FILE", "Private key of the client certificate (PEM, not encrypted)."),
+        )
+        // This alias and the next three are the names of etcdctl 3.
+        .alias("cacert"),
+        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM).").alias("cert"),
+        file("key-file", "ETCDCTL_KEY_FILE", "Private key of the client certificate (PEM, not encrypted).").alias("key"),
         args::option(
             "username",
             "USER[:PASSWORD]",
             "User for access control; asks for the password if it is omitted.",
         )
         .short('u')
+        .alias("user")
         .env("ETCDCTL_USERNAME")
         .hide_env_values(true),
         file("password-file", "ETCDCTL_PASSWORD_FILE", "File with the password of --username."),
@@ -150,9 +153,10 @@ impl Global {
 /// Returns `--total-timeout`, unless the command runs until it is stopped.
 pub(super) fn total_timeout(matches: &ArgMatches) -> Result<Option<Duration>, Exit> {
     let inner = innermost(matches);
-    let is_endless = match matches.subcommand_name() {
-        Some("watch" | "lock" | "announce") => true,
-        Some("status") => inner.get_flag("watch"),
+    let is_endless = match matches.subcommand() {
+        Some(("watch" | "lock" | "announce", _)) => true,
+        Some(("status", _)) => inner.get_flag("watch"),
+        Some(("v3", v3)) => super::v3::is_endless(v3),
         _ => false,
     };
     Ok(timeout(inner, "total-timeout")?.filter(|_| !is_endless))

@@ -22,6 +22,7 @@ mod number;
 mod security;
 mod session;
 mod terminal;
+mod v3;
 
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,7 @@ const VERBS: &[Verb] = &[
     verb(keys::updatedir::command, keys::updatedir::run),
     verb(keys::rmdir::command, keys::rmdir::run),
     verb(keys::txn::command, keys::txn::run),
+    verb(v3::command, v3::run),
     verb(lock::command, lock::run),
     verb(announce::command, announce::run),
     verb(keys::watch::command, keys::watch::run),
@@ -134,6 +136,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
     };
     let global = Global::read(&matches)?;
     session::TOTAL_TIMEOUT.set(global::total_timeout(&matches)?);
+    v3::hints::explain_api_variable(name, global.output);
     match VERBS
         .iter()
         .find(|verb| (verb.command)().get_name() == name)
@@ -146,7 +149,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
 /// The whole command line, built.
 fn command() -> Command {
     let mut command = Command::new("etcdctl")
-        .about("Command-line client for etcd's v2 API.")
+        .about("Command-line client for etcd's v2 and v3 APIs.")
         // Scripts parse this line.
         .version(format!("version {API_VERSION}"))
         .disable_version_flag(true)
@@ -202,10 +205,14 @@ fn foreign_name(error: &clap::Error) -> Option<String> {
             "a new host joins by itself: start etcd there with -peers and -peer-secret-file",
         ),
         Some(rest) if rest.starts_with('[') => {
-            format!(
-                "use 'etcdctl {}'; see 'etcdctl --help'",
-                aliases::find(name)?
-            )
+            let own = aliases::find(name)?;
+            if matches!(name, "put" | "del") {
+                format!(
+                    "use 'etcdctl {own}', or 'etcdctl v3 {name}' for the v3 API; see 'etcdctl --help'"
+                )
+            } else {
+                format!("use 'etcdctl {own}'; see 'etcdctl --help'")
+            }
         }
         _ => return None,
     };

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
 use super::{Exit, Global, Output};
-use crate::client::{Answer, Body, Client, Error, Event, Request, Step};
+use crate::client::{Answer, Body, Cause, Client, Error, Event, Get, Request, Step};
 use crate::cluster::Address;
 use crate::host::stderr;
 
@@ -35,9 +35,30 @@ pub(crate) fn run<W>(global: &Global, work: W) -> Result<(), Exit>
 where
     W: AsyncFnOnce(&Session) -> Result<(), Exit>,
 {
+    block_on(async { work(&Session::open(global).await?).await })
+}
+
+/// Does the same as [`run`], and also accepts etcd 3 without the v2 API, of which only the given endpoints are used.
+///
+/// # Errors
+///
+/// As for [`run`].
+pub(crate) fn run_v3<W>(global: &Global, work: W) -> Result<(), Exit>
+where
+    W: AsyncFnOnce(&Session) -> Result<(), Exit>,
+{
+    block_on(async {
+        let session = Session::new(global);
+        session
+            .sync_unless(async |error| session.lacks_v2(error).await)
+            .await?;
+        work(&session).await
+    })
+}
+
+fn block_on(work: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
-        let work = async { work(&Session::open(global).await?).await };
         let Some(limit) = TOTAL_TIMEOUT.get() else {
             return work.await;
         };
@@ -87,11 +108,29 @@ impl Session {
 
     /// Fetches the list of members, unless only the given endpoints are to be used.
     pub(crate) async fn sync(&self) -> Result<(), Exit> {
+        self.sync_unless(async |_| false).await
+    }
+
+    /// Returns whether a sync failed because the server is etcd 3 without the v2 API.
+    async fn lacks_v2(&self, error: &Error) -> bool {
+        let has_no_list = matches!(error, Error::NoMember(tried)
+            if tried.iter().any(|(_, cause)| *cause == Cause::NoMembers(404)));
+        let version = Request::page("/version");
+        has_no_list
+            && self
+                .client
+                .send(&version)
+                .await
+                .is_ok_and(|response| is_etcd_3(&response.body))
+    }
+
+    async fn sync_unless(&self, is_harmless: impl AsyncFn(&Error) -> bool) -> Result<(), Exit> {
         let Self { client, global, .. } = self;
         let mut members = global.members.clone();
         if global.sync && !members.iter().all(Address::is_socket) {
             members = match client.sync().await {
                 Ok(members) => members,
+                Err(error) if is_harmless(&error).await => members,
                 Err(error) => {
                     let peers = urls(&global.members, ", ");
                     return Err(unreachable::explain(&peers, &error, &global.tls).await);
@@ -102,6 +141,11 @@ impl Session {
             stderr::line(format_args!("Cluster-Peers: {}", urls(&members, " ")));
         }
         Ok(())
+    }
+
+    /// Returns whether the operator gave a user.
+    pub(crate) fn has_user(&self) -> bool {
+        self.global.credentials.is_some()
     }
 
     /// Returns the endpoints that the operator gave.
@@ -143,6 +187,18 @@ impl Session {
         Ok((answer, event))
     }
 
+    /// Reads a key of the tree.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Session::send`], with a hint if the key is in the other keyspace.
+    pub(crate) async fn get(&self, key: &str, get: &Get) -> Result<(Answer, Event), Exit> {
+        match self.send(&get.request(key)).await {
+            Ok(found) => Ok(found),
+            Err(error) => Err(super::v3::hints::suggest_v3(self, key, error).await),
+        }
+    }
+
     /// Send a request about a file, and print the response.
     ///
     /// # Errors
@@ -162,6 +218,14 @@ impl Session {
         let (answer, _) = self.send(request).await?;
         Ok(self.output.print_directory(&answer)?)
     }
+}
+
+/// Returns whether a response of `/version` is that of etcd 3.
+pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
+    let json: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
+    json["etcdserver"]
+        .as_str()
+        .is_some_and(|number| number.starts_with("3."))
 }
 
 /// A client of `members`, configured by the flags.

@@ -1,18 +1,23 @@
 //! The format of `export` and `import`: a tree in a file.
 //!
 //! One JSON object with a flat list of nodes, sorted by key, one per line. A directory is in the list only if it
-//! is empty or has a TTL; other directories follow from the keys in them.
+//! is empty or has a TTL; other directories follow from the keys in them. With v3 keys or leases, the format is
+//! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::v3::Keyspace;
 use crate::backup::Backup;
 use crate::client::Node;
 
 /// The value of `format`.
 pub(crate) const FORMAT: &str = "etcd-v2-tree/1";
+
+/// The value of `format` in a file with the field `v3`.
+pub(crate) const FORMAT_WITH_V3: &str = "etcd-keys/2";
 
 /// The warning for a source with users or roles.
 pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
@@ -20,11 +25,11 @@ pub(crate) const NO_USERS: &str = "users, roles and access control are not copie
 /// Keys of the cluster itself, which no client may write.
 const CLUSTER: [&str; 2] = ["/_etcd/machines", "/_etcd/config"];
 
-/// A tree.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The content of an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Dump {
-    /// [`FORMAT`].
+    /// [`FORMAT`] or [`FORMAT_WITH_V3`].
     pub(crate) format: String,
     /// The server's version page.
     pub(crate) server: String,
@@ -39,6 +44,9 @@ pub(crate) struct Dump {
     pub(crate) prefix: String,
     /// The nodes in it.
     pub(crate) nodes: Vec<Saved>,
+    /// The v3 keys and leases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) v3: Option<Keyspace>,
 }
 
 /// A file or a directory.
@@ -56,29 +64,36 @@ pub(crate) struct Saved {
 }
 
 impl Dump {
-    /// The tree in a backup.
+    /// The keys in a backup.
     pub(crate) fn from_backup(backup: &Backup) -> Self {
         let mut nodes = Vec::new();
         flatten(&backup.tree(), &mut nodes);
+        let exported = Timestamp::from_nanosecond(backup.made_at().into()).unwrap_or_default();
         Self {
             format: String::from(FORMAT),
             server: String::from("oxetcd"),
             cluster_id: None,
-            exported: Timestamp::from_nanosecond(backup.made_at().into()).unwrap_or_default(),
+            exported,
             etcd_index: backup.summary().index,
             prefix: String::from("/"),
             nodes,
+            v3: Keyspace::from_backup(backup, exported),
         }
     }
 
     /// The remaining TTL at `now` of a node exported with `ttl`, in seconds; none if it has expired.
     pub(crate) fn left(&self, ttl: u64, now: Timestamp) -> Option<u64> {
-        let passed = Duration::try_from(now.duration_since(self.exported)).unwrap_or_default();
-        let left = Duration::from_secs(ttl).checked_sub(passed)?;
-        // Rounded, so that it is off by half a second at most.
-        let left = (left + Duration::from_millis(500)).as_secs();
-        Some(left.max(1))
+        time_left(ttl, self.exported, now)
     }
+}
+
+/// Returns the seconds that remain at `now` of a TTL that was read at `exported`; none if it has expired.
+pub(crate) fn time_left(ttl: u64, exported: Timestamp, now: Timestamp) -> Option<u64> {
+    let passed = Duration::try_from(now.duration_since(exported)).unwrap_or_default();
+    let left = Duration::from_secs(ttl).checked_sub(passed)?;
+    // Rounded, so that it is off by half a second at most.
+    let left = left.saturating_add(Duration::from_millis(500)).as_secs();
+    Some(left.max(1))
 }
 
 impl Saved {
@@ -142,6 +157,7 @@ mod tests {
             etcd_index: 7,
             prefix: String::from("/"),
             nodes: Vec::new(),
+            v3: None,
         }
     }
 

@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use jiff::Timestamp;
+use serde::Serialize;
 use serde_json::Value;
 
 use super::data_dir;
-use super::dump::{self, Dump, FORMAT, Saved};
+use super::dump::{self, Dump, FORMAT, FORMAT_WITH_V3, Saved};
+use super::v3::{self, Apis, Keyspace};
+use crate::client::v3::Error as V3Error;
 use crate::client::{Error, Get, Request, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
@@ -31,18 +34,27 @@ const HIDDEN: [&str; 2] = ["/_coreos.com", "/_etcd/registry"];
 const NO_HIDDEN_KEYS: &str = "this server does not list hidden keys (names that begin with _); except for /_coreos.com and \
                               /_etcd/registry, export each of them with --prefix";
 
+/// The kind of response to reading the tree.
+enum Listing {
+    Key,
+    Directory,
+    /// A directory of a server that does not list hidden keys.
+    WithoutHidden,
+}
+
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("export")
-        .about("Export the tree, or a part of it, as JSON.")
+        .about("Export the keys of both APIs, or a part of them, as JSON.")
         .after_help(
             "Examples:\n  \
              etcdctl -C http://old.example:4001 export > tree.json\n  \
+             etcdctl -C https://etcd3.example:2379 -u root export keys.json\n  \
              etcdctl export --prefix /services services.json\n  \
              etcdctl export --data-dir /var/lib/etcd/default tree.json\n\
              \n\
-             Works with any server that has the v2 API. The export contains directories, values and TTLs, but \
-             no indices. The keys of the cluster itself in /_etcd are omitted. Servers other than oxetcd \
+             Works with any server that has the v2 API, and with etcd 3.4 and later. The export contains directories, \
+             values, TTLs and leases, but no indices or revisions of keys. The keys of the cluster itself in /_etcd are omitted. Servers other than oxetcd \
              do not list hidden keys (those that begin with _): except for /_coreos.com and \
              /_etcd/registry, export them with --prefix.",
         )
@@ -52,6 +64,7 @@ pub(crate) fn command() -> Command {
                 .value_hint(ValueHint::FilePath)
                 .help("Output file, replaced atomically with mode 0600 (default: stdout)."),
             args::option("prefix", "KEY", "Directory or key to export (default: /)."),
+            Apis::flag().conflicts_with("data-dir"),
             args::option(
                 "data-dir",
                 "DIR",
@@ -74,10 +87,16 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     if let Some(directory) = matches.get_one::<PathBuf>("data-dir") {
         return save(&read_directory(directory, prefix)?, file);
     }
-    session::run(global, async |session| {
+    session::run_v3(global, async |session| {
         let mut progress = Progress::new();
-        progress.show("reading the tree");
-        let read = read(session, prefix, matches.get_flag("local")).await;
+        progress.show("reading the keys");
+        let read = read(
+            session,
+            prefix,
+            Apis::read(matches),
+            matches.get_flag("local"),
+        )
+        .await;
         progress.clear();
         let (dump, omissions) = read?;
         for omission in omissions {
@@ -109,12 +128,26 @@ fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
              oxetcd cluster, use 'etcdctl snapshot save'"
         ));
     }
-    stderr::line(format_args!(
-        "exported {} keys and directories of {} at index {}",
-        dump.nodes.len(),
-        dump.prefix,
-        dump.etcd_index
-    ));
+    if dump.v3.is_none() || !dump.nodes.is_empty() {
+        stderr::line(format_args!(
+            "exported {} keys and directories of {} at index {}",
+            dump.nodes.len(),
+            dump.prefix,
+            dump.etcd_index
+        ));
+    }
+    if let Some(Keyspace {
+        keys,
+        leases,
+        revision,
+        ..
+    }) = &dump.v3
+    {
+        let (keys, leases) = (keys.len(), leases.len());
+        stderr::line(format_args!(
+            "exported {keys} v3 keys and {leases} leases at revision {revision}"
+        ));
+    }
     Ok(())
 }
 
@@ -181,13 +214,117 @@ fn read_directory(directory: &Path, prefix: &str) -> Result<Dump, Exit> {
     Ok(dump)
 }
 
-/// Reads the tree from a server. Returns it with a sentence for each kind of data that it lacks.
+/// Reads the keys from a server. Returns them with a sentence for each kind of data that they lack.
 async fn read(
     session: &Session,
     prefix: &str,
+    apis: Apis,
     local: bool,
-) -> Result<(Dump, Vec<&'static str>), Exit> {
+) -> Result<(Dump, Vec<String>), Exit> {
     let version = session.client.send(&Request::page("/version")).await?;
+    let is_etcd_3 = !version.is_oxetcd && session::is_etcd_3(&version.body);
+    let mut dump = Dump {
+        format: String::from(FORMAT),
+        server: String::from_utf8_lossy(&version.body).trim().to_owned(),
+        exported: Timestamp::now(),
+        prefix: clean_key(prefix),
+        ..Dump::default()
+    };
+    let mut omissions = Vec::new();
+    // An error that counts only if there are no v3 keys either.
+    let mut not_found = None;
+    let mut has_tree = false;
+    if apis.v2 {
+        match read_tree(session, &mut dump, prefix, local).await {
+            Ok(listing) => {
+                has_tree = true;
+                omissions = check_tree(session, &dump.prefix, listing).await?;
+            }
+            Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
+            Err(Error::InvalidResponse { status: 404, .. }) if is_etcd_3 && apis.v3 => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    dump.cluster_id = session.client.cluster_id();
+    if apis.v3 {
+        let is_optional = has_tree || not_found.is_some();
+        match v3::export::read_keys(&session.client, prefix, local).await {
+            Ok(keyspace) => add_v3(session, &mut dump, keyspace, prefix, local).await?,
+            Err(error) if is_optional && !is_etcd_3 && has_no_v3(&error) => {}
+            Err(error) if is_optional && (error.is_unauthorized() || has_no_v3(&error)) => {
+                omissions.push(format!(
+                    "v3 keys, if there are any, are not exported: {error}; --api v2 omits this warning"
+                ));
+            }
+            Err(error @ V3Error::Client(_)) => return Err(error.into()),
+            Err(error) => return Err(Exit::refused(format!("cannot export the v3 keys: {error}"))),
+        }
+    }
+    if !has_tree && dump.v3.is_none() && dump.prefix != "/" {
+        return Err(not_found.map_or_else(
+            || Exit::refused(format!("there is no v3 key {prefix} and none below it")),
+            Exit::from,
+        ));
+    }
+    if !has_tree && dump.prefix == "/" && session.has_user() {
+        omissions.push(dump::NO_USERS.to_owned());
+    }
+    Ok((dump, omissions))
+}
+
+/// Returns whether a server has no gateway, or a cluster version without the v3 API.
+fn has_no_v3(error: &V3Error) -> bool {
+    matches!(error, V3Error::NotServed(_)) || error.code() == Some(tonic::Code::FailedPrecondition)
+}
+
+/// Adds v3 keys with their leases, if there are any.
+async fn add_v3(
+    session: &Session,
+    dump: &mut Dump,
+    mut keyspace: Keyspace,
+    prefix: &str,
+    local: bool,
+) -> Result<(), Exit> {
+    // Without a quorum the leases cannot be listed.
+    let is_whole = prefix.trim_matches('/').is_empty() && !local;
+    let read = v3::export::read_leases(&session.client, &mut keyspace, is_whole).await;
+    read.map_err(|error| {
+        let advice = if local {
+            "; without a quorum, use 'etcdctl snapshot save --local' and import that file"
+        } else {
+            ""
+        };
+        Exit::refused(format!("cannot export the v3 leases: {error}{advice}"))
+    })?;
+    if !keyspace.is_empty() {
+        dump.format = String::from(FORMAT_WITH_V3);
+        dump.cluster_id = session.client.cluster_id();
+        dump.v3 = Some(keyspace);
+    }
+    Ok(())
+}
+
+/// Fails if the listing of `key` was incomplete for lack of rights. Returns a sentence for each other omission.
+async fn check_tree(session: &Session, key: &str, listing: Listing) -> Result<Vec<String>, Exit> {
+    let mut omissions = Vec::new();
+    match listing {
+        Listing::Key => {}
+        Listing::Directory => check_rights(session, key).await?,
+        Listing::WithoutHidden => omissions.push(NO_HIDDEN_KEYS.to_owned()),
+    }
+    if key == "/" && has_access_rules(session).await {
+        omissions.push(dump::NO_USERS.to_owned());
+    }
+    Ok(omissions)
+}
+
+/// Reads the tree at `prefix` into `dump`.
+async fn read_tree(
+    session: &Session,
+    dump: &mut Dump,
+    prefix: &str,
+    local: bool,
+) -> Result<Listing, Error> {
     let get = Get {
         recursive: true,
         sorted: true,
@@ -199,56 +336,64 @@ async fn read(
         timeout: Some(TIMEOUT),
         ..get.request(key)
     };
-    let exported = Timestamp::now();
     let (response, event) = session.send(&request(prefix)).await?;
-    let mut omissions = Vec::new();
-    if event.node.dir && response.is_oxetcd {
-        check_rights(session, event.node.shown_key()).await?;
-    } else if event.node.dir {
-        omissions.push(NO_HIDDEN_KEYS);
-    }
-    if event.node.shown_key() == "/" && has_access_rules(session).await {
-        omissions.push(dump::NO_USERS);
-    }
-    let mut nodes = Vec::new();
-    dump::flatten(&event.node, &mut nodes);
+    dump::flatten(&event.node, &mut dump.nodes);
     if event.node.shown_key() == "/" && !response.is_oxetcd {
         for hidden in HIDDEN {
             match session.send(&request(hidden)).await {
-                Ok((_, event)) => dump::flatten(&event.node, &mut nodes),
+                Ok((_, event)) => dump::flatten(&event.node, &mut dump.nodes),
                 Err(Error::Api(error)) if error.error_code == NOT_FOUND => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
     }
     // To a quorum read, etcd 0.4 answers with the index of the node.
     let index = response.index.unwrap_or_default();
-    let dump = Dump {
-        format: String::from(FORMAT),
-        server: String::from_utf8_lossy(&version.body).trim().to_owned(),
-        cluster_id: session.client.cluster_id(),
-        exported,
-        etcd_index: index.max(event.node.newest_index()),
-        prefix: String::from(event.node.shown_key()),
-        nodes,
-    };
-    Ok((dump, omissions))
+    dump.etcd_index = index.max(event.node.newest_index());
+    dump.prefix = String::from(event.node.shown_key());
+    Ok(match (event.node.dir, response.is_oxetcd) {
+        (false, _) => Listing::Key,
+        (true, true) => Listing::Directory,
+        (true, false) => Listing::WithoutHidden,
+    })
 }
 
-/// Write the head on one line, then one line per node.
+/// Write the head on one line, then one line per node, lease and v3 key.
 fn write(dump: &Dump, output: impl Write) -> io::Result<()> {
     let mut output = BufWriter::new(output);
     let head = Dump {
+        format: dump.format.clone(),
+        server: dump.server.clone(),
+        cluster_id: dump.cluster_id.clone(),
+        prefix: dump.prefix.clone(),
         nodes: Vec::new(),
-        ..dump.clone()
+        v3: None,
+        ..*dump
     };
     let head = serde_json::to_string(&head)?;
     // The head ends with an empty list.
-    output.write_all(head.trim_end_matches("]}").as_bytes())?;
-    for (index, node) in dump.nodes.iter().enumerate() {
-        output.write_all(if index == 0 { b"\n" } else { b",\n" })?;
-        serde_json::to_writer(&mut output, node)?;
+    write_list(&mut output, head.trim_end_matches("[]}"), &dump.nodes)?;
+    if let Some(Keyspace {
+        revision,
+        exported,
+        leases,
+        keys,
+    }) = &dump.v3
+    {
+        let head = format!(r#","v3":{{"revision":{revision},"exported":"{exported}","leases":"#);
+        write_list(&mut output, &head, leases)?;
+        write_list(&mut output, r#","keys":"#, keys)?;
+        output.write_all(b"}")?;
     }
-    output.write_all(b"\n]}\n")?;
+    output.write_all(b"}\n")?;
     output.flush()
+}
+
+fn write_list(mut output: impl Write, head: &str, items: &[impl Serialize]) -> io::Result<()> {
+    write!(output, "{head}[")?;
+    for (index, item) in items.iter().enumerate() {
+        output.write_all(if index == 0 { b"\n" } else { b",\n" })?;
+        serde_json::to_writer(&mut output, item)?;
+    }
+    output.write_all(b"\n]")
 }

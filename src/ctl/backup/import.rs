@@ -12,7 +12,8 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::dump::{Dump, FORMAT, NO_USERS, Saved};
+use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
+use super::v3::{self, Apis};
 use crate::backup::Backup;
 use crate::client::{Client, Error, Get, Put, Request, clean_key};
 use crate::ctl::session::Session;
@@ -42,7 +43,7 @@ const FAILURES_SHOWN: usize = 10;
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("import")
-        .about("Import a tree from an export or a backup.")
+        .about("Import the keys of both APIs from an export or a backup.")
         .after_help(
             "Examples:\n  \
              etcdctl import tree.json\n  \
@@ -50,7 +51,7 @@ pub(crate) fn command() -> Command {
              etcdctl import --prefix /services backup.snap\n\
              \n\
              Existing keys are overwritten, other keys are not changed; an import may be repeated. TTLs \
-             count from the time of the export or backup: keys that have expired since are omitted.",
+             count from the time of the export or backup: keys that have expired since are omitted. Leases keep their ids.",
         )
         .args([
             Arg::new("file")
@@ -58,6 +59,7 @@ pub(crate) fn command() -> Command {
                 .value_hint(ValueHint::FilePath)
                 .help("File of etcdctl export or of etcdctl snapshot save (default: stdin)."),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
+            Apis::flag(),
         ])
 }
 
@@ -81,7 +83,19 @@ struct Tally {
 /// Imports a tree.
 pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let mut source = read(args::text(matches, "file"))?;
-    if let Some(prefix) = args::text(matches, "prefix").map(clean_key) {
+    let (apis, prefix) = (Apis::read(matches), args::text(matches, "prefix"));
+    if !apis.v2 {
+        source.dump.nodes.clear();
+    }
+    let mut keyspace = source
+        .dump
+        .v3
+        .take()
+        .filter(|_| apis.v3)
+        .unwrap_or_default();
+    keyspace.retain(prefix.unwrap_or("/"));
+    source.dump.v3 = (!keyspace.is_empty()).then_some(keyspace);
+    if let Some(prefix) = prefix.map(clean_key) {
         let nodes = &mut source.dump.nodes;
         let is_above =
             |saved: &&Saved| saved.is_lease() && ancestors(&prefix).any(|key| key == saved.key);
@@ -91,7 +105,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             ));
         }
         nodes.retain(|saved| saved.is_in(&prefix));
-        if nodes.is_empty() {
+        if nodes.is_empty() && source.dump.v3.is_none() {
             return Err(Exit::usage(format!(
                 "the file has no key {prefix} and none below it"
             )));
@@ -99,7 +113,12 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     } else if source.backup.as_ref().is_some_and(Backup::has_access_rules) {
         stderr::line(format_args!("warning: {NO_USERS}"));
     }
-    session::run(global, async |session| write(session, &source).await)
+    let work = async |session: &Session| write(session, &source).await;
+    if source.dump.nodes.is_empty() {
+        session::run_v3(global, work)
+    } else {
+        session::run(global, work)
+    }
 }
 
 fn read(file: Option<&str>) -> Result<Source, Exit> {
@@ -127,18 +146,29 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
             "not a file of etcdctl export or etcdctl snapshot save: {error}"
         ))
     })?;
-    if dump.format != FORMAT {
+    let expected = if dump.v3.is_some() {
+        FORMAT_WITH_V3
+    } else {
+        FORMAT
+    };
+    if dump.format != expected {
         return Err(invalid(format!(
-            "unsupported format {:?}; expected {FORMAT:?}",
+            "unsupported format {:?}; expected {expected:?}",
             dump.format
         )));
+    }
+    if let Some(keyspace) = &dump.v3 {
+        keyspace.check().map_err(invalid)?;
     }
     Ok(Source { dump, backup: None })
 }
 
-/// Writes all nodes, and reports the result.
+/// Writes all nodes and v3 keys, and reports the result.
 async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let dump = &source.dump;
+    if let Some(keyspace) = &dump.v3 {
+        v3::import::check_target(&session.client, keyspace).await?;
+    }
     let mut tally = Tally::default();
     let mut progress = Progress::new();
     let stopped = write_all(&session.client, source, &mut tally, &mut progress).await;
@@ -146,20 +176,32 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let Tally {
         written,
         expired,
-        refused,
+        mut refused,
         index,
-    } = &tally;
+    } = tally;
     let total = dump.nodes.len();
     stopped.map_err(|(key, error)| {
         Exit::refused(format!(
             "{key}: {error}; {written} of {total} written; repeat the import to continue"
         ))
     })?;
-    let text = format!("imported {written} of {total}, expired since the export: {expired}\n");
-    let json =
+    let mut text = format!("imported {written} of {total}, expired since the export: {expired}\n");
+    let mut json =
         json!({ "written": written, "total": total, "expired": expired, "refused": refused });
+    if let Some(keyspace) = &dump.v3 {
+        let tally = v3::import::write(&session.client, keyspace).await?;
+        if total == 0 {
+            text.clear();
+        }
+        text += &format!(
+            "imported {} of {} v3 keys and {} leases, keys expired since the export: {}\n",
+            tally.written, tally.total, tally.leases, tally.expired
+        );
+        json["v3"] = json!(tally);
+        refused.extend(tally.refused);
+    }
     session.output.print_result(&text, &json)?;
-    if let Some(Saved { key, .. }) = dump.nodes.iter().find(|saved| saved.is_named_after(*index))
+    if let Some(Saved { key, .. }) = dump.nodes.iter().find(|saved| saved.is_named_after(index))
         && !continues_queues(&session.client).await
     {
         stderr::line(format_args!(
@@ -248,14 +290,22 @@ fn is_refusal(error: &Error) -> bool {
 
 /// Writes a node, with retries. Returns the index of the write.
 async fn write_one(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {
+    // Repeating the write is harmless.
+    retry(|error| !is_refusal(error), || put(client, source, saved)).await
+}
+
+/// Repeats a request while it fails for a temporary reason.
+pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
+    is_temporary: impl Fn(&E) -> bool,
+    request: impl Fn() -> F,
+) -> Result<T, E> {
     for attempt in 0..ATTEMPTS_MAX - 1 {
-        match put(client, source, saved).await {
-            // Repeating the write is harmless.
-            Err(error) if !is_refusal(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
+        match request().await {
+            Err(error) if is_temporary(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
             result => return result,
         }
     }
-    put(client, source, saved).await
+    request().await
 }
 
 async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {

@@ -5,3 +5,4 @@ pub(super) mod dump;
 pub(super) mod export;
 pub(super) mod import;
 pub(super) mod snapshot;
+mod v3;

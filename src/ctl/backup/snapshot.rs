@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
-use crate::backup::{Backup, Summary};
+use crate::backup::{Backup, Summary, V3Summary};
 use crate::client::{Answer, Request};
 use crate::config::env::hostname;
 use crate::ctl::session::Session;
@@ -95,7 +95,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     match verb {
         "save" => session::run(global, async |session| save(session, file, matches).await),
         "restore" => restore(global.output, file, matches),
-        _ => print_summary(&open(file)?.summary(), global.output),
+        _ => print_summary(&open(file)?, global.output),
     }
 }
 
@@ -121,12 +121,16 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
     };
     let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
     download(session, next.file(), &complete, matches.get_flag("local")).await?;
-    let summary = verify(next.file(), &complete)?;
+    let backup = verify(next.file(), &complete)?;
+    let summary = backup.summary();
     next.commit().map_err(cannot_write(&complete))?;
     let Summary { index, keys, .. } = summary;
     let (path, size) = (complete.display(), table::format_bytes(summary.bytes));
-    let text = format!("saved {path}: {keys} keys at index {index}, {size}\n");
-    let mut json = to_json(&summary);
+    let text = format!(
+        "saved {path}: {keys} keys at index {index}, {size}{}\n",
+        describe_v3(&backup)
+    );
+    let mut json = to_json(&backup);
     json["file"] = json!(complete);
     session.output.print_result(&text, &json)?;
     match args::read_number(matches, "keep") {
@@ -142,14 +146,12 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
 }
 
 /// Reads back and checks the file that will become `path`.
-fn verify(mut file: &File, path: &Path) -> Result<Summary, Exit> {
+fn verify(mut file: &File, path: &Path) -> Result<Backup, Exit> {
     let mut bytes = Vec::new();
     file.rewind()
         .and_then(|()| file.read_to_end(&mut bytes))
         .map_err(cannot_write(path))?;
-    let backup =
-        Backup::decode(path, &bytes).map_err(|error| Exit::usage(format!("not saved: {error}")))?;
-    Ok(backup.summary())
+    Backup::decode(path, &bytes).map_err(|error| Exit::usage(format!("not saved: {error}")))
 }
 
 /// Writes a member's snapshot to the file that will become `path`.
@@ -243,6 +245,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     }
     let backup = open(file)?;
     let index = backup.summary().index;
+    let (v3, v3_text) = (backup.v3_summary(), describe_v3(&backup));
     let mut progress = Progress::new();
     progress.show("writing the data directory");
     let cluster = backup.restore(data_dir, &name);
@@ -255,24 +258,51 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         "clusterId": cluster.to_short(),
     });
     let text = format!(
-        "restored index {index} to {}, as member {name} of the new cluster {cluster}\n",
+        "restored index {index} to {}, as member {name} of the new cluster {cluster}{v3_text}\n",
         data_dir.display()
     );
-    Ok(format.print_result(&text, &json)?)
+    Ok(format.print_result(&text, &with_v3(json, v3))?)
 }
 
-fn to_json(summary: &Summary) -> Value {
-    json!({
+/// Returns the end of a line about a backup; empty if it never used the v3 API.
+fn describe_v3(backup: &Backup) -> String {
+    backup.v3_summary().map_or_else(
+        String::new,
+        |V3Summary {
+             revision,
+             keys,
+             leases,
+         }| { format!(", with {keys} v3 keys and {leases} leases at revision {revision}") },
+    )
+}
+
+fn with_v3(mut json: Value, summary: Option<V3Summary>) -> Value {
+    if let Some(V3Summary {
+        revision,
+        keys,
+        leases,
+    }) = summary
+    {
+        json["v3"] = json!({ "revision": revision, "keys": keys, "leases": leases });
+    }
+    json
+}
+
+fn to_json(backup: &Backup) -> Value {
+    let summary = backup.summary();
+    let json = json!({
         "etcdIndex": summary.index,
         "raftIndex": summary.raft_index,
         "raftTerm": summary.raft_term,
         "keys": summary.keys,
         "members": summary.members,
         "bytes": summary.bytes,
-    })
+    });
+    with_v3(json, backup.v3_summary())
 }
 
-fn print_summary(summary: &Summary, format: Output) -> Result<(), Exit> {
+fn print_summary(backup: &Backup, format: Output) -> Result<(), Exit> {
+    let summary = backup.summary();
     let row = [
         summary.index.to_string(),
         summary.raft_index.to_string(),
@@ -282,5 +312,18 @@ fn print_summary(summary: &Summary, format: Output) -> Result<(), Exit> {
         summary.members.join(","),
     ];
     let head = ["INDEX", "RAFT INDEX", "TERM", "KEYS", "SIZE", "MEMBERS"];
-    Ok(format.print_result(&table::aligned(head, &[row]), &to_json(summary))?)
+    let mut text = table::aligned(head, &[row]);
+    if let Some(V3Summary {
+        revision,
+        keys,
+        leases,
+    }) = backup.v3_summary()
+    {
+        let row = [revision.to_string(), keys.to_string(), leases.to_string()];
+        text += &format!(
+            "\n{}",
+            table::aligned(["REVISION", "V3 KEYS", "LEASES"], &[row])
+        );
+    }
+    Ok(format.print_result(&text, &to_json(backup))?)
 }

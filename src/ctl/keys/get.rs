@@ -33,7 +33,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             consistent: matches.get_flag("consistent"),
             ..Get::default()
         };
-        let (answer, event) = session.send(&get.request(key)).await?;
+        let (answer, event) = session.get(key, &get).await?;
         if event.node.dir {
             let key = event.node.shown_key();
             return Err(Exit::plain(1, format!("{key}: is a directory")));

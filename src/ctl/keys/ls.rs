@@ -54,7 +54,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             consistent: true,
             ..Get::default()
         };
-        let (answer, event) = session.send(&get.request(key)).await?;
+        let (answer, event) = session.get(key, &get).await?;
         let style = Style {
             slashes: matches.get_flag("p"),
             values: matches.get_flag("values"),

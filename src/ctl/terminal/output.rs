@@ -79,13 +79,30 @@ impl Output {
 ///
 /// Stdout cannot be written.
 pub(crate) fn print(text: &str) -> io::Result<()> {
+    print_bytes(text.as_bytes())
+}
+
+/// Prints bytes to stdout. A terminal gets control characters, and bytes that are not UTF-8, as `\xNN`.
+///
+/// # Errors
+///
+/// Stdout cannot be written.
+pub(crate) fn print_bytes(bytes: &[u8]) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     if stdout.is_terminal() {
-        stdout.write_all(escape_controls(text).as_bytes())?
+        for chunk in bytes.utf8_chunks() {
+            stdout.write_all(escape_controls(chunk.valid()).as_bytes())?;
+            stdout.write_all(escape_bytes(chunk.invalid()).as_bytes())?;
+        }
     } else {
-        stdout.write_all(text.as_bytes())?
+        stdout.write_all(bytes)?
     }
     stdout.flush()
+}
+
+/// Writes each byte as `\xNN`.
+pub(crate) fn escape_bytes(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }
 
 /// The text for a terminal: control characters other than line breaks and tabs as `\x1b`, since a value could otherwise

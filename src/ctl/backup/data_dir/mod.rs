@@ -2,6 +2,7 @@
 //!
 //! [`goraft`] and [`wal`] read the two formats; the snapshot and the changes of the log give a [`Tree`].
 
+mod bolt;
 mod goraft;
 mod message;
 mod tree;
@@ -18,6 +19,10 @@ use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
 use tree::Tree;
+
+/// The way to export the v3 keys of a data directory.
+const V3_ADVICE: &str = "for its v3 keys, start etcd 3.4 or later with a copy of the directory and --force-new-cluster, and \
+                         run 'etcdctl export' against it";
 
 /// The content of a data directory.
 struct Found {
@@ -60,6 +65,13 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
     if !found.prefix.is_empty() && found.tree.nodes.keys().any(is_access_rule) {
         notes.push(super::dump::NO_USERS.to_owned());
     }
+    let database = directory.join("member/snap/db");
+    if database.exists() && bolt::has_keys(&database) != Some(false) {
+        notes.push(format!(
+            "{} is not exported; {V3_ADVICE}",
+            database.display()
+        ));
+    }
     let index = found.tree.index;
     let (nodes, expired) = list(found.tree, found.prefix, now);
     if expired > 0 {
@@ -75,6 +87,7 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
         etcd_index: index,
         prefix: String::from("/"),
         nodes,
+        v3: None,
     };
     Ok((dump, notes))
 }

@@ -82,7 +82,8 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
     }
     if skipped > 0 {
         notes.push(format!(
-            "{skipped} requests of the v3 API in the log were skipped: only keys of the v2 API are exported"
+            "{skipped} requests of the v3 API in the log were skipped: only keys of the v2 API are exported; {}",
+            super::V3_ADVICE
         ));
     }
     let unconfirmed = log.entries.range(committed.saturating_add(1)..).count();

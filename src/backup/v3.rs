@@ -1,0 +1,48 @@
+//! The v3 keys and leases in a backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Backup;
+use crate::access::Caller;
+use crate::store::mvcc::{KeyRange, KeyValue, Op, OpResult, Range};
+
+/// The size of the v3 keyspace.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct V3Summary {
+    pub(crate) revision: i64,
+    /// The number of keys, which are also among those of [`super::Summary`].
+    pub(crate) keys: usize,
+    pub(crate) leases: usize,
+}
+
+impl Backup {
+    /// Returns the size of the v3 keyspace; none if it was never used.
+    pub(crate) fn v3_summary(&self) -> Option<V3Summary> {
+        let summary = V3Summary {
+            revision: self.store.keyspace().revision(),
+            keys: self.store.keyspace().count(),
+            leases: self.store.leases().count(),
+        };
+        (summary.revision > 1 || summary.leases > 0).then_some(summary)
+    }
+
+    /// Returns the current version of each v3 key, in order.
+    pub(crate) fn v3_keys(&self) -> Vec<Arc<KeyValue>> {
+        let all = Op::Range(Range {
+            range: KeyRange::prefix(b""),
+            ..Range::default()
+        });
+        // Root is refused only by a cluster version without v3 keys.
+        let Ok(OpResult::Range(view)) = self.store.read_v3(&Caller::Root, &all) else {
+            return Vec::new();
+        };
+        view.read().kvs
+    }
+
+    /// Returns the id, the granted TTL in seconds and the remaining time of each lease.
+    pub(crate) fn leases(&self) -> impl Iterator<Item = (i64, u64, Duration)> {
+        let (leases, now) = (self.store.leases().all(), self.store.clock());
+        leases.map(move |(id, lease)| (id, lease.ttl.unsigned_abs(), lease.deadline.since(now)))
+    }
+}

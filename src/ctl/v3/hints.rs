@@ -1,0 +1,92 @@
+//! Hints for an operator who looks into the wrong keyspace. Scripts get none: they appear on a terminal only.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use crate::client::v3::prefix_end;
+use crate::client::{Error, Get};
+use crate::ctl::Exit;
+use crate::ctl::Output;
+use crate::ctl::session::Session;
+use crate::host::stderr;
+use crate::proto::RangeRequest;
+
+/// The timeout for the look into the other keyspace.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The v2 API's error code "Key not found".
+const NOT_FOUND: u64 = 100;
+
+/// The commands whose names have another meaning in etcd's `etcdctl`.
+const AMBIGUOUS: [&str; 4] = ["get", "watch", "lock", "txn"];
+
+fn is_wanted(output: Output) -> bool {
+    output != Output::Json && std::io::stderr().is_terminal()
+}
+
+/// Tells an operator with `ETCDCTL_API=3` that the command `verb` uses the tree nevertheless.
+pub(crate) fn explain_api_variable(verb: &str, output: Output) {
+    let is_set = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "3");
+    if is_set && AMBIGUOUS.contains(&verb) && is_wanted(output) {
+        stderr::line(format_args!(
+            "hint: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' uses the v2 keys; see 'etcdctl v3 --help'"
+        ));
+    }
+}
+
+/// Converts the error of reading `key` from the tree, with a hint if the v3 keyspace has that key or keys below it.
+pub(crate) async fn suggest_v3(session: &Session, key: &str, error: Error) -> Exit {
+    let is_missing = matches!(&error, Error::Api(error) if error.error_code == NOT_FOUND);
+    let mut exit = Exit::from(error);
+    if !is_missing || !is_wanted(session.output) {
+        return exit;
+    }
+    let below = Bytes::from(format!("{}/", key.trim_end_matches('/')));
+    for (key, range_end, hint) in [
+        (
+            Bytes::from(key.to_owned()),
+            Bytes::new(),
+            "this key; use 'etcdctl v3 get'",
+        ),
+        (
+            below.clone(),
+            prefix_end(&below),
+            "keys below it; use 'etcdctl v3 get --prefix'",
+        ),
+    ] {
+        let request = RangeRequest {
+            key,
+            range_end,
+            count_only: true,
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        if matches!(timeout(TIMEOUT, session.client.call(&request)).await, Ok(Ok(found)) if found.count > 0)
+        {
+            exit.message += &format!("\nhint: the v3 keyspace has {hint}");
+            break;
+        }
+    }
+    exit
+}
+
+/// Prints a hint if the tree has a key that the v3 keyspace lacks.
+pub(super) async fn suggest_tree(session: &Session, key: &[u8]) {
+    let key = str::from_utf8(key).unwrap_or_default();
+    if !is_wanted(session.output) || key.trim_matches(['/', '\0']).is_empty() {
+        return;
+    }
+    if let Ok(Ok(event)) = timeout(TIMEOUT, session.client.get(key, &Get::default())).await {
+        let (kind, verb) = if event.node.dir {
+            ("directory", "ls")
+        } else {
+            ("key", "get")
+        };
+        stderr::line(format_args!(
+            "hint: the v2 tree has this {kind}; use 'etcdctl {verb}'"
+        ));
+    }
+}

@@ -1,0 +1,186 @@
+//! `etcdctl v3 put`, `get`, `del` and `compact`.
+
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, ArgMatches, Command, value_parser};
+
+use super::print::{Format, Printer};
+use super::{
+    bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes, read_number, read_range,
+};
+use crate::ctl::{Exit, Global, args, session};
+use crate::proto::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
+};
+
+const ORDERS: [(&str, i32); 2] = [
+    ("ASCEND", SortOrder::Ascend as i32),
+    ("DESCEND", SortOrder::Descend as i32),
+];
+
+const SORT_TARGETS: [(&str, i32); 5] = [
+    ("CREATE", SortTarget::Create as i32),
+    ("KEY", SortTarget::Key as i32),
+    ("MODIFY", SortTarget::Mod as i32),
+    ("VALUE", SortTarget::Value as i32),
+    ("VERSION", SortTarget::Version as i32),
+];
+
+pub(super) fn put_command() -> Command {
+    Command::new("put")
+        .about("Write a key.")
+        .after_help("Example: etcdctl v3 put /service/leader node1")
+        .args([
+            bytes_arg("key", "KEY", "Key to write.").required(true),
+            bytes_arg(
+                "value",
+                "VALUE",
+                "Value to write (default: read from stdin).",
+            ),
+            args::option(
+                "lease",
+                "ID",
+                "Lease that the key ends with, in hexadecimal (default: none).",
+            )
+            .value_parser(parse_lease),
+            args::switch("prev-kv", "Print the previous key and value."),
+            args::switch("ignore-value", "Keep the current value.").conflicts_with("value"),
+            args::switch("ignore-lease", "Keep the current lease."),
+        ])
+}
+
+pub(super) fn put(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+    let ignore_value = matches.get_flag("ignore-value");
+    let request = PutRequest {
+        key: read_bytes(matches, "key").unwrap_or_default(),
+        value: match read_bytes(matches, "value") {
+            None if !ignore_value => args::read_stdin()?.into(),
+            value => value.unwrap_or_default(),
+        },
+        lease: read_number(matches, "lease"),
+        prev_kv: matches.get_flag("prev-kv"),
+        ignore_value,
+        ignore_lease: matches.get_flag("ignore-lease"),
+    };
+    session::run_v3(global, async |session| {
+        Ok(printer.print(&session.client.call(&request).await?)?)
+    })
+}
+
+pub(super) fn get_command() -> Command {
+    let choice = |flag: Arg, choices: &[(&'static str, i32)]| {
+        let names = choices.iter().map(|(name, _)| *name);
+        flag.value_parser(PossibleValuesParser::new(names))
+            .ignore_case(true)
+    };
+    Command::new("get")
+        .about("Print a key or a range of keys, each followed by its value.")
+        .after_help("Example: etcdctl v3 get --prefix /service/")
+        .args(range_args())
+        .args([
+            number_arg("rev", "REVISION", "Revision to read (default: the current one)."),
+            number_arg("limit", "COUNT", "Highest number of keys (default: all)."),
+            choice(args::option("order", "ORDER", "Order of the keys (default: ASCEND)."), &ORDERS),
+            choice(args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."), &SORT_TARGETS),
+            args::option(
+                "consistency",
+                "MODE",
+                "l is linearizable (default); s is serializable, which needs no quorum and may be outdated.",
+            )
+            .value_parser(PossibleValuesParser::new(["l", "s"])),
+            args::switch("keys-only", "Read no values."),
+            args::switch("count-only", "Read only the number of keys; needs --write-out=fields.")
+                .conflicts_with("keys-only"),
+            args::switch("print-value-only", "Print no keys; needs the simple format."),
+        ])
+}
+
+pub(super) fn get(global: &Global, mut printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+    let chosen = |flag, choices: &[(&str, i32)]| {
+        let given = args::text(matches, flag).unwrap_or_default();
+        let found = choices
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(given));
+        found.map_or(0, |(_, number)| *number)
+    };
+    let (key, range_end) = read_range(matches);
+    let request = RangeRequest {
+        key,
+        range_end,
+        limit: read_number(matches, "limit"),
+        revision: read_number(matches, "rev"),
+        sort_order: chosen("order", &ORDERS),
+        sort_target: chosen("sort-by", &SORT_TARGETS),
+        serializable: args::text(matches, "consistency") == Some("s"),
+        keys_only: matches.get_flag("keys-only"),
+        count_only: matches.get_flag("count-only"),
+        ..RangeRequest::default()
+    };
+    printer.omits_keys = matches.get_flag("print-value-only");
+    if request.count_only && printer.format != Format::Fields {
+        return Err(Exit::usage("--count-only needs --write-out=fields"));
+    }
+    if printer.omits_keys && printer.format != Format::Simple {
+        return Err(Exit::usage("--print-value-only needs --write-out=simple"));
+    }
+    session::run_v3(global, async |session| {
+        let response = session.client.call(&request).await?;
+        printer.print(&response)?;
+        if response.count == 0 {
+            hints::suggest_tree(session, &request.key).await;
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn del_command() -> Command {
+    Command::new("del")
+        .about("Delete a key or a range of keys, and print their number.")
+        .after_help("Example: etcdctl v3 del --prefix /service/")
+        .args(range_args())
+        .args([
+            args::switch("prev-kv", "Print the deleted keys and values."),
+            args::switch("range", "Require RANGE_END.").requires("end"),
+        ])
+}
+
+pub(super) fn del(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+    let (key, range_end) = read_range(matches);
+    let request = DeleteRangeRequest {
+        key,
+        range_end,
+        prev_kv: matches.get_flag("prev-kv"),
+    };
+    session::run_v3(global, async |session| {
+        Ok(printer.print(&session.client.call(&request).await?)?)
+    })
+}
+
+pub(super) fn compact_command() -> Command {
+    Command::new("compact")
+        .visible_alias("compaction")
+        .about("Drop the versions of keys that were replaced or deleted before a revision.")
+        .after_help("Example: etcdctl v3 compact 1234")
+        .args([
+            Arg::new("revision")
+                .value_name("REVISION")
+                .required(true)
+                .value_parser(value_parser!(i64).range(0..))
+                .help("Oldest revision that stays readable."),
+            args::switch("physical", "Wait until the versions are removed."),
+        ])
+}
+
+pub(super) fn compact(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+    let request = CompactionRequest {
+        revision: read_number(matches, "revision"),
+        physical: matches.get_flag("physical"),
+    };
+    session::run_v3(global, async |session| {
+        session.client.call(&request).await?;
+        let revision = request.revision;
+        // etcd prints this line with every --write-out.
+        let json = serde_json::json!({ "compactRevision": revision });
+        let text = format!("compacted revision {revision}\n");
+        Ok(session.output.print_result(&text, &json)?)
+    })
+}

@@ -1,0 +1,136 @@
+//! `etcdctl v3 lease`.
+
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command, value_parser};
+use tokio::time::sleep;
+
+use super::print::{Format, Printer, Revoked, TimeToLive};
+use super::{format_lease, parse_lease, read_number};
+use crate::client::Client;
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, Global, args, session};
+use crate::host::stderr;
+use crate::proto::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
+};
+
+/// The delay after a failed renewal.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// The longest time that a renewal waits for one member.
+const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn command() -> Command {
+    let with_id = |name: &'static str, about: &'static str| {
+        let id = Arg::new("id")
+            .value_name("ID")
+            .required(true)
+            .value_parser(parse_lease);
+        Command::new(name)
+            .about(about)
+            .after_help(format!("Example: etcdctl v3 lease {name} 694d77aa9e38260f"))
+            .arg(id.help("Id of the lease, in hexadecimal."))
+    };
+    Command::new("lease")
+        .about("Manage leases, which delete their keys when they end.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl v3 lease grant 60")
+        .subcommands([
+            Command::new("grant")
+                .about("Create a lease.")
+                .after_help("Example: etcdctl v3 lease grant 60")
+                .arg(
+                    Arg::new("ttl")
+                        .value_name("TTL")
+                        .required(true)
+                        .value_parser(value_parser!(i64))
+                        .help("Time to live, in seconds."),
+                ),
+            with_id("revoke", "End a lease, and delete its keys."),
+            with_id(
+                "timetolive",
+                "Print the granted and the remaining time of a lease.",
+            )
+            .arg(args::switch("keys", "Also print its keys.")),
+            Command::new("list")
+                .about("List the ids of all leases.")
+                .after_help("Example: etcdctl v3 lease list"),
+            with_id(
+                "keep-alive",
+                "Renew a lease until it is revoked or has expired.",
+            )
+            .arg(args::switch("once", "Renew it once, and exit.")),
+        ])
+}
+
+pub(super) fn run(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+    let Some((verb, matches)) = matches.subcommand() else {
+        return Err(Exit::usage("v3 lease: expected a command"));
+    };
+    session::run_v3(global, async |session| {
+        let client = &session.client;
+        let id = || read_number(matches, "id");
+        match verb {
+            "grant" => {
+                let request = LeaseGrantRequest {
+                    ttl: read_number(matches, "ttl"),
+                    ..LeaseGrantRequest::default()
+                };
+                printer.print(&client.call(&request).await?)?;
+            }
+            "revoke" => {
+                let response = client.call(&LeaseRevokeRequest { id: id() }).await?;
+                printer.print(&Revoked { id: id(), response })?;
+            }
+            "timetolive" => {
+                let keys = matches.get_flag("keys");
+                let response = client
+                    .call(&LeaseTimeToLiveRequest { id: id(), keys })
+                    .await?;
+                printer.print(&TimeToLive { keys, response })?;
+            }
+            "keep-alive" => keep_alive(client, printer, id(), matches.get_flag("once")).await?,
+            _ => printer.print(&client.call(&LeaseLeasesRequest {}).await?)?,
+        }
+        Ok(())
+    })
+}
+
+/// Renews a lease three times per TTL. After the first renewal it outlasts outages: a new leader extends each lease.
+async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> Result<(), Exit> {
+    let mut response = client.call(&LeaseKeepAliveRequest { id }).await?;
+    while response.ttl > 0 {
+        printer.print(&response)?;
+        if once {
+            return Ok(());
+        }
+        let interval = Duration::from_secs(response.ttl.unsigned_abs()) / 3;
+        sleep(interval).await;
+        let mut has_warned = false;
+        response = loop {
+            match client
+                .keep_alive(id, interval.min(RENEWAL_TIMEOUT_MAX))
+                .await
+            {
+                Err(error) if error.is_transient() => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        stderr::line(format_args!(
+                            "warning: cannot renew the lease, retrying: {error}"
+                        ));
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+                renewed => break renewed?,
+            }
+        };
+    }
+    if once {
+        return Err(Exit::refused("etcdserver: requested lease not found"));
+    }
+    if printer.format == Format::Simple {
+        output::print(&format!("lease {} expired or revoked.\n", format_lease(id)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,401 @@
+//! Responses in the formats of etcd's `etcdctl`, byte for byte.
+
+use std::fmt::Display;
+use std::io;
+
+use clap::ArgMatches;
+
+use super::format_lease;
+use super::json::{self, Object};
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, Output, args};
+use crate::proto::{
+    DeleteRangeResponse, Event, EventType, KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse,
+    LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, PutResponse, RangeResponse,
+    ResponseHeader, WatchResponse,
+};
+
+/// A value of `--write-out`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Simple,
+    Json,
+    Fields,
+}
+
+/// The output settings.
+#[derive(Clone, Copy)]
+pub(super) struct Printer {
+    pub(super) format: Format,
+    pub(super) omits_keys: bool,
+    is_hex: bool,
+}
+
+/// The output for one response.
+pub(super) struct Lines {
+    printer: Printer,
+    bytes: Vec<u8>,
+}
+
+/// A response in each format.
+pub(super) trait Print {
+    fn write_simple(&self, lines: &mut Lines);
+    fn write_fields(&self, lines: &mut Lines);
+    fn to_json(&self) -> Object;
+}
+
+/// The response to revoking the lease `id`.
+pub(super) struct Revoked {
+    pub(super) id: i64,
+    pub(super) response: LeaseRevokeResponse,
+}
+
+/// The time of a lease, and whether its `keys` were requested.
+pub(super) struct TimeToLive {
+    pub(super) keys: bool,
+    pub(super) response: LeaseTimeToLiveResponse,
+}
+
+impl Printer {
+    /// Reads `--write-out` and `--hex`.
+    ///
+    /// # Errors
+    ///
+    /// `--hex` has no effect in the format.
+    pub(super) fn new(output: Output, matches: &ArgMatches) -> Result<Self, Exit> {
+        let format = match (args::text(matches, "write-out"), output) {
+            (Some("json"), _) | (None, Output::Json) => Format::Json,
+            (Some("fields"), _) | (None, Output::Extended) => Format::Fields,
+            (Some(_), _) | (None, Output::Simple) => Format::Simple,
+        };
+        let is_hex = matches.get_flag("hex");
+        if is_hex && format != Format::Simple {
+            return Err(Exit::usage("--hex needs --write-out=simple"));
+        }
+        Ok(Self {
+            format,
+            omits_keys: false,
+            is_hex,
+        })
+    }
+
+    /// Prints a response.
+    ///
+    /// # Errors
+    ///
+    /// Stdout cannot be written.
+    pub(super) fn print(self, response: &impl Print) -> io::Result<()> {
+        let mut lines = Lines {
+            printer: self,
+            bytes: Vec::new(),
+        };
+        match self.format {
+            Format::Simple => response.write_simple(&mut lines),
+            Format::Fields => response.write_fields(&mut lines),
+            Format::Json => lines.line(response.to_json().to_string()),
+        }
+        output::print_bytes(&lines.bytes)
+    }
+}
+
+impl Lines {
+    fn line(&mut self, line: impl AsRef<[u8]>) {
+        self.bytes.extend_from_slice(line.as_ref());
+        self.bytes.push(b'\n');
+    }
+
+    /// Adds keys and their values in the simple format.
+    fn pairs<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) {
+        let Printer {
+            omits_keys, is_hex, ..
+        } = self.printer;
+        for kv in kvs {
+            for bytes in [&kv.key, &kv.value].into_iter().skip(omits_keys.into()) {
+                if is_hex {
+                    self.line(output::escape_bytes(bytes));
+                } else {
+                    self.line(bytes);
+                }
+            }
+        }
+    }
+
+    fn field(&mut self, name: impl Display, value: impl Display) {
+        self.line(format!("\"{name}\" : {value}"));
+    }
+
+    fn header(&mut self, header: Option<&ResponseHeader>) {
+        let header = header.cloned().unwrap_or_default();
+        self.field("ClusterID", header.cluster_id);
+        self.field("MemberID", header.member_id);
+        self.field("Revision", header.revision);
+        self.field("RaftTerm", header.raft_term);
+    }
+
+    /// Adds the fields of keys, with `prefix` before each name.
+    fn keys<'a>(&mut self, prefix: &str, kvs: impl IntoIterator<Item = &'a KeyValue>) {
+        for kv in kvs {
+            self.field(format_args!("{prefix}Key"), quote(&kv.key));
+            self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
+            self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
+            self.field(format_args!("{prefix}Version"), kv.version);
+            self.field(format_args!("{prefix}Value"), quote(&kv.value));
+            self.field(format_args!("{prefix}Lease"), kv.lease);
+        }
+    }
+
+    fn lease(&mut self, header: Option<&ResponseHeader>, id: i64, ttl: i64) {
+        self.header(header);
+        self.field("ID", id);
+        self.field("TTL", ttl);
+    }
+}
+
+impl Print for PutResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line("OK");
+        lines.pairs(&self.prev_kv);
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        lines.keys("Prev", &self.prev_kv);
+    }
+
+    fn to_json(&self) -> Object {
+        Object::with_header(self.header.as_ref()).key("prev_kv", self.prev_kv.as_ref())
+    }
+}
+
+impl Print for RangeResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.pairs(&self.kvs);
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        lines.keys("", &self.kvs);
+        lines.field("More", self.more);
+        lines.field("Count", self.count);
+    }
+
+    fn to_json(&self) -> Object {
+        Object::with_header(self.header.as_ref())
+            .optional("kvs", json::list(self.kvs.iter().map(json::key_value)))
+            .optional("more", self.more)
+            .optional("count", self.count)
+    }
+}
+
+impl Print for DeleteRangeResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(self.deleted.to_string());
+        lines.pairs(&self.prev_kvs);
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        lines.field("Deleted", self.deleted);
+        lines.keys("Prev", &self.prev_kvs);
+    }
+
+    fn to_json(&self) -> Object {
+        Object::with_header(self.header.as_ref())
+            .optional("deleted", self.deleted)
+            .optional(
+                "prev_kvs",
+                json::list(self.prev_kvs.iter().map(json::key_value)),
+            )
+    }
+}
+
+impl Print for WatchResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        for event in &self.events {
+            lines.line(event_type(event));
+            lines.pairs(event.prev_kv.iter().chain(&event.kv));
+        }
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        for event in &self.events {
+            lines.field("Type", event_type(event));
+            lines.keys("Prev", &event.prev_kv);
+            lines.keys("", &event.kv);
+        }
+    }
+
+    fn to_json(&self) -> Object {
+        let events = self.events.iter().map(|event| {
+            Object::default()
+                .optional("type", event.r#type)
+                .key("kv", event.kv.as_ref())
+                .key("prev_kv", event.prev_kv.as_ref())
+        });
+        Object::default()
+            .field("Header", Object::from_header(self.header.as_ref()))
+            .field("Events", json::list(events))
+            .field("CompactRevision", self.compact_revision)
+            .field("Canceled", self.canceled)
+            .field("Created", self.created)
+    }
+}
+
+impl Print for LeaseGrantResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(format!(
+            "lease {} granted with TTL({}s)",
+            format_lease(self.id),
+            self.ttl
+        ));
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.lease(self.header.as_ref(), self.id, self.ttl);
+    }
+
+    fn to_json(&self) -> Object {
+        Object::from_header(self.header.as_ref())
+            .field("ID", self.id)
+            .field("TTL", self.ttl)
+            .field("Error", serde_json::json!(self.error))
+    }
+}
+
+impl Print for Revoked {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(format!("lease {} revoked", format_lease(self.id)));
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.response.header.as_ref());
+    }
+
+    fn to_json(&self) -> Object {
+        Object::with_header(self.response.header.as_ref())
+    }
+}
+
+impl Print for LeaseKeepAliveResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(format!(
+            "lease {} keepalived with TTL({})",
+            format_lease(self.id),
+            self.ttl
+        ));
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.lease(self.header.as_ref(), self.id, self.ttl);
+    }
+
+    fn to_json(&self) -> Object {
+        Object::from_header(self.header.as_ref())
+            .field("ID", self.id)
+            .field("TTL", self.ttl)
+    }
+}
+
+impl Print for TimeToLive {
+    fn write_simple(&self, lines: &mut Lines) {
+        let LeaseTimeToLiveResponse {
+            id,
+            ttl,
+            granted_ttl,
+            keys,
+            ..
+        } = &self.response;
+        let id = format_lease(*id);
+        if (*granted_ttl, *ttl) == (0, -1) {
+            return lines.line(format!("lease {id} already expired"));
+        }
+        let mut line =
+            format!("lease {id} granted with TTL({granted_ttl}s), remaining({ttl}s)").into_bytes();
+        if self.keys {
+            line.extend([&b", attached keys(["[..], &keys.join(&b' '), b"])"].concat());
+        }
+        lines.line(line);
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        let response = &self.response;
+        lines.lease(response.header.as_ref(), response.id, response.ttl);
+        lines.field("GrantedTTL", response.granted_ttl);
+        for key in &response.keys {
+            lines.field("Key", quote(key));
+        }
+    }
+
+    fn to_json(&self) -> Object {
+        let response = &self.response;
+        let keys = json::list(response.keys.iter().map(|key| json::bytes(key)));
+        Object::from_header(response.header.as_ref())
+            .field("id", response.id)
+            .field("ttl", response.ttl)
+            .field("granted-ttl", response.granted_ttl)
+            .field(
+                "keys",
+                if response.keys.is_empty() {
+                    "null"
+                } else {
+                    &keys
+                },
+            )
+    }
+}
+
+impl Print for LeaseLeasesResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(format!("found {} leases", self.leases.len()));
+        for lease in &self.leases {
+            lines.line(format_lease(lease.id));
+        }
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        for lease in &self.leases {
+            lines.field("ID", lease.id);
+        }
+    }
+
+    fn to_json(&self) -> Object {
+        let leases = self
+            .leases
+            .iter()
+            .map(|lease| Object::default().field("id", lease.id));
+        Object::from_header(self.header.as_ref()).field("leases", json::list(leases))
+    }
+}
+
+pub(super) fn event_type(event: &Event) -> &'static str {
+    if event.r#type == EventType::Delete as i32 {
+        "DELETE"
+    } else {
+        "PUT"
+    }
+}
+
+/// Quotes bytes as Go's `%q` does.
+pub(crate) fn quote(bytes: &[u8]) -> String {
+    // After another character, Rust escapes the same Unicode categories as Go.
+    let is_printable = |c: char| format!("a{c}").escape_debug().count() == 2;
+    let mut quoted = String::from('"');
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            let code = u32::from(c);
+            match c {
+                '"' | '\\' => quoted.extend(['\\', c]),
+                '\x07'..='\r' => quoted.extend(['\\', char::from(b"abtnvfr"[code as usize - 7])]),
+                ' '..='~' => quoted.push(c),
+                _ if c.is_ascii() => quoted += &format!("\\x{code:02x}"),
+                _ if is_printable(c) => quoted.push(c),
+                ..='\u{ffff}' => quoted += &format!("\\u{code:04x}"),
+                _ => quoted += &format!("\\U{code:08x}"),
+            }
+        }
+        quoted += &output::escape_bytes(chunk.invalid());
+    }
+    quoted + "\""
+}

@@ -1,0 +1,96 @@
+//! `etcdctl v3 watch`.
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Command};
+
+use super::print::{Printer, event_type, quote};
+use super::{number_arg, range_args, read_number, read_range};
+use crate::client::v3::{Watch, WatchEvent};
+use crate::ctl::{Exit, Global, args, session};
+use crate::host::stderr;
+use crate::proto::{WatchCreateRequest, WatchResponse};
+
+pub(super) fn command() -> Command {
+    Command::new("watch")
+        .about("Print each change of a key or a range of keys.")
+        .after_help(
+            "Examples:\n  \
+             etcdctl v3 watch --prefix /service/\n  \
+             etcdctl v3 watch /service/leader -- sh -c 'echo $ETCD_WATCH_VALUE'\n\
+             \n\
+             The watch resumes at another member without losing a change. COMMAND runs after each change, with \
+             ETCD_WATCH_REVISION, and with ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE in double quotes, \
+             as in etcd. If it fails, the watch ends; a hook would retry it.",
+        )
+        .args(range_args())
+        .args([
+            args::rest(),
+            args::command(),
+            number_arg("rev", "REVISION", "First revision to print (default: the next one)."),
+            args::switch("prev-kv", "Print the previous key and value before the new ones."),
+        ])
+}
+
+pub(super) fn run(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+    if matches.contains_id("rest") {
+        return Err(Exit::usage(
+            "v3 watch: too many arguments; a command follows --",
+        ));
+    }
+    let (key, range_end) = read_range(matches);
+    let request = WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: read_number(matches, "rev"),
+        prev_kv: matches.get_flag("prev-kv"),
+        ..WatchCreateRequest::default()
+    };
+    let command = args::read_command(matches);
+    session::run_v3(global, async |session| {
+        let mut watch = Watch::start(session.client.clone(), request);
+        let mut is_lost = false;
+        loop {
+            match watch.next().await? {
+                WatchEvent::Events(response) => {
+                    printer.print(&response)?;
+                    run_for_events(&command, &response).await?;
+                }
+                WatchEvent::Lost { cause } if !is_lost => {
+                    is_lost = true;
+                    stderr::line(format_args!(
+                        "warning: the watch is interrupted, retrying: {cause}"
+                    ));
+                }
+                WatchEvent::Established { .. } => is_lost = false,
+                WatchEvent::Lost { .. } | WatchEvent::Progress { .. } => {}
+            }
+        }
+    })
+}
+
+/// Runs the command, if there is one, for each event in turn.
+async fn run_for_events(command: &[OsString], response: &WatchResponse) -> Result<(), Exit> {
+    let Some((program, arguments)) = command.split_first() else {
+        return Ok(());
+    };
+    let failed = |cause: String| Exit::usage(format!("{}: {cause}", program.display()));
+    let revision = response.header.as_ref().map_or(0, |header| header.revision);
+    for event in &response.events {
+        let kv = event.kv.clone().unwrap_or_default();
+        let status = tokio::process::Command::new(program)
+            .args(arguments)
+            .env("ETCD_WATCH_REVISION", revision.to_string())
+            .env("ETCD_WATCH_EVENT_TYPE", quote(event_type(event).as_bytes()))
+            .env("ETCD_WATCH_KEY", quote(&kv.key))
+            .env("ETCD_WATCH_VALUE", quote(&kv.value))
+            .stdin(std::process::Stdio::null())
+            .status()
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        if !status.success() {
+            return Err(failed(status.to_string()));
+        }
+    }
+    Ok(())
+}

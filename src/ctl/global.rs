@@ -75,10 +75,10 @@ pub(super) fn flags() -> [Arg; 15] {
             "ETCDCTL_CA_FILE",
             "CA certificate for verifying the server (PEM; default: those of the system).",
         )
-        // This alias and the next three are the names of etcdctl 3.
+        // As in etcdctl 3, like `--user`.
         .alias("cacert"),
-        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM).").alias("cert"),
-        file("key-file", "ETCDCTL_KEY_FILE", "Private key of the client certificate (PEM, not encrypted).").alias("key"),
+        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM)."),
+        file("key-file", "ETCDCTL_KEY_FILE", "Private key of the client certificate (PEM, not encrypted)."),
         args::option(
             "username",
             "USER[:PASSWORD]",

@@ -60,5 +60,7 @@ mod sync;
 mod tls;
 mod transactions;
 mod user_files;
+mod v3_address;
+mod v3_admin;
 mod watch_rights;
 mod writers;

@@ -52,7 +52,7 @@ pub(super) struct Member {
     handle: Handle,
     listener: Arc<Listener>,
     membership: Membership,
-    /// Looks for members that moved, records the members of the cluster, and watches the disk, until this is dropped.
+    /// Looks for members that moved, records the members and the v3 URL, and watches the disk, until this is dropped.
     tasks: JoinSet<()>,
     /// Ends with the damage for which the member is to be replaced.
     damaged: JoinSet<String>,

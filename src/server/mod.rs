@@ -438,7 +438,8 @@ fn connection_policy(
         value_bytes: config.client_limits.value_bytes,
     };
     let own = [&config.client.advertised, &config.peer.advertised].map(|own| own.host.clone());
-    let names = own.into_iter().chain(hostname());
+    let v3 = config.v3().map(|v3| v3.advertised.host);
+    let names = own.into_iter().chain(v3).chain(hostname());
     ConnectionPolicy {
         cors: Cors::new(config.cors.clone()),
         hosts: AllowedHosts::new(names.chain(config.allowed_hosts.iter().cloned())),

@@ -135,10 +135,16 @@ impl Tls {
 
 /// Tries the certificates of the client port and of the peer port. A success may carry a warning.
 fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
-    let client = config
-        .client_tls
-        .as_ref()
-        .map(|files| roles::check_server(files, &config.client.advertised.host));
+    let client = config.client_tls.as_ref().map(|files| {
+        let warning = roles::check_server(files, &config.client.advertised.host)?;
+        match config
+            .v3()
+            .filter(|_| warning.is_none() && !config.is_v3_default())
+        {
+            Some(v3) => roles::check_server(files, &v3.advertised.host),
+            None => Ok(warning),
+        }
+    });
     let peer = config
         .peer_tls
         .as_ref()

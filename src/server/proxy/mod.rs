@@ -128,8 +128,9 @@ pub(super) fn describe(route: &Route) -> String {
 }
 
 fn warn_if_exposed(config: &Config) {
-    let is_local =
-        matches!(&config.client.listen, Listen::At(all) if all.iter().all(Address::is_loopback));
+    let is_local = config.v3().iter().chain([&config.client]).all(
+        |port| matches!(&port.listen, Listen::At(all) if all.iter().all(Address::is_loopback)),
+    );
     let verifies_clients = config
         .client_tls
         .as_ref()

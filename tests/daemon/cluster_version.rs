@@ -14,8 +14,8 @@ fn has_version(member: &Member, version: u32) -> bool {
         .is_ok_and(|response| response.json()["version"] == version)
 }
 
-fn start_at_version_1() -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[]);
+pub fn start_at_version_1(arguments: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(3, arguments);
     let spec = MemberSpec {
         name: "m0".to_owned(),
         client_url: format!("http://{}", cluster.members[0].client),
@@ -50,7 +50,7 @@ fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
 
 #[test]
 fn the_version_is_raised_only_when_every_member_confirms() {
-    let mut cluster = start_at_version_1();
+    let mut cluster = start_at_version_1(&[]);
     assert_eq!(run(&cluster, "etcdctl status").matches(" 1/2").count(), 3);
     cluster.members[2].kill();
     let refused = cluster.members[0]

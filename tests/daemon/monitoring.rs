@@ -66,6 +66,8 @@ fn a_member_has_every_metric_of_the_table() {
         .put("/v2/keys/brief", "value=x&ttl=1")
         .expect("an answer");
     assert_eq!(put.status, 201);
+    let call = request(member.client, "POST", "/v3/auth/status", "{}", TIMEOUT);
+    assert_eq!(call.expect("a response").status, 200);
 
     let expected: BTreeSet<&str> = TABLE.iter().map(|metric| metric.name).collect();
     cluster.wait_for(leader, |member| {

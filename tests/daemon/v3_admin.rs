@@ -7,7 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, TIMEOUT, free_ports};
-use crate::etcdctl::at;
+use crate::cluster_version::start_at_version_1;
+use crate::etcdctl::{at, run};
 use crate::http::request_with;
 
 const REMOTE: &str = "X-Forwarded-For: 10.0.0.9\r\n";
@@ -69,6 +70,11 @@ impl Client {
         self.call("auth/enable", &json!({}));
         self.log_in("root", "pw")
     }
+}
+
+/// Returns the findings; the exit status also depends on the disk of this host.
+fn doctor(member: SocketAddr) -> String {
+    run(&[], &format!("-C {member} doctor")).1
 }
 
 fn key(text: &str) -> Value {
@@ -134,14 +140,14 @@ fn a_token_works_at_every_member_until_the_password_changes() {
         "V3 Read:\n\t[/web/, /web0) (prefix /web/)\nV3 Write:\n",
     );
     basic("alice:b").fail("kv/put", &key("/web/a"), 7, "permission denied");
-    at(peers, "doctor", 0, "may still write the v2 tree");
+    assert!(doctor(peers).contains("may still write the v2 tree"));
     at(
         peers,
         "-u root:pw role revoke guest --path /* --write",
         0,
         "",
     );
-    cluster.wait_for(0, |_| !at(peers, "doctor", 0, "").contains("v2 tree"));
+    cluster.wait_for(0, |_| !doctor(peers).contains("v2 tree"));
 }
 
 #[test]
@@ -325,6 +331,28 @@ fn the_member_list_has_the_v3_addresses_that_the_caller_can_use() {
 }
 
 #[test]
+fn v3_addresses_are_announced_after_the_cluster_version_is_raised() {
+    let cluster = start_at_version_1(&["-v3-addr=127.0.0.1:0"]);
+    let client = Client::of(&cluster, 1);
+    for path in [
+        "cluster/member/list",
+        "auth/authenticate",
+        "auth/enable",
+        "maintenance/status",
+    ] {
+        client.fail(path, &json!({}), 9, "needs cluster version 3");
+    }
+    assert!(doctor(client.0).contains("which keeps the v3 API off"));
+    at(client.0, "role get root", 0, "Role: root");
+    at(client.0, "cluster-version raise", 0, "3");
+    cluster.wait_for(1, |_| {
+        let list = client.call("cluster/member/list", &json!({})).to_string();
+        let mut members = cluster.members.iter();
+        members.all(|member| !list.contains(&format!("{}\"", member.client)))
+    });
+}
+
+#[test]
 fn members_agree_on_hashes_and_move_leadership_on_request() {
     let cluster = Cluster::start(3);
     let clients = [0, 1, 2].map(|number| Client::of(&cluster, number));
@@ -396,5 +424,5 @@ fn v3_keys_count_in_metrics_and_alarms_and_are_in_the_snapshot() {
     at(member.client, &status, 0, "m0");
     file[1000] ^= 1;
     std::fs::write(&path, &file).expect("written");
-    assert_ne!(crate::etcdctl::run(&[], &status).0, Some(0));
+    assert_ne!(run(&[], &status).0, Some(0));
 }

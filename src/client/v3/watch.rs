@@ -8,6 +8,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -149,6 +150,8 @@ impl Follow {
                     Failed::Refused(error) => return error,
                 };
                 index = index.wrapping_add(1);
+                // A listing that follows must not wait for the member that has just failed.
+                self.client.preferred.store(index, Ordering::Relaxed);
                 if self.established > before {
                     tried.clear();
                     backoff.reset();

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::PrintLine;
 use super::api::{Api, ReadError};
 use super::event::ledger::KnownKeys;
 use super::event::relist::{Listing, Selection};
 use super::event::state::Subject;
+use super::notify::{EXEC_WATCH, Notify};
+use super::plan::Plan;
 use super::v3::{self, Warnings};
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
@@ -14,7 +17,7 @@ use crate::client::{Client, Error, Get, Node, Request};
 /// The number of reads of a member whose store is behind; then the store counts as another one.
 const READS_MAX: usize = 5;
 
-/// The time between two of these reads.
+/// The time between two of these reads, and after a failed one.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The API's error code "Key not found".
@@ -37,6 +40,29 @@ pub(super) async fn read(
     let mut warnings = Warnings::default();
     let (index, range) = v3::read(client, subject, &mut warnings).await?;
     Ok(Listing::from_range(subject, index, range, warnings))
+}
+
+/// The keys that exist, as soon as they can be read.
+pub(super) async fn read_until_success(
+    client: &Client,
+    plan: &Plan,
+    at_least: u64,
+    notify: &Notify,
+    print: PrintLine,
+) -> Listing {
+    let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
+    loop {
+        match read(client, &plan.subject, at_least).await {
+            Ok(listing) => return listing,
+            Err(error) => {
+                let text = format!("cannot read the keys ({error}); retrying");
+                if notify.update(name, |status| status.block(&text)) {
+                    print(plan.name.as_deref(), &text);
+                }
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+    }
 }
 
 async fn read_v2(client: &Client, subject: &Subject, at_least: u64) -> Result<Listing, Error> {

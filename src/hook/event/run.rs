@@ -206,7 +206,7 @@ impl Run {
                 event = next(&mut self.source), if accepts_events => {
                     self.handle_event(event).map_err(RunError::Cluster)?;
                 }
-                listing = list_until_success(&self.client, &self.plan, self.ledger.taken(), &self.notify, self.print),
+                listing = listing::read_until_success(&self.client, &self.plan, self.ledger.taken(), &self.notify, self.print),
                     if self.may_relist() => self.handle_listing(listing),
                 listing = listing::read(&self.client, &self.plan.subject, self.ledger.taken()),
                     if self.may_audit() => self.audit(listing),
@@ -437,7 +437,7 @@ impl Run {
     /// The keys that exist. A hook retries until they can be read; `exec-watch` reports the error.
     async fn list(&self, at_least: u64) -> Result<Listing, ReadError> {
         if self.plan.name.is_some() {
-            return Ok(list_until_success(
+            return Ok(listing::read_until_success(
                 &self.client,
                 &self.plan,
                 at_least,
@@ -582,29 +582,6 @@ async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
         Source::Retry(at) => {
             tokio::time::sleep_until((*at).into()).await;
             None
-        }
-    }
-}
-
-/// The keys that exist, as soon as they can be read.
-async fn list_until_success(
-    client: &Client,
-    plan: &Plan,
-    at_least: u64,
-    notify: &Notify,
-    print: PrintLine,
-) -> Listing {
-    let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
-    loop {
-        match listing::read(client, &plan.subject, at_least).await {
-            Ok(listing) => return listing,
-            Err(error) => {
-                let text = format!("cannot read the keys ({error}); retrying");
-                if notify.update(name, |status| status.block(&text)) {
-                    print(plan.name.as_deref(), &text);
-                }
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
         }
     }
 }

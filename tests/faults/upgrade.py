@@ -24,8 +24,8 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "2\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 2/2") == 3, "all members have version 2")
+    assert raised.stdout == "3\n", raised.stderr
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 3/3") == 3, "all members have version 3")
     expect_old_program_kept_out(run, third)
 
 

@@ -9,7 +9,7 @@ use oxetcd::cluster::{ClusterId, Member, MemberId};
 use oxetcd::consensus::core::{Core, Recovered, WalWrite, Work};
 use oxetcd::consensus::message::{Body, Message};
 use oxetcd::consensus::snapshot_schedule::SnapshotJob;
-use oxetcd::consensus::{AppliedState, Input, Inputs, Settings, commit, gather};
+use oxetcd::consensus::{AppliedState, Input, Inputs, Settings, V3Write, commit, gather};
 use oxetcd::store::{HistoryLimits, Store, image};
 use oxetcd::wal::{Batch, StorageError, Wal};
 use tokio::sync::Semaphore;
@@ -100,6 +100,7 @@ pub struct Running {
     wal: Wal<SimDisk>,
     inputs: UnboundedReceiver<Input>,
     pub reports: Inputs,
+    pub v3_writes: Vec<V3Write>,
     queue: VecDeque<WalWrite>,
     writing: Option<(Duration, u64, Batch)>,
     /// The disk was full when that was written, and it is written again.
@@ -293,6 +294,7 @@ impl Host {
             wal,
             inputs,
             reports,
+            v3_writes: Vec::new(),
             queue: VecDeque::new(),
             writing: None,
             retries_write: false,
@@ -553,6 +555,7 @@ impl Host {
 impl Running {
     fn read_inputs(&mut self, now: Duration) {
         self.woken = false;
+        (self.v3_writes.drain(..)).for_each(|write| self.core.request_v3(write, now));
         while let Ok(input) = self.inputs.try_recv() {
             let core = &mut self.core;
             match input {

@@ -51,11 +51,17 @@ pub enum HostBug {
     ForgottenRequest,
     /// The leader takes a write from a member that was removed.
     RemovedMember,
+    /// A request for the progress of v3 watches is answered at once, before their events.
+    EarlyProgress,
+    /// A leader renews a lease by itself, although another one was elected.
+    DeposedRenewal,
+    /// A compaction also drops the deletions at its own revision.
+    DeletionLostAtCompaction,
 }
 
 impl HostBug {
     /// All bugs, each with a part of the message of the check that finds it.
-    pub const ALL: [(Self, &str); 13] = [
+    pub const ALL: [(Self, &str); 16] = [
         (Self::ForgottenVote, "voted for"),
         (Self::DoubleVote, "voted for"),
         (Self::UnsyncedEntries, "acknowledged entry"),
@@ -69,7 +75,18 @@ impl HostBug {
         (Self::TornTransaction, "answered with entry"),
         (Self::ForgottenRequest, "Once"),
         (Self::RemovedMember, "a removed member's write"),
+        (Self::EarlyProgress, "progress overtook an event"),
+        (Self::DeposedRenewal, "renewed until"),
+        (Self::DeletionLostAtCompaction, "a watch from"),
     ];
+
+    /// Whether only clients of the v3 API notice it.
+    pub fn is_in_v3(self) -> bool {
+        matches!(
+            self,
+            Self::EarlyProgress | Self::DeposedRenewal | Self::DeletionLostAtCompaction
+        )
+    }
 
     /// Change what a member found on its disk, as a member with this bug would have left it.
     pub fn forget(self, recovered: &mut Recovered) {

@@ -19,6 +19,7 @@ mod promises;
 mod random;
 mod reference;
 mod requests;
+mod v3;
 mod watcher;
 mod world;
 
@@ -135,7 +136,7 @@ fn requests_make_progress_on_slow_links() {
 /// Run a seed, and some seeds twice.
 fn run(seed: u64) -> Result<Outcome, String> {
     let run = || {
-        std::panic::catch_unwind(|| World::new(seed).run())
+        std::panic::catch_unwind(|| World::new(seed).with_v3().run())
             .unwrap_or_else(|_| Err("a panic".to_owned()))
     };
     let failed = |why| {

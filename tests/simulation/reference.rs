@@ -21,6 +21,7 @@ use oxetcd::wal::{Configuration, Entry, EntryKind};
 use crate::client::{self, Operation};
 use crate::expiry::{ExpiryCheck, Moment};
 use crate::host::Host;
+use crate::v3::{self, model::Model};
 
 /// The committed log with the expected states.
 pub struct Reference {
@@ -40,6 +41,7 @@ pub struct Reference {
     /// Index at which the holder of the lock, the first in the queue, joined it.
     holder: u64,
     expiry: ExpiryCheck,
+    model: Model,
 }
 
 struct State {
@@ -77,6 +79,7 @@ impl Reference {
             answers: HashMap::new(),
             holder: 0,
             expiry: ExpiryCheck::default(),
+            model: Model::default(),
         }
     }
 
@@ -88,6 +91,11 @@ impl Reference {
     /// The store after the last committed entry.
     pub fn store(&self) -> &Store {
         &self.states[self.states.len() - 1].store
+    }
+
+    /// The v3 keyspace after the last committed entry.
+    pub fn model(&self) -> &Model {
+        &self.model
     }
 
     /// The voters and learners after the last committed entry.
@@ -139,7 +147,9 @@ impl Reference {
             EntryKind::Command => entry.data.clone(),
             EntryKind::Membership => change_members(&mut sets, &entry.data)?,
         };
-        let (command, outcome) = if command.is_empty() {
+        let is_v3 = entry.kind == EntryKind::Command
+            && v3::learn(&mut store, &mut self.model, entry, moment.now)?;
+        let (command, outcome) = if command.is_empty() || is_v3 {
             (None, Ok(None))
         } else {
             let stamped = codec::decode_stamped(&command).map_err(|error| error.to_string())?;

@@ -2,9 +2,13 @@
 
 use std::sync::RwLockReadGuard;
 
+use oxetcd::access::Caller;
 use oxetcd::cluster::Refusal;
 use oxetcd::consensus::input::Request;
-use oxetcd::consensus::{AppliedState, Change, Input, Refused, StartedWatch, Written};
+use oxetcd::consensus::{
+    AppliedState, Change, Input, Refused, StartedWatch, V3Write, V3Written, Written,
+};
+use oxetcd::store::mvcc::{self, Operation};
 use oxetcd::store::{Command, Interest, Listing, Path, codec};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -21,6 +25,21 @@ impl Host {
             answer,
             permit,
         })
+    }
+
+    /// Send a v3 write, likewise.
+    pub fn write_v3(
+        &mut self,
+        operation: &Operation,
+    ) -> Option<oneshot::Receiver<Result<V3Written, Refused>>> {
+        let running = self.running.as_mut().filter(|running| running.serves())?;
+        let (answer, answered) = oneshot::channel();
+        running.v3_writes.push(V3Write {
+            command: mvcc::encode(&Caller::Root, operation),
+            answer,
+            permit: running.permits.clone().try_acquire_owned().ok()?,
+        });
+        Some(answered)
     }
 
     /// Send a linearizable read.

@@ -26,6 +26,7 @@ use crate::network::Network;
 use crate::promises::Promises;
 use crate::random::{Random, Trace};
 use crate::reference::Reference;
+use crate::v3;
 use crate::watcher::Watcher;
 
 /// Minimum number of operations of a run.
@@ -86,6 +87,8 @@ pub enum SimEvent {
     ClientRequest {
         client: usize,
     },
+    /// A step of the v3 client with this number.
+    V3Step(usize),
     Fault,
     ChangeMembership,
     Repair(Fault),
@@ -113,6 +116,8 @@ pub struct World {
     pub network: Network,
     pub clients: Vec<Client>,
     pub watchers: Vec<Watcher>,
+    /// The clients of the v3 API, if the run has them.
+    pub v3: Option<v3::Clients>,
     pub operations: Vec<Operation>,
     pub known: Known,
     /// Requests with an idempotency key, which are sent again.
@@ -174,6 +179,7 @@ impl World {
             watchers: (0..WATCHERS)
                 .map(|number| Watcher::new(number, &mut random))
                 .collect(),
+            v3: None,
             operations: Vec::new(),
             known: Known::new(),
             repeatable: Vec::new(),
@@ -203,6 +209,12 @@ impl World {
         for watcher in &mut self.watchers {
             watcher.is_unchecked = bug == HostBug::UncheckedWatch;
         }
+        if bug.is_in_v3() { self.with_v3() } else { self }
+    }
+
+    /// The same with clients of the v3 API too.
+    pub fn with_v3(mut self) -> Self {
+        self.v3 = Some(v3::Clients::default());
         self
     }
 
@@ -217,6 +229,7 @@ impl World {
             let after = self.random.micros(1_000, 10_000);
             self.schedule(after, SimEvent::ClientRequest { client });
         }
+        self.start_v3();
         self.schedule(Duration::from_millis(300), SimEvent::Fault);
         self.schedule(Duration::from_millis(350), SimEvent::ChangeMembership);
         while self.operations.len() < OPERATIONS || self.faults < FAULTS {
@@ -279,6 +292,7 @@ impl World {
             }
             SimEvent::Deliver { to, message, body } => self.deliver(to, message, body),
             SimEvent::ClientRequest { client } => self.start_operation(client),
+            SimEvent::V3Step(number) => self.step_v3(number),
             SimEvent::Fault => self.fault(),
             SimEvent::ChangeMembership => self.change_membership(),
             SimEvent::Repair(fault) => self.repair(fault),

@@ -54,6 +54,7 @@ impl World {
                 .watchers
                 .iter()
                 .all(|watcher| watcher.is_settled(&self.reference))
+            && self.is_v3_settled()
     }
 
     /// Check a time to live over a power failure of all members after an idle time: it must not become shorter, and

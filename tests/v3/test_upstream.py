@@ -87,8 +87,8 @@ def test_export_moves_keys_and_leases(member, start_cluster, programs, folder):
         puts = [{"request_put": {"key": encode(f"/many/{batch}/{n}"), "value": encode(str(n))}} for n in range(100)]
         source.call("kv/txn", {"success": puts})
 
-    run(programs / "etcdctl", "--endpoints", member.url, "v3", "export", folder / "export")
-    run(programs / "etcdctl", "--endpoints", target.url, "v3", "import", folder / "export")
+    run(programs / "etcdctl", "--endpoints", member.url, "export", folder / "export")
+    run(programs / "etcdctl", "--endpoints", target.url, "import", folder / "export")
 
     def list_all(gateway):
         kvs = gateway.call("kv/range", {"key": encode("\0"), "range_end": encode("\0")})["kvs"]

@@ -15,12 +15,12 @@ import urllib.request
 class Cluster:
     """Members n1, n2 and n3; n3 has a read-only console."""
 
-    def __init__(self, program, directory):
+    def __init__(self, program, directory, size=3):
         self.program = program
         self.directory = directory
         ports = free_ports(6)
-        self.client = {f'n{number + 1}': f'http://127.0.0.1:{ports[number]}' for number in range(3)}
-        self.peer = {f'n{number + 1}': f'127.0.0.1:{ports[number + 3]}' for number in range(3)}
+        self.client = {f'n{number + 1}': f'http://127.0.0.1:{ports[number]}' for number in range(size)}
+        self.peer = {f'n{number + 1}': f'127.0.0.1:{ports[number + 3]}' for number in range(size)}
         self.processes = {}
         for name in self.client:
             self.start(name)

@@ -1,0 +1,78 @@
+"""Starts members and a browser, and runs the tests of one file in them."""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+
+from browser import Browser, Failed
+
+from cluster import Cluster
+
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+PAGE = '/mod/dashboard/'
+HOSTILE = '<img src=x onerror="window.hacked=1"><script>window.hacked=1</script>'
+TESTS = []
+
+
+def test(function):
+    """A test; they run in this order, in one page."""
+    TESTS.append(function)
+    return function
+
+
+def expect(condition, message):
+    if not condition:
+        raise Failed(message)
+
+
+def find_chromium():
+    if not shutil.which('chromium'):
+        command = ['apt-get', 'install', '-y', '-q', '--no-install-recommends', 'chromium']
+        if os.getuid() != 0:
+            command = ['sudo', '-n', *command]
+        if subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode != 0:
+            print('console: cannot install chromium', file=sys.stderr)
+            sys.exit(2)
+    return shutil.which('chromium')
+
+
+def run_tests(cluster, page):
+    """Run all tests, and exit."""
+    failed = 0
+    page.resize(1280, 800)
+    for function in TESTS:
+        started = time.monotonic()
+        result = 'ok'
+        try:
+            function(cluster, page)
+        except Exception as error:  # noqa: BLE001 (the other tests still run)
+            failed += 1
+            frames = traceback.extract_tb(error.__traceback__)
+            lines = [frame.lineno for frame in frames if frame.filename == function.__code__.co_filename]
+            result = f'FAILED at line {lines[-1]}: {error}'
+        print(f'{function.__name__.replace("_", " ")}: {result} ({time.monotonic() - started:.1f} s)', flush=True)
+    print(f'{len(TESTS) - failed} passed, {failed} failed')
+    sys.exit(1 if failed else 0)
+
+
+@contextlib.contextmanager
+def start_page():
+    """Start the cluster and the browser."""
+    program = os.path.join(os.environ.get('PROGRAMS', f'{ROOT}/target/release'), 'etcd')
+    if not os.access(program, os.X_OK):
+        print(f'console: {program} is missing (cargo build --release)', file=sys.stderr)
+        sys.exit(2)
+    chromium = find_chromium()
+    with tempfile.TemporaryDirectory(prefix='console-') as directory:
+        cluster = Cluster(program, directory)
+        page = Browser(chromium)
+        try:
+            yield cluster, page
+        finally:
+            page.close()
+            cluster.stop()

@@ -245,6 +245,11 @@ impl Client {
         Ok(share)
     }
 
+    /// Returns how much of a resource one address may use.
+    pub(crate) fn limit(&self, resource: Resource) -> usize {
+        self.budget.limit(resource).per_address
+    }
+
     /// Whether no client can use more of a resource.
     pub fn is_exhausted(&self, resource: Resource) -> bool {
         let usage = self.budget.usage(resource);

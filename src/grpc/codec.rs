@@ -6,12 +6,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use super::framing::{Holding, set_prefix};
+use super::framing::{PREFIX_BYTES, hold, set_prefix, to_prefix};
 use super::{Call, Messages};
-use crate::limits::Resource;
-
-/// The length of gRPC's prefix of a message: a flag for compression, and the length.
-pub(crate) const PREFIX_BYTES: usize = 5;
+use crate::limits::{Client, Resource, Share};
 
 /// The longest response that is not counted among the unsent bytes of its connection.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
@@ -20,7 +17,10 @@ const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 const ENCODED_HERE_MAX: usize = 256 << 10;
 
 /// The length above which the response to a read counts against `-max-long-responses`.
-const LONG_BYTES: usize = 4 << 20;
+const LONG_BYTES: usize = 64 << 10;
+
+/// The length for which it counts once. Unlike a listing of v2, it is in memory as a whole.
+const SHARE_BYTES: usize = 1 << 20;
 
 /// The encoding of the messages of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,13 +69,16 @@ impl Format {
         message: &(impl prost::Message + Serialize),
     ) -> Result<Vec<u8>, Status> {
         let length = message.encoded_len();
+        to_prefix(length)?;
         let mut frame = Vec::with_capacity(match self {
             Self::Protobuf => PREFIX_BYTES + length,
             Self::Json => 256 + 2 * length,
         });
         frame.extend_from_slice(&[0; PREFIX_BYTES]);
         match self {
-            Self::Protobuf => message.encode_raw(&mut frame),
+            Self::Protobuf => message
+                .encode(&mut frame)
+                .map_err(|error| Status::internal(error.to_string()))?,
             Self::Json => serde_json::to_writer(&mut frame, message)
                 .map_err(|error| Status::internal(error.to_string()))?,
         }
@@ -88,7 +91,7 @@ impl Format {
         self,
         call: &Call,
         response: T,
-        is_read: bool,
+        is_read: impl FnOnce() -> bool,
     ) -> Result<Bytes, Status>
     where
         T: prost::Message + Serialize + 'static,
@@ -98,10 +101,8 @@ impl Format {
             return self.encode(&response).map(Bytes::from);
         }
         let room = call.unsent.reserve(length).await;
-        // A write is applied already, and must not be reported as refused.
-        let share = (is_read && length > LONG_BYTES).then(|| call.take(Resource::LongResponses, 1));
-        let held = (room, share.transpose()?);
-        let encode = move || Ok(Bytes::from_owner(Holding(self.encode(&response)?, held)));
+        let held = (room, count_response(&call.client, length, is_read)?);
+        let encode = move || Ok(hold(self.encode(&response)?, held));
         if length <= ENCODED_HERE_MAX {
             return encode();
         }
@@ -124,4 +125,25 @@ impl Format {
     {
         Box::pin(responses.map(move |response| self.encode(&response?).map(Bytes::from)))
     }
+}
+
+/// Counts a long response against `-max-long-responses`. That to a write is not counted: the write is applied already, and
+/// must not be reported as refused.
+///
+/// # Errors
+///
+/// `ResourceExhausted`, which names the limit.
+pub(crate) fn count_response(
+    client: &Client,
+    length: usize,
+    is_read: impl FnOnce() -> bool,
+) -> Result<Option<Share>, Status> {
+    if length <= LONG_BYTES || !is_read() {
+        return Ok(None);
+    }
+    // Any response fits while it is the only one.
+    let shares = length
+        .div_ceil(SHARE_BYTES)
+        .min(client.limit(Resource::LongResponses));
+    Ok(Some(client.take(Resource::LongResponses, shares.max(1))?))
 }

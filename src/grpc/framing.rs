@@ -5,8 +5,10 @@
 use bytes::{Buf, Bytes};
 use tonic::Status;
 
-use super::PREFIX_BYTES;
 use crate::limits::{Client, Resource, Share};
+
+/// The length of gRPC's prefix of a message: a flag for compression, and the length.
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// The length of an incomplete message that is not counted in the budget. A connection can have thousands of them.
 const FREE_BYTES_MAX: usize = 1 << 10;
@@ -45,12 +47,20 @@ struct Nesting {
 }
 
 /// A buffer with the shares that pay for it.
-pub(super) struct Holding<T>(pub(super) Vec<u8>, pub(super) T);
+struct Holding<B, T>(B, T);
 
-impl<T> AsRef<[u8]> for Holding<T> {
+impl<B: AsRef<[u8]>, T> AsRef<[u8]> for Holding<B, T> {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        self.0.as_ref()
     }
+}
+
+/// Returns a buffer that keeps `shares` until its last part is dropped.
+pub(crate) fn hold(
+    buffer: impl AsRef<[u8]> + Send + 'static,
+    shares: impl Send + 'static,
+) -> Bytes {
+    Bytes::from_owner(Holding(buffer, shares))
 }
 
 /// Returns a message with gRPC's prefix.
@@ -66,14 +76,22 @@ pub(crate) fn to_frame(message: &[u8]) -> Result<Bytes, Status> {
 
 /// Writes the length of a message into the prefix that precedes it in `frame`.
 pub(super) fn set_prefix(frame: &mut [u8]) -> Result<(), Status> {
-    let (length, max) = (frame.len() - PREFIX_BYTES, i32::MAX);
-    let length = i32::try_from(length).map_err(|_| {
+    let prefix = to_prefix(frame.len() - PREFIX_BYTES)?;
+    frame[1..PREFIX_BYTES].copy_from_slice(&prefix);
+    Ok(())
+}
+
+/// Returns the length of a message as the prefix has it, unless it is more than clients accept.
+pub(super) fn to_prefix(length: usize) -> Result<[u8; 4], Status> {
+    let too_long = |_| {
+        let max = i32::MAX;
         Status::resource_exhausted(format!(
             "grpc: trying to send message larger than max ({length} vs. {max})"
         ))
-    })?;
-    frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    Ok(())
+    };
+    i32::try_from(length)
+        .map(i32::to_be_bytes)
+        .map_err(too_long)
 }
 
 impl Splitter {
@@ -196,7 +214,7 @@ impl Splitter {
 
     fn take_partial(&mut self) -> Bytes {
         let message = std::mem::take(&mut self.partial);
-        Bytes::from_owner(Holding(message, self.share.take()))
+        hold(message, self.share.take())
     }
 }
 
@@ -256,9 +274,9 @@ mod tests {
                 let code = split(framing, body, step).map_err(|status| status.code());
                 prop_assert_eq!(code, Err(tonic::Code::ResourceExhausted));
             }
-            prop_assert!(split(Framing::Objects, b"{}{", step).is_err());
-            prop_assert!(split(Framing::Objects, b"{}}", step).is_err());
-            prop_assert!(split(Framing::Prefixed, b"\0\0\0\0\x02x", step).is_err());
+            assert!(split(Framing::Objects, b"{}{", step).is_err());
+            assert!(split(Framing::Objects, b"{}}", step).is_err());
+            assert!(split(Framing::Prefixed, b"\0\0\0\0\x02x", step).is_err());
         }
     }
 }

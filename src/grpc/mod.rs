@@ -25,9 +25,9 @@ use futures_util::stream::BoxStream;
 use tonic::Status;
 
 pub(crate) use call::{Call, UnsentBytes};
-pub(crate) use codec::{Format, PREFIX_BYTES};
+pub(crate) use codec::{Format, count_response};
 pub(crate) use counts::{Counts, Started};
-pub(crate) use framing::{Framing, Splitter, to_frame};
+pub(crate) use framing::{Framing, PREFIX_BYTES, Splitter, hold, to_frame};
 pub(crate) use table::{Handler, Method};
 
 /// The requests or the responses of a streaming call. An error ends it.

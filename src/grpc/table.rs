@@ -49,8 +49,9 @@ macro_rules! unary {
     ($($name:ident)::+) => {
         Handler::Unary(|method, call, format, request| {
             Box::pin(async move {
-                let response = super::$($name)::+(&call, format.decode(request)?).await?;
-                format.encode_unary(&call, response, matches!(method.effect, Reads)).await
+                let response = super::$($name)::+(&call, format.decode(request.clone())?).await?;
+                let is_read = || method.is_read(format, &request).unwrap_or(false);
+                format.encode_unary(&call, response, is_read).await
             })
         })
     };

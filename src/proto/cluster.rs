@@ -1,11 +1,10 @@
-//! The messages of the services Cluster and Maintenance.
+//! The messages of the services Cluster and Maintenance, without those of the calls that are not implemented.
 
 use super::ResponseHeader;
 
 enums! {
     AlarmType { 0 None "NONE", 1 Nospace "NOSPACE", 2 Corrupt "CORRUPT" }
     AlarmAction { 0 Get "GET", 1 Activate "ACTIVATE", 2 Deactivate "DEACTIVATE" }
-    DowngradeAction { 0 Validate "VALIDATE", 1 Enable "ENABLE", 2 Cancel "CANCEL" }
 }
 
 messages! {
@@ -22,16 +21,8 @@ messages! {
         4 client_urls as "clientURLs": [String],
         5 is_learner as "isLearner": bool,
     }
-    MemberAddRequest { 1 peer_urls as "peerURLs": [String], 2 is_learner as "isLearner": bool }
-    MemberAddResponse { 1 header: ResponseHeader, 2 member: Member, 3 members: [Member] }
-    MemberRemoveRequest { 1 id as "ID": u64 }
-    MemberRemoveResponse { 1 header: ResponseHeader, 2 members: [Member] }
-    MemberUpdateRequest { 1 id as "ID": u64, 2 peer_urls as "peerURLs": [String] }
-    MemberUpdateResponse { 1 header: ResponseHeader, 2 members: [Member] }
     MemberListRequest { 1 linearizable: bool }
     MemberListResponse { 1 header: ResponseHeader, 2 members: [Member] }
-    MemberPromoteRequest { 1 id as "ID": u64 }
-    MemberPromoteResponse { 1 header: ResponseHeader, 2 members: [Member] }
     DefragmentRequest {}
     DefragmentResponse { 1 header: ResponseHeader }
     MoveLeaderRequest { 1 target_id as "targetID": u64 }
@@ -39,8 +30,6 @@ messages! {
     AlarmRequest { 1 action: (AlarmAction), 2 member_id as "memberID": u64, 3 alarm: (AlarmType) }
     AlarmMember { 1 member_id as "memberID": u64, 2 alarm: (AlarmType) }
     AlarmResponse { 1 header: ResponseHeader, 2 alarms: [AlarmMember] }
-    DowngradeRequest { 1 action: (DowngradeAction), 2 version: String }
-    DowngradeResponse { 1 header: ResponseHeader, 2 version: String }
     StatusRequest {}
     StatusResponse {
         1 header: ResponseHeader,

@@ -131,6 +131,10 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
             "hyper",
             "http::",
             "serde_json",
+            "tonic",
+            "prost",
+            "crate::proto",
+            "crate::grpc",
             "crate::http",
             "crate::server",
             "crate::transport",
@@ -138,6 +142,24 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
             "crate::client",
         ],
         "client operations know no protocol",
+    ),
+    ("src/proto", IMPURE, "messages are plain data"),
+    (
+        "src/proto",
+        &["crate::"],
+        "messages are upstream's, and know nothing of this program",
+    ),
+    (
+        "src/grpc",
+        &[
+            "hyper",
+            "crate::http",
+            "crate::server",
+            "crate::transport",
+            "crate::client",
+            "crate::ctl",
+        ],
+        "a call knows no transport",
     ),
     (
         "src/http",
@@ -223,6 +245,8 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 /// Where serde may derive: the edges, never the domain.
 const SERDE_EDGES: &[&str] = &[
     "src/http",
+    "src/proto",
+    "src/grpc/codec.rs",
     "src/membership",
     "src/client",
     "src/hook",

@@ -5,7 +5,11 @@ use crate::source::{code, is_test, names, sources};
 
 /// Where status numbers are named: the pages of both ports, the handshake of peers (both of its sides), and
 /// the discovery service.
-const STATUS_FILES: &[&str] = &["src/http/reply.rs", "src/discovery/reply.rs"];
+const STATUS_FILES: &[&str] = &[
+    "src/http/reply.rs",
+    "src/http/v3/statuses.rs",
+    "src/discovery/reply.rs",
+];
 
 /// The one file that matches paths of the peer port.
 const PEER_PATHS: &str = "src/membership/api.rs";

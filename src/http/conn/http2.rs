@@ -22,15 +22,19 @@ use tokio::task::coop::unconstrained;
 use tracing::debug;
 
 use super::activity::{Activity, BodyLength, IdleEvent, RequestGuard};
-use super::serve::{GRACE, Interrupt};
+use super::authority::Received;
+use super::interrupts::{GRACE, Interrupt};
 use crate::http::v3::{Session, grpc};
 
 /// The open calls of a connection. A client queues further ones.
 const STREAMS_MAX: u32 = 4096;
 
-/// The bytes that a client may send before a handler reads them: in one call, and in all calls of a connection.
-const STREAM_WINDOW: u32 = 256 << 10;
-const CONNECTION_WINDOW: u32 = 1 << 20;
+/// The bytes that a client may send before a handler reads them. Only streams leave them unread, and those are counted.
+const STREAM_WINDOW: u32 = 128 << 10;
+
+/// The same for a connection. h2 disconnects a client with more than one unread small frame for each 512 bytes of it, and a
+/// client that renews thousands of leases sends them in a burst.
+const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// The bytes of a stream's responses that wait for its client before the handler does.
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
@@ -52,8 +56,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
 /// The socket, with a write buffer. It ignores hyper's flushes, which follow nearly every response: each turn ends with one.
 struct Wire {
     stream: Box<dyn Io>,
-    /// The bytes that were read to detect the protocol.
-    early: Bytes,
+    received: Received,
     unsent: BytesMut,
     activity: Arc<Activity>,
 }
@@ -81,7 +84,7 @@ pub(super) async fn serve(
 ) {
     let wire = Shared::new(Wire {
         stream,
-        early,
+        received: Received::new(&early),
         unsent: BytesMut::new(),
         activity: activity.clone(),
     });
@@ -218,12 +221,19 @@ impl AsyncRead for Shared<Wire> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut wire = self.lock();
-        if wire.early.is_empty() {
-            return Pin::new(&mut wire.stream).poll_read(context, buffer);
+        let start = buffer.filled().len();
+        loop {
+            buffer.put_slice(&wire.received.take(buffer.remaining()));
+            if buffer.filled().len() > start {
+                return Poll::Ready(Ok(()));
+            }
+            ready!(Pin::new(&mut wire.stream).poll_read(context, buffer))?;
+            if buffer.filled().len() == start {
+                return Poll::Ready(Ok(()));
+            }
+            wire.received.push(&buffer.filled()[start..]);
+            buffer.set_filled(start);
         }
-        let length = wire.early.len().min(buffer.remaining());
-        buffer.put_slice(&wire.early.split_to(length));
-        Poll::Ready(Ok(()))
     }
 }
 

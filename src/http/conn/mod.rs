@@ -2,8 +2,10 @@
 
 pub(super) mod accept;
 pub(super) mod activity;
+mod authority;
 pub(super) mod balance;
 mod http2;
+pub(super) mod interrupts;
 pub(super) mod policy;
 pub(super) mod protocols;
 pub(super) mod serve;

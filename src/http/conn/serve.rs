@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{Stream, StreamExt};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER};
@@ -26,6 +25,7 @@ use tracing::{debug, warn};
 
 use super::accept::accept_all;
 use super::activity::{Activity, IdleEvent, RequestGuard};
+use super::interrupts::{GRACE, Interrupt, interrupts};
 use super::protocols::{HttpStream, Opened, Protocols};
 use super::{balance, http2};
 use crate::grpc;
@@ -39,12 +39,9 @@ use crate::http::http1::socket::Socket;
 use crate::http::ops::observed::Observed;
 use crate::http::reply::Reply;
 use crate::http::v3::{self, Session, V3Options};
-use crate::http::{Endpoint, Limits, Source, reply};
+use crate::http::{Endpoint, Source, reply};
 use crate::limits::{Budget, Client, Resource};
 use crate::transport::{Ticket, UnauthenticatedConnections};
-
-/// Time for which requests may still take when the server stops; then their connections are closed.
-pub const GRACE: Duration = Duration::from_secs(1);
 
 /// Time without traffic before TCP keepalive probes a client, and between its three probes. Watchers on hosts
 /// that disappeared must not accumulate.
@@ -343,31 +340,6 @@ impl Connection {
             reply::name_cluster(reply, cluster.clone());
         }
     }
-}
-
-/// An interruption of a connection that its client keeps open.
-#[derive(Clone, Copy)]
-pub(super) enum Interrupt {
-    IdleEvent(IdleEvent),
-    Stopping,
-}
-
-/// Returns the interruptions of a connection. Unlike the branches of a `select`, each is polled only when it is woken itself, not for
-/// every request.
-fn interrupts(
-    activity: Arc<Activity>,
-    limits: Limits,
-    mut stop: watch::Receiver<bool>,
-) -> SelectAll<BoxStream<'static, Interrupt>> {
-    let quiet = stream::unfold((activity, limits), async |(activity, limits)| {
-        let quiet = activity.next_idle_event(&limits).await;
-        Some((Interrupt::IdleEvent(quiet), (activity, limits)))
-    });
-    let stopping = stream::once(async move {
-        let _ = stop.wait_for(|&stop| stop).await;
-        Interrupt::Stopping
-    });
-    stream::select_all([quiet.boxed(), stopping.boxed()])
 }
 
 /// Serve the requests of one connection, until it ends.

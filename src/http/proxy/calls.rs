@@ -1,38 +1,27 @@
 //! Forwarding of v3 calls. All go to a member as gRPC, those of the gateway with messages in JSON, so that thousands of
 //! streams share a connection. As in v2, a read is retried at every member, and a write only while none has received it.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
 use hyper::http::request::Parts;
 use hyper::{Request, Uri};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tonic::Status;
 
 use super::ProxyApi;
+use super::channels::Channel;
 use super::forward::{HEAD_TIMEOUTS, describe_failure};
 use super::upstream::{SendError, Upstream, describe};
 use crate::cluster::Address;
-use crate::grpc::{Format, Handler, Messages, Method, to_frame};
+use crate::grpc::{Format, Handler, Method, to_frame};
 use crate::http::Source;
 use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
 use crate::proto::MemberListResponse;
-
-/// The open calls on one connection to a member; with more, another connection is opened.
-const CALLS_MAX: usize = 1000;
-
-/// The bytes that a member may send to one call before its client reads them.
-const STREAM_WINDOW: u32 = 256 << 10;
-
-/// The window of a connection, which has room for all calls: a slow client must not stall the others.
-const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// The metadata that is forwarded.
 const METADATA: [&str; 5] = [
@@ -42,18 +31,6 @@ const METADATA: [&str; 5] = [
     "grpc-metadata-token",
     "grpc-metadata-hasleader",
 ];
-
-type RequestBody = StreamBody<Messages<Frame<Bytes>>>;
-
-/// The connections of HTTP/2 to members.
-#[derive(Default)]
-pub(super) struct Channels(Mutex<Vec<Arc<Channel>>>);
-
-/// A connection. Each of its calls holds a reference.
-struct Channel {
-    member: Address,
-    sender: SendRequest<RequestBody>,
-}
 
 impl ProxyApi {
     /// Runs a call at the first member that takes it.
@@ -222,38 +199,9 @@ async fn open_channel(
         .open(member)
         .await
         .map_err(|error| unsent(&error))?;
-    let (sender, driver) = Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .keep_alive_interval(upstream.time_limit * 2)
-        .keep_alive_timeout(upstream.time_limit * 4)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| unsent(&error))?;
-    tokio::spawn(driver);
-    // Concurrent calls have opened connections too: the first one stays.
-    Ok(upstream.channels.find(member).unwrap_or_else(|| {
-        let channel = Arc::new(Channel {
-            member: member.clone(),
-            sender,
-        });
-        upstream.channels.lock().push(channel.clone());
-        channel
-    }))
-}
-
-impl Channels {
-    fn find(&self, member: &Address) -> Option<Arc<Channel>> {
-        let mut channels = self.lock();
-        channels.retain(|channel| !channel.sender.is_closed());
-        let has_room = |channel: &&Arc<Channel>| {
-            channel.member == *member && Arc::strong_count(channel) <= CALLS_MAX
-        };
-        channels.iter().find(has_room).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Channel>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    let channel = upstream
+        .channels
+        .add(member, stream, upstream.time_limit)
+        .await;
+    channel.map_err(|error| unsent(&error))
 }

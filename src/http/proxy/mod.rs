@@ -1,6 +1,7 @@
 //! The client API of a proxy: it serves health checks and `/v2/machines` itself, and forwards the rest.
 
 mod calls;
+mod channels;
 mod forward;
 mod upstream;
 

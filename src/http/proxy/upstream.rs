@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::calls::Channels;
+use super::channels::Channels;
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
 use crate::net::tls::Connector;

@@ -35,7 +35,7 @@ pub(in crate::http) async fn respond(
 ) -> (Request<()>, Reply) {
     let admitted = check_origin(session, &request);
     let (head, body) = request.into_parts();
-    let reply = if head.method == hyper::Method::POST {
+    let mut reply = if head.method == hyper::Method::POST {
         let requests = async {
             let refusal_of_writes = admitted?;
             let requests = read(session, method, body, guard).await?;
@@ -48,6 +48,13 @@ pub(in crate::http) async fn respond(
     } else {
         reply::not_allowed("POST")
     };
+    // Clients notice by this header that the cluster behind a proxy was replaced.
+    if let Backend::Proxy(proxy) = &session.backend
+        && let Ok(cluster) = HeaderValue::from_str(&proxy.upstream.route.borrow().cluster)
+        && !cluster.is_empty()
+    {
+        reply::name_cluster(&mut reply, cluster);
+    }
     (Request::from_parts(head, ()), reply)
 }
 

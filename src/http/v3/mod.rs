@@ -22,7 +22,9 @@ use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
 use crate::access::Caller;
-use crate::grpc::{Call, Format, Handler, Messages, Method, Started, UnsentBytes};
+use crate::grpc::{
+    Call, Format, Handler, Messages, Method, Started, UnsentBytes, count_response, hold,
+};
 use crate::limits::{Client, Resource, Share};
 
 /// The election timeouts without a leader after which a call with `hasleader` is ended, as in etcd.
@@ -183,8 +185,16 @@ impl Session {
                 return Err(Status::unavailable(standby.describe_members()));
             }
             Backend::Proxy(proxy) => {
-                return Box::pin(proxy.forward_call(method, format, head, &self.source, requests))
-                    .await;
+                let request = requests.single();
+                let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
+                return match Box::pin(forwarded).await? {
+                    Payload::One(response) => {
+                        let is_read = || method.is_read(format, &request).unwrap_or(false);
+                        let share = count_response(&self.client, response.len(), is_read)?;
+                        Ok(Payload::One(hold(response, share)))
+                    }
+                    responses @ Payload::Many(_) => Ok(responses),
+                };
             }
         };
         if requires_leader(head) && api.service.leaderless_for().is_some() {

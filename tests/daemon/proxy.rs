@@ -10,7 +10,7 @@ use crate::http::{request, request_with};
 use crate::mock_discovery::Mock;
 
 /// Starts a proxy and waits until it is healthy.
-fn start_proxy(arguments: &[&str]) -> Cluster {
+pub fn start_proxy(arguments: &[&str]) -> Cluster {
     let mut proxy = Cluster::prepare(1, &[&["-proxy=on"], arguments].concat());
     proxy.members[0].start();
     wait_for_status(&proxy, "/health", 200);
@@ -25,7 +25,7 @@ fn wait_for_status(proxy: &Cluster, path: &str, status: u16) {
     });
 }
 
-fn wait_for_write(proxy: &Cluster) {
+pub fn wait_for_write(proxy: &Cluster) {
     proxy.wait_for(0, |proxy| {
         proxy
             .put("/v2/keys/a", "value=1")

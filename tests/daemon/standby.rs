@@ -9,7 +9,7 @@ use crate::http::request;
 const SMALL: &str = r#"{"activeSize":3,"removeDelay":2,"syncInterval":1}"#;
 
 /// Three members and a standby.
-fn with_a_standby() -> Cluster {
+pub fn with_a_standby() -> Cluster {
     let mut cluster = Cluster::prepare(4, &[]);
     start_first(&mut cluster, 3);
     cluster.configure(1, SMALL);

@@ -1,0 +1,188 @@
+//! The v3 API at standbys and proxies, and with TLS.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use serde_json::json;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tonic::Code;
+
+use crate::authority::Authority;
+use crate::cluster::{Cluster, Member};
+use crate::grpc::Channel;
+use crate::proxy::wait_for_write;
+use crate::standby::with_a_standby;
+use crate::v3_transport::{KEY, PUT, READING_TXN, post, proxy_of};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_names_the_leader() {
+    let cluster = with_a_standby();
+    let leader = cluster.members[cluster.wait_for_leader(0)].client;
+    let standby = cluster.members[3].client;
+    let (code, text) = Channel::connect(standby).await.fail("KV/Range", KEY).await;
+    assert!(
+        code == Code::Unavailable && text.ends_with(&format!("http://{leader}")),
+        "{text}"
+    );
+    let redirect = post(standby, "/v3/kv/put", "", PUT);
+    assert!(
+        redirect
+            .head
+            .contains(&format!("Location: http://{leader}/v3/kv/put\r\n")),
+        "{redirect:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_fails_over_and_keeps_its_clients() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.members[0].start();
+    let proxy = proxy_of(&cluster, &[]);
+    cluster.members[1..].iter_mut().for_each(Member::start);
+    cluster.wait_until_formed();
+    proxy.wait_for(0, |proxy| proxy.log().contains("members=3"));
+    let address = proxy.members[0].client;
+    let channel = Channel::connect(address).await;
+    for list in [
+        channel
+            .call("Cluster/MemberList", "{}")
+            .await
+            .expect("a list"),
+        post(address, "/v3/cluster/member/list", "", "").json(),
+    ] {
+        let urls = [0, 1, 2].map(|number| &list["members"][number]["clientURLs"]);
+        assert_eq!(urls, [&json!([format!("http://{address}")]); 3]);
+    }
+    // More than one connection to the member carries.
+    let mut watches = join_all((0..1100).map(|_| channel.watch())).await;
+    cluster.members[0].signal("-STOP");
+    for watch in &mut watches {
+        assert_eq!(watch.end().await.0, Code::Unavailable);
+    }
+    wait_for_write(&proxy);
+    let mut watch = channel.watch().await;
+    channel.call("KV/Put", PUT).await.expect("written");
+    assert_eq!(watch.next().await["events"][0]["kv"]["value"], "MQ==");
+    cluster.members.iter_mut().for_each(Member::kill);
+    assert_eq!(watch.end().await.0, Code::Unavailable);
+    assert_eq!(channel.fail("KV/Range", KEY).await.0, Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_only_proxy_refuses_writes() {
+    let cluster = Cluster::start(1);
+    let proxy = proxy_of(&cluster, &["-proxy=readonly"]);
+    let channel = Channel::connect(proxy.members[0].client).await;
+    for (method, request) in [
+        ("KV/Put", PUT),
+        (
+            "KV/Txn",
+            &READING_TXN.replace("request_range", "requestPut"),
+        ),
+        ("Lease/LeaseKeepAlive", "{}"),
+        ("Maintenance/Alarm", r#"{"action":"DEACTIVATE"}"#),
+        ("v3lockpb.Lock/Lock", "{}"),
+    ] {
+        let (code, text) = channel.fail(method, request).await;
+        assert!(
+            code == Code::PermissionDenied && text.contains("read-only"),
+            "{method}: {text}"
+        );
+    }
+    assert_eq!(
+        post(proxy.members[0].client, "/v3/kv/put", "", PUT).status,
+        403
+    );
+    channel.watch().await;
+    assert_eq!(
+        channel.call("KV/Txn", READING_TXN).await.expect("read")["header"]["revision"],
+        "1"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tls_prefers_http_1_and_the_certificate_of_a_proxy_gives_no_rights() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let authority = Authority::new(&cluster.directory().join("tls"));
+    authority.equip(&mut cluster.members[0], "", "client-port");
+    cluster.members[0].start();
+    let mut proxy = Cluster::prepare(
+        1,
+        &[
+            "-proxy=on",
+            &format!("-peers=https://{}", cluster.members[0].client),
+        ],
+    );
+    authority.equip(&mut proxy.members[0], "peer-", "root");
+    proxy.members[0].start();
+    wait_for_write(&proxy);
+    let (certificate, key) = authority.sign("root");
+    let read = |path| CertificateDer::from_pem_file(path).expect("a certificate");
+    let mut roots = RootCertStore::empty();
+    roots.add(read(authority.certificate())).expect("a CA");
+    let key = PrivateKeyDer::from_pem_file(key).expect("a key");
+    let config = ClientConfig::builder()
+        .with_root_certificates(roots)
+        .with_client_auth_cert(vec![read(certificate)], key);
+    let config = config.expect("a configuration");
+    let connect = async |offered: &[&str], agreed: &str| {
+        let mut config = config.clone();
+        config.alpn_protocols = offered
+            .iter()
+            .map(|name| name.as_bytes().to_vec())
+            .collect();
+        let stream = tokio::net::TcpStream::connect(cluster.members[0].client)
+            .await
+            .expect("it listens");
+        let connector = TlsConnector::from(Arc::new(config));
+        let stream = connector
+            .connect("localhost".try_into().expect("a name"), stream)
+            .await
+            .expect("a handshake");
+        assert_eq!(
+            stream.get_ref().1.alpn_protocol().unwrap_or_default(),
+            agreed.as_bytes()
+        );
+        stream
+    };
+    connect(&["h2", "http/1.1"], "http/1.1").await;
+    connect(&["http/1.0"], "http/1.0").await;
+    connect(&[], "").await;
+    let direct = Channel::over(connect(&["grpc-exp", "h2"], "h2").await).await;
+    let root = r#"{"name":"root","password":"secret"}"#;
+    let proxied = Channel::connect(proxy.members[0].client).await;
+    assert_eq!(
+        proxied.fail("Auth/UserAdd", root).await.0,
+        Code::PermissionDenied,
+        "it is not local"
+    );
+    direct.call("Auth/UserAdd", root).await.expect("added");
+    direct.call("Auth/AuthEnable", "{}").await.expect("enabled");
+    direct
+        .call("KV/Put", PUT)
+        .await
+        .expect("the certificate is root's");
+    proxied.fail("KV/Range", KEY).await;
+    let login = proxied
+        .with("token", "expired")
+        .call("Auth/Authenticate", root)
+        .await
+        .expect("a token");
+    let token = login["token"].as_str().expect("a token");
+    assert_eq!(
+        proxied
+            .with("token", token)
+            .call("KV/Range", KEY)
+            .await
+            .expect("read")["count"],
+        "1"
+    );
+    let head = format!("Authorization: {token}\r\n");
+    assert_eq!(
+        post(proxy.members[0].client, "/v3/kv/range", &head, KEY).json()["count"],
+        "1"
+    );
+}

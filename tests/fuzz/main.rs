@@ -10,6 +10,7 @@
 
 #![allow(unreachable_pub, reason = "a test is a crate of its own")]
 
+mod calls;
 mod checks;
 mod peers;
 #[path = "../simulation/random.rs"]
@@ -30,7 +31,7 @@ use runtime::runtime;
 type Check = (&'static str, fn(&[u8]));
 
 /// All checks; each has a file in `targets`.
-const CHECKS: [Check; 14] = [
+const CHECKS: [Check; 17] = [
     ("document", checks::document),
     ("substitution", checks::substitution),
     ("drop_in", checks::drop_in),
@@ -40,6 +41,9 @@ const CHECKS: [Check; 14] = [
     ("answers", checks::answers),
     ("connection", requests::connection),
     ("auth", requests::auth),
+    ("grpc", calls::grpc),
+    ("gateway", calls::gateway),
+    ("http_two", calls::http_two),
     ("frames", peers::frames),
     ("admissions", peers::admissions),
     ("join", peers::join),

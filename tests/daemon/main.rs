@@ -66,6 +66,8 @@ mod user_files;
 mod v3_address;
 mod v3_admin;
 mod v3_forwarding;
+mod v3_keys;
+mod v3_locks;
 mod v3_transport;
 mod watch_rights;
 mod writers;

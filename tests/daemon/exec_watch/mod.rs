@@ -13,6 +13,7 @@ mod secured;
 mod site;
 mod state_file;
 mod templates;
+mod v3;
 mod watch_forever;
 
 use std::fs::{self, File};

@@ -55,14 +55,14 @@ impl Hooks {
         wait(|| status().contains(part), status);
     }
 
-    fn save(&self) {
+    pub(super) fn save(&self) {
         self.as_root(&format!(
             "snapshot save {}/backup",
             self.scene.cluster.directory().display()
         ));
     }
 
-    fn restore(&mut self) {
+    pub(super) fn restore(&mut self) {
         self.scene.cluster.members[0].kill();
         let directory = self.scene.cluster.directory().display();
         fs::remove_dir_all(format!("{directory}/m0.etcd")).expect("removed");

@@ -68,6 +68,7 @@ mod v3_admin;
 mod v3_forwarding;
 mod v3_keys;
 mod v3_locks;
+mod v3_store;
 mod v3_transport;
 mod watch_rights;
 mod writers;

@@ -38,8 +38,8 @@ pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;
 pub(crate) use lease::Leases;
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
-pub use watch::{Notice, WatchError, WatchEvent, WatchId, WatchSpec, WatchStream};
-pub use watch_index::WatchIndex;
+pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
+pub use watch_index::{WatchId, WatchIndex};
 
 use super::Store;
 use crate::access::ranges::Grants;

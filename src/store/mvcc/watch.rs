@@ -4,11 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::watch_index::StreamId;
+use super::watch_index::{StreamId, WatchId};
 use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
-
-/// The id of a watch within its stream.
-pub type WatchId = i64;
 
 /// The changes examined, and the bytes of events found, after which a response ends with its revision.
 const SCAN_CHANGES: usize = 1000;

@@ -7,7 +7,10 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use super::{KeyRange, Keyspace, Revision, WatchId};
+use super::{KeyRange, Keyspace, Revision};
+
+/// The id of a watch within its stream.
+pub type WatchId = i64;
 
 /// The watches of all streams of a member, by range. It holds no events: a watch is only marked with the first revision
 /// that it has not seen, and reads the changes itself.

@@ -43,6 +43,18 @@ def watch_until(load, member, first, last):
     return watch
 
 
+def record_deletion(load, member):
+    """Write a key and delete it. Return the revision of the deletion, once the log has it."""
+
+    def delete():
+        load.write(member, {"/doomed": load.create_value()})
+        return (write := load.write(member, {"/doomed": None})).has_changed and write.revision
+
+    revision = wait_for(delete, "a deletion succeeds")
+    load.mark(member)
+    return revision
+
+
 def test_kills(cluster, load):
     for choose in (lambda: [cluster.leader()], lambda: [cluster.follower()], lambda: cluster.members):
         victims = choose()
@@ -128,7 +140,6 @@ def push_out_of_the_log(cluster, absent):
         return all(member.read_log().count("snapshot written") >= goal for member, goal in goals.items())
 
     wait_for(have_snapshots, "the other members take snapshots")
-    wait_for(lambda: try_put(cluster.leader(without=absent), ""), "a write succeeds")
 
 
 def try_put(member, value):
@@ -145,13 +156,13 @@ def test_watches_across_an_installed_snapshot(cluster, load):
         passed, receive_passed = watches.enter_context(load.watch(follower, "/", load.mark(follower)))
         with load.isolate(follower):
             other = cluster.leader(without=follower)
-            load.mark(other)
-            compacted = load.mark(other)
+            compacted = record_deletion(load, other)
             kept, receive_kept = watches.enter_context(load.watch(follower, "/", compacted))
             load.compact(other, compacted)
             push_out_of_the_log(cluster, follower)
             last = load.mark(other)
-        wait_for(lambda: "installed a snapshot" in follower.read_log(), "the follower installs a snapshot")
+            installed = follower.read_log().count("installed a snapshot")
+        wait_for(lambda: follower.read_log().count("installed a snapshot") > installed, "the follower installs a snapshot")
         while kept.next_revision <= last:
             assert not receive_kept().compacted
         while passed.next_revision <= last and not receive_passed().compacted:
@@ -162,13 +173,7 @@ def test_watches_across_an_installed_snapshot(cluster, load):
 def test_deletion_at_the_compacted_revision(cluster, load):
     """Every member delivers it, also after a restart."""
     member = cluster.leader()
-
-    def delete():
-        load.write(member, {"/doomed": load.create_value()})
-        return (write := load.write(member, {"/doomed": None})).has_changed and write.revision
-
-    deleted = wait_for(delete, "a deletion succeeds")
-    load.mark(member)
+    deleted = record_deletion(load, member)
     load.compact(member, deleted)
     # Compaction frees versions in steps.
     load.advance(60)

@@ -6,9 +6,6 @@ from collections import Counter, defaultdict
 
 from v3_history import KeyValue
 
-# The cluster's clock counts whole milliseconds.
-CLOCK_RESOLUTION = 0.005
-
 
 def check(history):
     """Return the violations, each as the name of a rule and a description."""
@@ -159,7 +156,7 @@ def check_leases(history, model):
     for renewal in history.renewals:
         if renewal.ttl and renewal.lease in ended:
             early = renewal.start + renewal.ttl - ended[renewal.lease]
-            if early > CLOCK_RESOLUTION:
+            if early > 0:
                 yield "lease", f"{renewal}, but the lease ended at least {early:.3f} s early"
 
 

@@ -42,7 +42,7 @@ class Member(cluster.Member):
         assert self.is_running(), f"{self.name} has ended with status {self.process.returncode}"
         port = Gateway(self.client_port, self.cluster.tls)
         with contextlib.suppress(NoAnswer, Refused), port.send("GET", "/health", timeout=3) as stream:
-            return stream.read()["votes"]
+            return stream.read().get("votes")
         return False
 
     def is_serving(self):

@@ -142,6 +142,7 @@ def start_proxy(cluster, programs, processes):
         "command": f'kill -USR2 "$(cat {pid})"',
         "wait": {"min": "100ms", "max": 1},
     }))
+    (hooks / "primary.yaml").chmod(0o644)
     processes.start(
         "hook", programs / "etcdctl", "--endpoints", ",".join(member.url for member in cluster.members),
         "--ca-file", cluster.ca, "--username", ":".join(USER),

@@ -1,10 +1,11 @@
 """Relays in front of the peer ports of members, which can cut a member off from its peers but not from its clients."""
 
 import contextlib
+import os
+import re
 import socket
 import threading
-
-import psutil
+from pathlib import Path
 
 
 class Network(contextlib.AbstractContextManager):
@@ -52,10 +53,10 @@ class Network(contextlib.AbstractContextManager):
     def find_owner(self, local, remote):
         """Return the member whose process has this connection."""
         # The kernel's table can omit a socket while others are opened.
-        for member in 3 * self.members:
-            with contextlib.suppress(psutil.Error):
-                connections = psutil.Process(member.process.pid).net_connections("tcp4") if member.process else []
-                if any((one.laddr, one.raddr) == (local, remote) for one in connections):
+        for _ in range(3):
+            row = re.search(rf":{local[1]:04X} \w+:{remote[1]:04X} 01(?: +\S+){{5}} +(\d+)", Path("/proc/net/tcp").read_text())
+            for member in self.members:
+                if row and member.process and f"socket:[{row[1]}]" in list_files(member.process.pid):
                     return member
         return None
 
@@ -72,6 +73,12 @@ class Network(contextlib.AbstractContextManager):
                     sink.sendall(data)
         shut_down(source)
         shut_down(sink)
+
+
+def list_files(pid):
+    for link in Path(f"/proc/{pid}/fd").glob("*"):
+        with contextlib.suppress(OSError):
+            yield os.readlink(link)
 
 
 def spawn(function, *arguments):

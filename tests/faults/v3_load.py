@@ -27,6 +27,8 @@ class Recorder:
 
     def __init__(self):
         self.history, self.numbers = History(), itertools.count(1)
+        # The members whose last call failed.
+        self.failing = set()
 
     def create_value(self):
         return f"v{next(self.numbers)}"
@@ -36,7 +38,9 @@ class Recorder:
         with transient_errors(record):
             response = member.gateway.call(path, request, timeout)
             record.end = time.monotonic()
+            self.failing.discard(member)
             return response
+        self.failing.add(member)
         return None
 
     def write(self, member, changes, expected=None, lease=0, timeout=CLIENT_TIMEOUT):
@@ -127,7 +131,9 @@ class Load(Recorder):
                 thread.join()
 
     def pick(self):
-        return self.random.choice(self.cluster.members)
+        """Choose a member. One that fails is chosen rarely, or all clients would wait for it most of the time."""
+        members = self.cluster.members
+        return self.random.choices(members, [1 if member in self.failing else 20 for member in members])[0]
 
     @property
     def logged_revision(self):

@@ -81,7 +81,7 @@ struct ClusterStatus {
     elapsed: f64,
     /// Reads of keys at this member since it started.
     reads: u64,
-    /// Changes of the tree since this member started.
+    /// Changes of the tree since this member started, plus the v3 revisions.
     writes: u64,
     /// Latency of a linearizable read at this member, in milliseconds; absent after a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,10 +193,16 @@ async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
 
 /// Ask all members.
 async fn survey(api: &ApiState) -> ClusterStatus {
-    let (members, counters, elapsed) = {
+    let (members, counters, revision, elapsed) = {
         let view = api.service.applied();
         let members: Vec<Member> = view.store.members().cloned().collect();
-        (members, view.store.counters(), view.origin.elapsed())
+        let revision = view.store.keyspace().revision().unsigned_abs();
+        (
+            members,
+            view.store.counters(),
+            revision,
+            view.origin.elapsed(),
+        )
     };
     let answers = join_all(members.into_iter().map(|member| ask(api, member)));
     let (read_latency, mut members) = tokio::join!(measure_read(api), answers);
@@ -205,7 +211,7 @@ async fn survey(api: &ApiState) -> ClusterStatus {
         member: api.member.name.clone(),
         elapsed: milliseconds(elapsed),
         reads: counters.gets_success + counters.gets_fail,
-        writes: stats::changes(&counters),
+        writes: stats::changes(&counters) + revision.saturating_sub(1),
         read_latency,
         members,
     }

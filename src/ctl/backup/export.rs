@@ -251,7 +251,7 @@ async fn read(
         match v3::export::read_keys(&session.client, prefix, local).await {
             Ok(keyspace) => add_v3(session, &mut dump, keyspace, prefix, local).await?,
             Err(error) if is_optional && !is_etcd_3 && has_no_v3(&error) => {}
-            Err(error) if is_optional && (error.is_unauthorized() || has_no_v3(&error)) => {
+            Err(error) if is_optional && (is_closed(&error) || has_no_v3(&error)) => {
                 omissions.push(format!(
                     "v3 keys, if there are any, are not exported: {error}; --api v2 omits this warning"
                 ));
@@ -275,6 +275,18 @@ async fn read(
 /// Returns whether a server has no gateway, or a cluster version without the v3 API.
 fn has_no_v3(error: &V3Error) -> bool {
     matches!(error, V3Error::NotServed(_)) || error.code() == Some(tonic::Code::FailedPrecondition)
+}
+
+/// Returns whether the caller may not read the v3 keys, or a proxy in front of the server does not pass the request.
+fn is_closed(error: &V3Error) -> bool {
+    error.is_unauthorized()
+        || matches!(
+            error,
+            V3Error::Client(Error::InvalidResponse {
+                status: 400..=501,
+                ..
+            })
+        )
 }
 
 /// Adds v3 keys with their leases, if there are any.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::api::Api;
+use super::subject::Api;
 use crate::client::watch::Change;
 use crate::client::{Client, Node};
 use crate::cluster::Address;

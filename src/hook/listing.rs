@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::PrintLine;
-use super::api::{Api, ReadError};
 use super::event::ledger::KnownKeys;
 use super::event::relist::{Listing, Selection};
-use super::event::state::Subject;
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::Plan;
+use super::read_error::ReadError;
+use super::subject::{Api, Subject};
 use super::v3::{self, Warnings};
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};

@@ -5,14 +5,13 @@
 //! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
 //! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
 //!
-//! A hook follows the keys of one `api`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys.
+//! A hook follows the keys of its `subject`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys.
 //!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
 //!
 //! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
 
-mod api;
 mod command;
 pub(crate) mod confd;
 mod environment;
@@ -20,11 +19,13 @@ mod event;
 mod listing;
 mod notify;
 mod plan;
+mod read_error;
 mod reconcile;
 mod schema;
 mod service;
 mod shutdown;
 pub(crate) mod status;
+mod subject;
 mod user;
 mod v3;
 
@@ -34,13 +35,12 @@ mod tests;
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
 
-pub(crate) use api::{Api, ReadError};
 pub(crate) use command::CommandSpec;
 pub(crate) use event::queue::Rules;
 pub(crate) use event::run::RunError;
-pub(crate) use event::state::Subject;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
+pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::{ClaimError, Previewer, StatePlan, check_templates};
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::field::WAIT_KEYS;
@@ -48,6 +48,7 @@ pub(crate) use schema::file::from_node;
 pub(crate) use schema::keys::ALL_KEYS;
 pub(crate) use service::{HookSet, run_hooks, run_watch};
 pub(crate) use shutdown::Shutdown;
+pub(crate) use subject::{Api, Subject};
 
 /// Prints one line for people, with the name of the hook it is about.
 pub(crate) type PrintLine = fn(hook: Option<&str>, text: &str);

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::command::CommandSpec;
 use super::event::queue::Rules;
-use super::event::state::Subject;
 use super::reconcile::StatePlan;
 use super::schema::directory::{HookDirectory, HookError};
 use super::schema::file::Hook;
+use super::subject::Subject;
 use super::user::{User, UserError};
 
 /// The timeout of a hook's command without a `timeout` of its own.

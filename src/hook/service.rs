@@ -14,7 +14,6 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Interval, interval};
 
 use super::PrintLine;
-use super::api::Api;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
@@ -23,6 +22,7 @@ use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
 use super::shutdown::{Shutdown, Stage};
 use super::status;
+use super::subject::Api;
 use crate::client::Client;
 
 /// The interval at which hook files are polled.

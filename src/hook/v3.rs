@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use super::event::state::Subject;
+use super::subject::{Subject, is_clean};
 use crate::client::Client;
 use crate::client::v3::{Error, Watch, WatchEvent, prefix_end};
 use crate::proto::{KeyValue, RangeRequest, WatchCreateRequest};
 use crate::user_file::excerpt;
-
-/// The number of names in a key, as in the v2 tree.
-const DEPTH_MAX: usize = 128;
 
 /// The number of different warnings of one hook; further ones are dropped.
 const WARNINGS_MAX: usize = 100;
@@ -42,14 +39,6 @@ impl Warnings {
     pub(crate) fn all(&self) -> &[String] {
         &self.0
     }
-}
-
-/// Returns whether a key is UTF-8 text between single slashes, with no name `.` or `..`. The leading slash is optional.
-pub(super) fn is_clean(key: &str) -> bool {
-    let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
-    !key.contains('\0')
-        && names.clone().count() <= DEPTH_MAX
-        && names.all(|name| !matches!(name, "" | "." | ".."))
 }
 
 /// Returns whether a key of the range is the hook's key or below it: the range of `/a` also has `/a-b`.

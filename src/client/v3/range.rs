@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 4 << 20;
 const RESTARTS_MAX: usize = 3;
 
 /// A range that is read page by page, in the order of keys and at the revision of the first page.
-pub(crate) struct Pages {
+struct Pages {
     /// The request for the next page; none after the last.
     request: Option<RangeRequest>,
     keys_max: usize,
@@ -31,7 +31,7 @@ pub(crate) struct Pages {
 
 impl Pages {
     /// Prepares to read a range. `request` must have no limit and no sort order.
-    pub(crate) fn new(request: RangeRequest) -> Self {
+    fn new(request: RangeRequest) -> Self {
         Self {
             request: Some(request),
             keys_max: PAGE_KEYS_MIN,
@@ -40,16 +40,12 @@ impl Pages {
     }
 
     /// Returns the header of the first page, with the revision at which all pages are read.
-    pub(crate) fn header(&self) -> ResponseHeader {
+    fn header(&self) -> ResponseHeader {
         self.header.clone().unwrap_or_default()
     }
 
     /// Returns the keys of the next page; none after the last.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Client::call`]; [`Error::Replaced`] if a page comes from another cluster than the first.
-    pub(crate) async fn next(&mut self, client: &Client) -> Result<Option<Vec<KeyValue>>, Error> {
+    async fn next(&mut self, client: &Client) -> Result<Option<Vec<KeyValue>>, Error> {
         let Some(request) = &mut self.request else {
             return Ok(None);
         };
@@ -95,7 +91,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As for [`Pages::next`].
+    /// As for [`Client::call`]; [`Error::Replaced`] if the pages come from different clusters.
     pub(crate) async fn range_all(
         &self,
         request: &RangeRequest,

@@ -97,7 +97,7 @@ impl From<ReadError> for Exit {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Client(error) => error.into(),
-            ReadError::V3(error) => Self::refused(error.to_string()),
+            ReadError::V3(error) => error.into(),
         }
     }
 }

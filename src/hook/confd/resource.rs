@@ -9,11 +9,11 @@ use super::scan::{Piece, scan};
 use super::template::translate;
 use super::writer::quote;
 use super::{REMARKS_MAX, Remark};
-use crate::hook::api::Api;
 use crate::hook::reconcile::quote::escape_for_yaml;
 use crate::hook::reconcile::render::check_syntax;
 use crate::hook::reconcile::tree::{Tree, clean, is_within};
 use crate::hook::schema::file::parse;
+use crate::hook::subject::Api;
 use crate::user_file::{SIZE_MAX, excerpt};
 use crate::yaml::scalar::parse_integer;
 

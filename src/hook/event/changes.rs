@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::queue::Item;
-use super::state::Subject;
+use super::relist::to_node;
 use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
-use crate::client::{Client, Event, Node, v3};
+use crate::client::{Client, Event, v3};
 use crate::cluster::Address;
-use crate::hook::api::{Api, ReadError};
+use crate::hook::read_error::ReadError;
+use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{RangeWatch, Warnings, is_within, to_index, to_path};
 use crate::proto::{self, EventType, KeyValue};
 
@@ -161,24 +160,4 @@ fn to_change(key: &str, kv: &KeyValue, event: &proto::Event) -> Arc<Change> {
     };
     let json = json.to_string().into();
     Arc::new(Change { event, json })
-}
-
-/// Returns a v3 key as a node, and the JSON of that. A value that is not UTF-8 is only in the JSON, in Base64.
-pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
-    let node = Node {
-        key: key.to_owned(),
-        value: str::from_utf8(&kv.value).ok().map(String::from),
-        modified_index: to_index(kv.mod_revision),
-        created_index: to_index(kv.create_revision),
-        ..Node::default()
-    };
-    let mut json = super::relist::to_json(&node);
-    json["version"] = json!(kv.version);
-    if node.value.is_none() {
-        json["valueBase64"] = json!(STANDARD.encode(&kv.value));
-    }
-    if kv.lease != 0 {
-        json["lease"] = json!(format!("{:016x}", kv.lease));
-    }
-    (node, json)
 }

@@ -13,10 +13,9 @@ use std::ops::Bound;
 use twox_hash::XxHash3_64;
 
 use super::queue::Item;
-use super::state::Subject;
 use crate::client::Node;
 use crate::client::watch::Change;
-use crate::hook::api::Api;
+use crate::hook::subject::{Api, Subject};
 
 /// The keys that exist, each as it was handled.
 pub(crate) type KnownKeys = BTreeMap<String, Version>;

@@ -7,16 +7,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::changes::to_node;
 use super::ledger::{KnownKeys, Version};
 use super::queue::Item;
-use super::state::Subject;
 use crate::client::watch::Change;
 use crate::client::{Event, Node};
-use crate::hook::v3::{Warnings, to_path};
+use crate::hook::subject::Subject;
+use crate::hook::v3::{Warnings, to_index, to_path};
 use crate::proto::KeyValue;
 
 /// The lowest index of a store that was restored or recovered.
@@ -217,8 +218,28 @@ fn is_handled(node: &Node, known: Version) -> bool {
     known == Version::of(node) || known == node.modified_index.into()
 }
 
+/// Returns a v3 key as a node, and the JSON of that. A value that is not UTF-8 is only in the JSON, in Base64.
+pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
+    let node = Node {
+        key: key.to_owned(),
+        value: str::from_utf8(&kv.value).ok().map(String::from),
+        modified_index: to_index(kv.mod_revision),
+        created_index: to_index(kv.create_revision),
+        ..Node::default()
+    };
+    let mut json = to_json(&node);
+    json["version"] = json!(kv.version);
+    if node.value.is_none() {
+        json["valueBase64"] = json!(STANDARD.encode(&kv.value));
+    }
+    if kv.lease != 0 {
+        json["lease"] = json!(format!("{:016x}", kv.lease));
+    }
+    (node, json)
+}
+
 /// A node in the API's JSON form.
-pub(super) fn to_json(node: &Node) -> Value {
+fn to_json(node: &Node) -> Value {
     let mut json = json!({
         "key": node.key,
         "modifiedIndex": node.modified_index,

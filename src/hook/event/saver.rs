@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::ledger::Ledger;
-use super::state::{self, State, Subject};
+use super::state::{self, State};
+use crate::hook::subject::Subject;
 
 /// The delay before a failed write is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -12,7 +12,6 @@
 //! in part, and `gone` removes one key only.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -20,7 +19,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
-use crate::hook::api::Api;
+use crate::hook::subject::{Api, Subject};
 use crate::host::atomic_file;
 
 /// The format and its version, in the first line, for a v2 watch and for a v3 watch.
@@ -65,14 +64,6 @@ struct Line {
     /// A key that was removed with all keys below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     gone: Option<String>,
-}
-
-/// The subject of a watch; the state file of another subject is refused.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject {
-    pub(crate) api: Api,
-    pub(crate) key: String,
-    pub(crate) recursive: bool,
 }
 
 /// The state file, locked by this process.
@@ -148,20 +139,6 @@ pub(crate) enum StateError {
     /// The last write, at shutdown, failed.
     #[error("cannot save the state: {0}")]
     Write(io::Error),
-}
-
-impl Subject {
-    /// Returns the key as messages and tables show it.
-    pub(crate) fn label(&self) -> String {
-        self.api.label(&self.key)
-    }
-}
-
-impl fmt::Display for Subject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let below = if self.recursive { " (recursive)" } else { "" };
-        write!(f, "{}{below}", self.label())
-    }
 }
 
 impl State {

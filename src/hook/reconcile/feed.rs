@@ -18,9 +18,9 @@ use super::tree::Tree;
 use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
 use crate::client::{Client, Error, Event, v3};
 use crate::cluster::Address;
-use crate::hook::api::{Api, ReadError};
-use crate::hook::event::state::Subject;
 use crate::hook::listing;
+use crate::hook::read_error::ReadError;
+use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{RangeWatch, Warnings, read, to_index};
 
 /// The delay before a watch is started again.
@@ -153,7 +153,7 @@ impl Follower {
                 _ if error.needs_listing() => continue,
                 _ if error.is_unauthorized() => "may not read the keys",
                 _ if error.is_unavailable() => "no member can be watched",
-                _ => "cannot read the keys",
+                ReadError::Client(_) | ReadError::V3(_) => "cannot read the keys",
             };
             self.state.send_modify(|state| {
                 state.outage = Some(format!("{what} ({error}); retrying"));

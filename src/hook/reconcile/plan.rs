@@ -9,9 +9,9 @@ use super::output::{self, Signature};
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
-use crate::hook::event::state::Subject;
 use crate::hook::schema::file::Hook;
 use crate::hook::schema::template::{Check, Template, TemplateText};
+use crate::hook::subject::Subject;
 use crate::hook::user::{self, Owner, UserError};
 
 /// One hook by state.

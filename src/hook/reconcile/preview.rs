@@ -11,8 +11,8 @@ use super::plan::StatePlan;
 use super::prepare::{PrepareError, prepare};
 use super::tree::Tree;
 use crate::client::Client;
-use crate::hook::api::{Api, ReadError};
-use crate::hook::event::state::Subject;
+use crate::hook::read_error::ReadError;
+use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{self, Warnings};
 use crate::hook::{PrintLine, listing};
 

@@ -9,8 +9,7 @@ use imbl::OrdMap;
 
 use super::digest::digest;
 use crate::client::{Event, Node};
-use crate::hook::api::Api;
-use crate::hook::event::state::Subject;
+use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{Warnings, to_index, to_path};
 use crate::proto::{self, EventType, KeyValue};
 use crate::user_file::excerpt;

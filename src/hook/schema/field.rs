@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_yaml::Number;
 
-use crate::hook::api::Api;
 use crate::hook::reconcile::Wait;
+use crate::hook::subject::Api;
 use crate::user_file::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::report::quoted;

@@ -2,12 +2,13 @@ use std::fs;
 
 use crate::hook::event::ledger::{KeyUpdate, KnownKeys, Ledger};
 use crate::hook::event::state::{
-    Loaded, State, StateError, Subject, format_all, format_change, format_handled,
+    Loaded, State, StateError, format_all, format_change, format_handled,
 };
+use crate::hook::{Api, Subject};
 
 fn subject(key: &str) -> Subject {
     Subject {
-        api: crate::hook::Api::V2,
+        api: Api::V2,
         key: key.to_owned(),
         recursive: true,
     }

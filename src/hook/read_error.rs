@@ -1,46 +1,6 @@
-//! The API, and so the keyspace, that a hook follows.
+//! The errors of both APIs, as hooks tell them apart.
 
-use super::v3::is_clean;
 use crate::client::{self, v3};
-
-/// The API of a hook.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Api {
-    #[default]
-    V2,
-    V3,
-}
-
-impl Api {
-    /// The names that users write.
-    pub(crate) const NAMES: [&str; 2] = ["v2", "v3"];
-
-    /// Returns the API of this name.
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "v2" => Some(Self::V2),
-            "v3" => Some(Self::V3),
-            _ => None,
-        }
-    }
-
-    /// Returns the key that a user has named, without a trailing slash; none if it is a v3 key and not a clean path. In v3,
-    /// `a` and `/a` are different keys.
-    pub(crate) fn to_key(self, text: &str) -> Option<String> {
-        match (self, text.trim_end_matches('/')) {
-            (Self::V2, _) | (Self::V3, "") => Some(format!("/{}", text.trim_matches('/'))),
-            (Self::V3, key) => is_clean(key).then(|| key.to_owned()),
-        }
-    }
-
-    /// Returns a key as messages and tables show it.
-    pub(crate) fn label(self, key: &str) -> String {
-        match self {
-            Self::V2 => key.to_owned(),
-            Self::V3 => format!("v3:{key}"),
-        }
-    }
-}
 
 /// An error of reading or watching keys.
 #[derive(Clone, Debug, thiserror::Error)]

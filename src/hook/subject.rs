@@ -1,0 +1,75 @@
+//! The keys that a hook follows. Pure.
+
+use std::fmt;
+
+/// The number of names in a key, as in the v2 tree.
+const DEPTH_MAX: usize = 128;
+
+/// The subject of a watch; the state file of another subject is refused.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Subject {
+    pub(crate) api: Api,
+    pub(crate) key: String,
+    pub(crate) recursive: bool,
+}
+
+impl Subject {
+    /// Returns the key as messages and tables show it.
+    pub(crate) fn label(&self) -> String {
+        self.api.label(&self.key)
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let below = if self.recursive { " (recursive)" } else { "" };
+        write!(f, "{}{below}", self.label())
+    }
+}
+
+/// The API of a hook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Api {
+    #[default]
+    V2,
+    V3,
+}
+
+impl Api {
+    /// The names that users write.
+    pub(crate) const NAMES: [&str; 2] = ["v2", "v3"];
+
+    /// Returns the API of this name.
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "v2" => Some(Self::V2),
+            "v3" => Some(Self::V3),
+            _ => None,
+        }
+    }
+
+    /// Returns the key that a user has named, without a trailing slash; none if it is a v3 key and not a clean path. In v3,
+    /// `a` and `/a` are different keys.
+    pub(crate) fn to_key(self, text: &str) -> Option<String> {
+        match (self, text.trim_end_matches('/')) {
+            (Self::V2, _) | (Self::V3, "") => Some(format!("/{}", text.trim_matches('/'))),
+            (Self::V3, key) => is_clean(key).then(|| key.to_owned()),
+        }
+    }
+
+    /// Returns a key as messages and tables show it.
+    pub(crate) fn label(self, key: &str) -> String {
+        match self {
+            Self::V2 => key.to_owned(),
+            Self::V3 => format!("v3:{key}"),
+        }
+    }
+}
+
+/// Returns whether a key is UTF-8 text between single slashes, with no name `.` or `..`. The leading slash is optional.
+pub(super) fn is_clean(key: &str) -> bool {
+    let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
+    !key.contains('\0')
+        && names.clone().count() <= DEPTH_MAX
+        && names.all(|name| !matches!(name, "" | "." | ".."))
+}

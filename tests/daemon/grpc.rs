@@ -19,10 +19,12 @@ use tonic::{Code, Status};
 
 use crate::cluster::TIMEOUT;
 
+type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+
 /// A connection, and the metadata of its calls.
 #[derive(Clone)]
 pub struct Channel {
-    sender: SendRequest<StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>,
+    sender: SendRequest<RequestBody>,
     authority: String,
     metadata: HeaderMap,
 }

@@ -24,11 +24,11 @@ pub(crate) struct Reader {
 /// Returns the error in the trailers or headers of a gRPC response; none without a status.
 pub(crate) fn read_status(headers: &HeaderMap) -> Option<Result<(), Status>> {
     let status = Status::from_header_map(headers)?;
-    Some(match status.code() {
-        Code::Ok => Ok(()),
-        // Without the other headers, which it has taken as metadata.
-        code => Err(Status::new(code, status.message())),
-    })
+    if status.code() == Code::Ok {
+        return Some(Ok(()));
+    }
+    // Without the other headers, which it has taken as metadata.
+    Some(Err(Status::new(status.code(), status.message())))
 }
 
 impl Reader {

@@ -156,7 +156,12 @@ pub(super) fn total_timeout(matches: &ArgMatches) -> Result<Option<Duration>, Ex
     let is_endless = match matches.subcommand() {
         Some(("watch" | "lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
-        Some(("v3", v3)) => super::v3::is_endless(v3),
+        Some(("v3", v3)) => match v3.subcommand() {
+            Some(("lease", lease)) if lease.subcommand_name() == Some("keep-alive") => {
+                !inner.get_flag("once")
+            }
+            command => matches!(command, Some(("watch", _))),
+        },
         _ => false,
     };
     Ok(timeout(inner, "total-timeout")?.filter(|_| !is_endless))

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
 use super::{Exit, Global, Output};
-use crate::client::{Answer, Body, Cause, Client, Error, Event, Get, Request, Step};
+use crate::client::{Answer, Body, Cause, Client, Error, Event, Request, Step};
 use crate::cluster::Address;
 use crate::host::stderr;
 
@@ -185,18 +185,6 @@ impl Session {
         let answer = self.client.send(request).await?;
         let event = answer.event()?;
         Ok((answer, event))
-    }
-
-    /// Reads a key of the tree.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Session::send`], with a hint if the key is in the other keyspace.
-    pub(crate) async fn get(&self, key: &str, get: &Get) -> Result<(Answer, Event), Exit> {
-        match self.send(&get.request(key)).await {
-            Ok(found) => Ok(found),
-            Err(error) => Err(super::v3::hints::suggest_v3(self, key, error).await),
-        }
     }
 
     /// Send a request about a file, and print the response.

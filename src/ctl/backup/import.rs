@@ -3,16 +3,15 @@
 use std::collections::HashMap;
 use std::io::stdin;
 use std::path::Path;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Arg, ArgMatches, Command, ValueHint};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
+use super::retry::retry;
 use super::v3::{self, Apis};
 use crate::backup::Backup;
 use crate::client::{Client, Error, Get, Put, Request, clean_key};
@@ -30,12 +29,6 @@ const NOT_A_FILE: u64 = 102;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
-
-/// The number of attempts for a write that fails for a temporary reason.
-const ATTEMPTS_MAX: u32 = 6;
-
-/// The delay before the second attempt; it doubles with each.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The number of failures that are printed one by one.
 const FAILURES_SHOWN: usize = 10;
@@ -292,20 +285,6 @@ fn is_refusal(error: &Error) -> bool {
 async fn write_one(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {
     // Repeating the write is harmless.
     retry(|error| !is_refusal(error), || put(client, source, saved)).await
-}
-
-/// Repeats a request while it fails for a temporary reason.
-pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
-    is_temporary: impl Fn(&E) -> bool,
-    request: impl Fn() -> F,
-) -> Result<T, E> {
-    for attempt in 0..ATTEMPTS_MAX - 1 {
-        match request().await {
-            Err(error) if is_temporary(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
-            result => return result,
-        }
-    }
-    request().await
 }
 
 async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {

@@ -4,5 +4,6 @@ pub(super) mod data_dir;
 pub(super) mod dump;
 pub(super) mod export;
 pub(super) mod import;
+mod retry;
 pub(super) mod snapshot;
 mod v3;

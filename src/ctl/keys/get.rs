@@ -3,6 +3,7 @@
 use clap::{ArgMatches, Command};
 
 use crate::client::Get;
+use crate::ctl::v3::hints;
 use crate::ctl::{Exit, Global, args, session};
 
 /// The command line.
@@ -33,7 +34,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             consistent: matches.get_flag("consistent"),
             ..Get::default()
         };
-        let (answer, event) = session.get(key, &get).await?;
+        let (answer, event) = hints::read_tree(session, key, &get).await?;
         if event.node.dir {
             let key = event.node.shown_key();
             return Err(Exit::plain(1, format!("{key}: is a directory")));

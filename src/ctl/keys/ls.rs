@@ -6,6 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::client::{Get, Node};
 use crate::ctl::terminal::output;
+use crate::ctl::v3::hints;
 use crate::ctl::{Exit, Global, Output, args, session};
 
 /// The command line.
@@ -54,7 +55,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
             consistent: true,
             ..Get::default()
         };
-        let (answer, event) = session.get(key, &get).await?;
+        let (answer, event) = hints::read_tree(session, key, &get).await?;
         let style = Style {
             slashes: matches.get_flag("p"),
             values: matches.get_flag("values"),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::client::v3::prefix_end;
-use crate::client::{Error, Get};
+use crate::client::{Answer, Error, Event, Get};
 use crate::ctl::Exit;
 use crate::ctl::Output;
 use crate::ctl::session::Session;
@@ -37,8 +37,23 @@ pub(crate) fn explain_api_variable(verb: &str, output: Output) {
     }
 }
 
-/// Converts the error of reading `key` from the tree, with a hint if the v3 keyspace has that key or keys below it.
-pub(crate) async fn suggest_v3(session: &Session, key: &str, error: Error) -> Exit {
+/// Reads a key of the tree.
+///
+/// # Errors
+///
+/// The errors of [`Session::send`], with a hint if the v3 keyspace has that key or keys below it.
+pub(crate) async fn read_tree(
+    session: &Session,
+    key: &str,
+    get: &Get,
+) -> Result<(Answer, Event), Exit> {
+    match session.send(&get.request(key)).await {
+        Ok(found) => Ok(found),
+        Err(error) => Err(suggest_v3(session, key, error).await),
+    }
+}
+
+async fn suggest_v3(session: &Session, key: &str, error: Error) -> Exit {
     let is_missing = matches!(&error, Error::Api(error) if error.error_code == NOT_FOUND);
     let mut exit = Exit::from(error);
     if !is_missing || !is_wanted(session.output) {

@@ -71,16 +71,6 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     }
 }
 
-/// Returns whether the command runs until it is stopped.
-pub(super) fn is_endless(matches: &ArgMatches) -> bool {
-    match matches.subcommand() {
-        Some(("lease", inner)) => is_endless(inner),
-        Some(("keep-alive", inner)) => !inner.get_flag("once"),
-        Some((name, _)) => name == "watch",
-        None => false,
-    }
-}
-
 /// Returns a positional argument of any bytes.
 fn bytes_arg(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
     Arg::new(name)

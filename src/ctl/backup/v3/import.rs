@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::client::v3::Error;
 use crate::ctl::Exit;
 use crate::ctl::backup::dump::time_left;
-use crate::ctl::backup::import::retry;
+use crate::ctl::backup::retry::retry;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::v3::{ZERO, format_lease, quote};
 use crate::proto::{LeaseGrantRequest, OpRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};

@@ -1,0 +1,25 @@
+//! Retries for the writes of an import.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+/// The number of attempts for a write that fails for a temporary reason.
+const ATTEMPTS_MAX: u32 = 6;
+
+/// The delay before the second attempt; it doubles with each.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Repeats a request while it fails for a temporary reason.
+pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
+    is_temporary: impl Fn(&E) -> bool,
+    request: impl Fn() -> F,
+) -> Result<T, E> {
+    for attempt in 0..ATTEMPTS_MAX - 1 {
+        match request().await {
+            Err(error) if is_temporary(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
+            result => return result,
+        }
+    }
+    request().await
+}

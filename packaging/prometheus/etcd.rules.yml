@@ -86,6 +86,8 @@ groups:
         expr: >-
           sum by (instance) (rate(etcd_http_failed_total{code=~"5.."}[5m]))
           / sum by (instance) (rate(etcd_http_received_total[5m])) > 0.01
+          or sum by (instance) (rate(grpc_server_handled_total{grpc_code=~"Unavailable|DataLoss"}[5m]))
+          / sum by (instance) (rate(grpc_server_started_total[5m])) > 0.01
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -84,10 +84,12 @@ tests:
     input_series:
       - {series: 'etcd_http_failed_total{instance="n1",method="PUT",code="503"}', values: 0+1x40}
       - {series: 'etcd_http_received_total{instance="n1",method="PUT"}', values: 0+2x40}
+      - {series: 'grpc_server_handled_total{instance="n2",grpc_code="Unavailable"}', values: 0+1x40}
+      - {series: 'grpc_server_started_total{instance="n2"}', values: 0+2x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdErrors", alertstate="firing"})
         eval_time: 10m
-        exp_samples: [{labels: '{}', value: 1}]
+        exp_samples: [{labels: '{}', value: 2}]
   - name: EtcdBehind
     interval: 15s
     input_series:

@@ -78,9 +78,9 @@ pub static OPTIONS: &[Opt] = &[
         "Maximum length of a value, in bytes; at most 31457280."),
     value(Key::MaxRequestBytes, &["max-request-bytes"], &["ETCD_MAX_REQUEST_BYTES"], "BYTES", Some("268435456"), Section::Client,
         "Maximum length of all requests that are received at the same time, in bytes; half of it for one address. \
-         Requests up to 64 KiB are not counted."),
+         Requests up to 64 KiB (v3: 1 KiB) are not counted."),
     value(Key::MaxLongResponses, &["max-long-responses"], &["ETCD_MAX_LONG_RESPONSES"], "COUNT", Some("1024"), Section::Client,
-        "Maximum number of responses above 64 KiB that are sent at the same time; half of them to one address."),
+        "Maximum number of responses above 64 KiB that are sent at the same time; half of them to one address. One of v3 counts once per MiB."),
     value(Key::CertFile, &["cert-file"], &["ETCD_CERT_FILE"], "FILE", None, Section::Client,
         "Server certificate of the client port, followed by its chain (PEM). Enables TLS."),
     value(Key::KeyFile, &["key-file"], &["ETCD_KEY_FILE"], "FILE", None, Section::Client,

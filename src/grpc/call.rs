@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -53,18 +52,6 @@ impl Call {
     /// `ResourceExhausted`, which names the limit.
     pub(crate) fn take(&self, resource: Resource, amount: usize) -> Result<Share, Status> {
         Ok(self.client.take(resource, amount)?)
-    }
-}
-
-impl Service {
-    /// Returns for how long this member has been without a leader; none if it has one.
-    pub(crate) fn leaderless_for(&self) -> Option<Duration> {
-        let applied = self.applied();
-        let status = &applied.raft_status;
-        status
-            .leader
-            .is_none()
-            .then(|| applied.origin.elapsed().saturating_sub(status.led_since))
     }
 }
 

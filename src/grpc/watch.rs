@@ -79,9 +79,9 @@ impl Session {
             match request {
                 Some(RequestUnion::CreateRequest(request)) => return self.create(request).await,
                 Some(RequestUnion::CancelRequest(request)) => {
-                    if self.watches.cancel(request.watch_id) {
-                        let header = self.call.service.header();
-                        return Ok(self.ended(request.watch_id, header));
+                    let (id, header) = (request.watch_id, self.call.service.header());
+                    if self.watches.cancel(id) {
+                        return Ok(self.ended(id, header));
                     }
                 }
                 Some(RequestUnion::ProgressRequest(_)) => {

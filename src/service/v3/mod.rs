@@ -23,6 +23,8 @@ pub(crate) use error::V3Error;
 pub(super) use token::Tokens;
 pub(crate) use watch::{WatchResponse, Watches};
 
+use std::time::Duration;
+
 use super::Service;
 use crate::access::Caller;
 use crate::consensus::{AppliedState, V3Written};
@@ -49,6 +51,16 @@ impl Service {
     /// Returns this member's current revision and term.
     pub(crate) fn header(&self) -> Header {
         Header::of(&self.applied())
+    }
+
+    /// Returns for how long this member has been without a leader; none if it has one.
+    pub(crate) fn leaderless_for(&self) -> Option<Duration> {
+        let applied = self.applied();
+        let status = &applied.raft_status;
+        status
+            .leader
+            .is_none()
+            .then(|| applied.origin.elapsed().saturating_sub(status.led_since))
     }
 
     /// Runs a check on this member's store. A failure may only mean that the member is behind, for example on a raise of the

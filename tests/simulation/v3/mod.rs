@@ -189,18 +189,18 @@ impl Clients {
         let after = (model.log.len(), model.revision());
         self.sent += 1;
         let drawn = requests::draw(self.sent, &self.leases, model, &mut world.random);
-        let request = match drawn {
-            Operation::Kv(Op::Range(range)) => Request::Read(range, world.hosts[member].barrier()?),
-            Operation::Renew(id)
-                if world.host_bug == Some(HostBug::DeposedRenewal) && world.is_deposed(member) =>
-            {
-                self.promise(id, world.now, requests::TTL);
-                return None;
-            }
-            operation => {
-                let answer = world.hosts[member].write_v3(&operation)?;
-                Request::Write(operation, answer)
-            }
+        if let Operation::Renew(id) = drawn
+            && world.host_bug == Some(HostBug::DeposedRenewal)
+            && world.is_deposed(member)
+        {
+            self.promise(id, world.now, requests::TTL);
+            return None;
+        }
+        let request = if let Operation::Kv(Op::Range(range)) = drawn {
+            Request::Read(range, world.hosts[member].barrier()?)
+        } else {
+            let answer = world.hosts[member].write_v3(&drawn)?;
+            Request::Write(drawn, answer)
         };
         world.wake(member);
         Some(Pending {

@@ -22,6 +22,8 @@ USER = ("patroni", "patroni-secret")
 TTL, RETRY_TIMEOUT = 20, 9
 # The lease, which a new leader of the members extends once, and a promotion on a loaded host.
 FAILOVER_TIMEOUT = 2 * TTL + 80
+# Options of unshare: namespaces with which the daemons of a program end, and their shared memory.
+WITH_DAEMONS = ("--pid", "--ipc", "--mount-proc", "--kill-child")
 
 TEMPLATE = """\
 defaults
@@ -86,10 +88,10 @@ class Patroni:
         self.start()
 
     def start(self):
-        # PostgreSQL refuses to run as root, and leaves its parent: only a namespace ends it together with Patroni.
+        # PostgreSQL refuses to run as root.
         self.process = self.processes.start(
-            self.name, "unshare", "--map-user=postgres", "--map-group=postgres", "--ipc", "--pid", "--mount-proc",
-            "--kill-child", sys.executable, "-B", "-m", "patroni", self.config,
+            self.name, "unshare", "--map-user=postgres", "--map-group=postgres", *WITH_DAEMONS,
+            sys.executable, "-B", "-m", "patroni", self.config,
         )
 
 
@@ -129,7 +131,7 @@ def add_limited_user(cluster):
 
 
 def start_proxy(cluster, programs, processes):
-    """Start the hook and HAProxy, and return the port of HAProxy."""
+    """Start the hook, which starts HAProxy, and return the port of HAProxy."""
     folder, [port] = processes.folder, free_ports(1)
     config, pid, hooks = folder / "haproxy.cfg", folder / "haproxy.pid", folder / "hooks.d"
     hooks.mkdir(mode=0o755)
@@ -138,21 +140,18 @@ def start_proxy(cluster, programs, processes):
         "key": PREFIX,
         "environment": {"PORT": str(port)},
         "templates": [{"dest": str(config), "inline": TEMPLATE, "check": ["/usr/sbin/haproxy", "-c", "-f", "{{path}}"]}],
-        # It fails, and is repeated, until HAProxy runs.
-        "command": f'kill -USR2 "$(cat {pid})"',
+        # Not a signal, which HAProxy ignores during the previous reload. A failover causes two in quick succession.
+        "command": f"/usr/sbin/haproxy -D -f {config} -p {pid} -sf $(cat {pid})",
         "wait": {"min": "100ms", "max": 1},
     }))
     (hooks / "primary.yaml").chmod(0o644)
+    pid.touch()
     processes.start(
-        "hook", programs / "etcdctl", "--endpoints", ",".join(member.url for member in cluster.members),
+        "hook", "unshare", "--map-current-user", *WITH_DAEMONS,
+        programs / "etcdctl", "--endpoints", ",".join(member.url for member in cluster.members),
         "--ca-file", cluster.ca, "--username", ":".join(USER),
         "hook", "run", "--dir", hooks, "--state-dir", folder, "primary",
     )
-    wait_for(config.exists, "the hook renders the configuration")
-    haproxy = processes.start("haproxy", "/usr/sbin/haproxy", "-W", "-db", "-f", config)
-    # Before that, its master process may not handle the signal yet.
-    wait_for(lambda: "Loading success" in processes.read_log("haproxy"), "HAProxy starts")
-    pid.write_text(str(haproxy.pid))
     return port
 
 
@@ -189,7 +188,7 @@ def test_failover(start_cluster, programs, processes):
         wait_for(lambda: write(proxy) == second.port, "HAProxy reaches the second primary", FAILOVER_TIMEOUT)
         # A primary that was only cut off would still accept writes before that.
         assert time.monotonic() - failed > RETRY_TIMEOUT
-        assert query(proxy, kept) == b"kept"
+        assert query(second.port, kept) == b"kept"
 
         # The old primary returns with its data, and must not accept a write.
         first.start()

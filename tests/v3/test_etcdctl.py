@@ -35,8 +35,9 @@ class Etcdctl:
 def test_commands(route, start_cluster, upstream, programs, processes):
     """One cluster serves all commands, since it takes longer to start than they take."""
     cluster = start_cluster(has_tls=route == "tls")
-    url = cluster.start_worker() if route == "worker" else cluster.follower().url
-    ctl = Etcdctl(processes, upstream / "etcdctl", "--endpoints", url, *(["--cacert", cluster.ca] if cluster.tls else []))
+    command = [upstream / "etcdctl", *(["--cacert", cluster.ca] if cluster.tls else []), "--endpoints"]
+    local = Etcdctl(processes, *command, cluster.follower().url)
+    ctl = Etcdctl(processes, *command, cluster.start_worker()) if route == "worker" else local
     check_keys(ctl)
     check_transactions(ctl)
     check_watches(ctl)
@@ -44,7 +45,13 @@ def test_commands(route, start_cluster, upstream, programs, processes):
     check_locks(ctl)
     check_elections(ctl)
     check_cluster(ctl, cluster, route)
-    check_snapshot(ctl, programs, processes.folder)
+    if route == "worker":
+        # Without access control, only a caller on the host of a member may administer it.
+        assert "permission denied" in ctl("snapshot", "save", processes.folder / "refused", status=5)
+        assert "permission denied" in ctl("user", "add", "other:secret", status=1)
+    check_snapshot(local, programs, processes.folder / "open.snap")
+    enable_access_control(local)
+    check_snapshot(ctl.with_user(*ROOT), programs, processes.folder / "root.snap")
     check_access_control(ctl)
 
 
@@ -89,7 +96,8 @@ def check_leases(ctl):
     ctl("put", "/l/long", "1", "--lease", lease)
     assert lease in ctl("lease", "list").split()
     assert ctl("lease", "keep-alive", "--once", lease) == f"lease {lease} keepalived with TTL(600)\n"
-    assert re.search(r"TTL\(600s\), remaining\(\d+s\), attached keys\(\[/l/long]\)", ctl("lease", "timetolive", "--keys", lease))
+    described = ctl("lease", "timetolive", "--keys", lease)
+    assert re.search(r"TTL\(600s\), remaining\(\d+s\), attached keys\(\[/l/long]\)", described)
     assert ctl("lease", "revoke", lease) == f"lease {lease} revoked\n"
     assert ctl("get", "/l/long") == ""
     assert "requested lease not found" in ctl("put", "/l/long", "1", "--lease", lease, status=1)
@@ -147,13 +155,12 @@ def check_cluster(ctl, cluster, route):
     assert ctl("alarm", "list") == ""
 
 
-def check_snapshot(ctl, programs, folder):
-    backup = folder / "backup.snap"
+def check_snapshot(ctl, programs, backup):
     assert "Snapshot saved" in ctl("snapshot", "save", backup)
     assert "m0" in run(programs / "etcdctl", "snapshot", "status", backup)
 
 
-def check_access_control(ctl):
+def enable_access_control(ctl):
     ctl("user", "add", ":".join(ROOT))
     ctl("user", "grant-role", "root", "root")
     ctl("user", "add", "app:app-secret")
@@ -162,6 +169,9 @@ def check_access_control(ctl):
     ctl("role", "grant-permission", "app", "read", "/t/a")
     ctl("user", "grant-role", "app", "app")
     assert ctl("auth", "enable") == "Authentication Enabled\n"
+
+
+def check_access_control(ctl):
     root, app = ctl.with_user(*ROOT), ctl.with_user("app", "app-secret")
     assert root("user", "list").split() == ["app", "root"]
     assert "[/app/, /app0) (prefix /app/)" in root("role", "get", "app")

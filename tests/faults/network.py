@@ -52,9 +52,10 @@ class Network(contextlib.AbstractContextManager):
 
     def find_owner(self, local, remote):
         """Return the member whose process has this connection."""
+        inode = rf":{local[1]:04X} \w+:{remote[1]:04X} 01(?: +\S+){{5}} +(\d+)"
         # The kernel's table can omit a socket while others are opened.
         for _ in range(3):
-            row = re.search(rf":{local[1]:04X} \w+:{remote[1]:04X} 01(?: +\S+){{5}} +(\d+)", Path("/proc/net/tcp").read_text())
+            row = re.search(inode, Path("/proc/net/tcp").read_text())
             for member in self.members:
                 if row and member.process and f"socket:[{row[1]}]" in list_files(member.process.pid):
                     return member

@@ -58,7 +58,9 @@ class Model:
 def check_writes(history, model):
     """An acknowledged write has a revision of its own with all its changes, or a reason to have changed nothing."""
     revisions = Counter(write.revision for write in history.writes if write.has_changed)
-    yield from (("unique", f"{count} writes have revision {revision}") for revision, count in revisions.items() if count > 1)
+    for revision, count in revisions.items():
+        if count > 1:
+            yield "unique", f"{count} writes have revision {revision}"
     for write in history.writes:
         if write.has_changed and not model.is_result_of(write, write.revision):
             yield "atomic", f"{write}, but that revision has {model.events[write.revision]}"
@@ -70,7 +72,8 @@ def check_writes(history, model):
 
 def check_log(history, model):
     """Each revision is the end of a lease, or one write whose condition held. No write is applied twice."""
-    if [revision for revision, _ in itertools.groupby(event.revision for event in model.log)] != [*range(2, model.last + 1)]:
+    revisions = [revision for revision, _ in itertools.groupby(event.revision for event in model.log)]
+    if revisions != [*range(2, model.last + 1)]:
         yield "watch", "the revisions of the log are not consecutive"
     acknowledged = {write.revision: write for write in history.writes if write.has_changed}
     unknown = [write for write in history.writes if write.end is None]

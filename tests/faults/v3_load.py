@@ -141,7 +141,8 @@ class Load(Recorder):
 
     def change_keys(self):
         value, (first, second, third) = self.create_value(), self.random.sample(KEYS, 3)
-        self.write(self.pick(), self.random.choice([{first: value}, {first: None}, {first: value, second: value, third: None}]))
+        changes = [{first: value}, {first: None}, {first: value, second: value, third: None}]
+        self.write(self.pick(), self.random.choice(changes))
         self.read(self.pick(), "/keys/")
 
     def increment(self):

@@ -100,8 +100,9 @@ impl Format {
         if length <= UNCOUNTED_BYTES_MAX {
             return self.encode(&response).map(Bytes::from);
         }
-        let room = call.unsent.reserve(length).await;
-        let held = (room, count_response(&call.client, length, is_read)?);
+        // Counted first: a response takes memory while it waits for room, too.
+        let share = count_response(&call.client, length, is_read)?;
+        let held = (call.unsent.reserve(length).await, share);
         let encode = move || Ok(hold(self.encode(&response)?, held));
         if length <= ENCODED_HERE_MAX {
             return encode();

@@ -1,6 +1,7 @@
 //! The KV service.
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::Call;
@@ -18,6 +19,12 @@ use crate::store::mvcc::{
 
 /// Maximum length of a request on keys, and of a fragment of a watch's response, in bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 3 << 19;
+
+/// Maximum memory of the keys in one response, in bytes. A transaction can read the whole keyspace many times.
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
+
+/// The threads that make long responses. The other calls wait, with only a view of the keys.
+static LONG_RESPONSES: Semaphore = Semaphore::const_new(2);
 
 impl Call {
     /// Returns the header of a response that describes this state.
@@ -61,14 +68,17 @@ async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header)
         return Err(Status::invalid_argument("etcdserver: request is too large"));
     }
     let (result, header) = call.service.execute(&call.caller, to_op(request)?).await?;
-    let response = if result.is_long() {
-        // The other connections of this worker go on meanwhile.
-        let response = tokio::task::spawn_blocking(|| to_response(result)).await;
-        response.map_err(|_| Refused::Stopping)?
-    } else {
-        to_response(result)
-    };
-    Ok((response, header))
+    let mut room = RESPONSE_BYTES_MAX;
+    if !result.is_long() {
+        return Ok((to_response(result, &mut room)?, header));
+    }
+    // The other connections of this worker go on meanwhile.
+    let permit = LONG_RESPONSES.acquire().await;
+    let converted = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        to_response(result, &mut room)
+    });
+    Ok((converted.await.map_err(|_| Refused::Stopping)??, header))
 }
 
 fn to_op(request: OpRequest) -> Result<Op, Status> {
@@ -154,8 +164,8 @@ fn numbered<T: Copy>(all: &[T], number: i32) -> Option<T> {
     all.get(usize::try_from(number).ok()?).copied()
 }
 
-/// Converts a result as it appears in a transaction, where a header has only a revision.
-fn to_response(result: OpResult) -> OpResponse {
+/// Converts a result as it appears in a transaction, where a header has only a revision. Its ranges take from `room`.
+fn to_response(result: OpResult, room: &mut usize) -> Result<OpResponse, Status> {
     let header = |revision| {
         Some(ResponseHeader {
             revision,
@@ -163,13 +173,21 @@ fn to_response(result: OpResult) -> OpResponse {
         })
     };
     let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-    match result {
+    Ok(match result {
         OpResult::Range(view) => {
             let found = view.read();
             let mut kvs: Vec<_> = found.kvs.iter().map(|kv| to_message(kv)).collect();
             if view.request.keys_only {
                 kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
             }
+            let bytes = kvs
+                .iter()
+                .map(|kv| size_of_val(kv) + kv.key.len() + kv.value.len());
+            *room = room.checked_sub(bytes.sum()).ok_or_else(|| {
+                Status::resource_exhausted(
+                    "the response exceeds 1 GiB: read the keys in pages, with a limit",
+                )
+            })?;
             OpResponse::ResponseRange(RangeResponse {
                 header: header(view.revision),
                 kvs,
@@ -191,16 +209,17 @@ fn to_response(result: OpResult) -> OpResponse {
             prev_kvs: previous.iter().map(|kv| to_message(kv)).collect(),
         }),
         OpResult::Txn { succeeded, results } => {
-            let responses = results.into_iter().map(|result| ResponseOp {
-                response: Some(to_response(result)),
+            let responses = results.into_iter().map(|result| {
+                let response = Some(to_response(result, room)?);
+                Ok(ResponseOp { response })
             });
             OpResponse::ResponseTxn(TxnResponse {
                 header: header(0),
                 succeeded,
-                responses: responses.collect(),
+                responses: responses.collect::<Result<_, Status>>()?,
             })
         }
-    }
+    })
 }
 
 /// Converts a version of a key.

@@ -116,6 +116,17 @@ fn old_versions_fill_the_quota_of_both_keyspaces_until_they_are_compacted() {
     keys.put("b", "");
 }
 
+#[test]
+fn a_transaction_cannot_read_more_than_fits_in_a_response() {
+    let cluster = Cluster::start(1);
+    let keys = keys_at(&cluster, 0);
+    keys.put("a", &"x".repeat(1_000_000));
+    let reads = vec![json!({"request_range": {"key": "YQ=="}}); 40];
+    let txn = json!({"success": vec![json!({"request_txn": {"success": reads}}); 40]});
+    let refused = keys.try_call("kv/txn", &txn);
+    assert!(refused.is_err_and(|why| why.contains("exceeds 1 GiB")));
+}
+
 /// A queue would have delivered all events, or ended the watch before the compaction.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_that_does_not_read_falls_behind_until_a_compaction_passes_it() {

@@ -419,6 +419,18 @@ fn nesting_and_the_number_of_operations_are_bounded() {
     assert!(decodes(128) && !decodes(200));
     let wide = (0..3).fold(delete("a", ""), |op, _| txn(vec![op; 20]));
     assert_eq!(wide.validate(), Err(Error::TooManyOps));
+    for (end, expected) in [("", Ok(())), ("z", Err(Error::TooManyOps))] {
+        let compare = Compare {
+            range: span("a", end),
+            relation: Relation::Equal,
+            operand: Operand::Version(0),
+        };
+        let inner = Op::Txn(Txn {
+            compare: vec![compare; 65],
+            ..Txn::default()
+        });
+        assert_eq!(txn(vec![inner; 2]).validate(), expected);
+    }
 }
 
 fn operations() -> impl Strategy<Value = Operation> {

@@ -10,6 +10,14 @@ const OPS_MAX: usize = 128;
 /// Maximum number of comparisons and operations at all levels together, since finding duplicates takes quadratic time.
 const TOTAL_OPS_MAX: usize = 4096;
 
+/// The counts of a transaction at all levels together.
+#[derive(Default)]
+struct Total {
+    ops: usize,
+    /// The comparisons of more than one key. Each may pass over all keys while the store is locked.
+    compared_ranges: usize,
+}
+
 /// The keys that a branch may put, and the ranges that it may delete.
 #[derive(Default)]
 struct Writes<'a> {
@@ -20,7 +28,7 @@ struct Writes<'a> {
 impl Op {
     /// Checks it as etcd does, in the same order.
     pub(crate) fn validate(&self) -> Result<(), Error> {
-        check(self, OPS_MAX, &mut 0)?;
+        check(self, OPS_MAX, &mut Total::default())?;
         if let Self::Txn(txn) = self {
             writes_of(&txn.success)?;
             writes_of(&txn.failure)?;
@@ -29,7 +37,7 @@ impl Op {
     }
 }
 
-fn check(op: &Op, ops_max: usize, total: &mut usize) -> Result<(), Error> {
+fn check(op: &Op, ops_max: usize, total: &mut Total) -> Result<(), Error> {
     match op {
         Op::Range(range) => check_key(&range.range.key),
         Op::Delete(delete) => check_key(&delete.range.key),
@@ -53,11 +61,13 @@ fn check_put(put: &Put) -> Result<(), Error> {
     }
 }
 
-fn check_txn(txn: &Txn, ops_max: usize, total: &mut usize) -> Result<(), Error> {
+fn check_txn(txn: &Txn, ops_max: usize, total: &mut Total) -> Result<(), Error> {
     let counts = [txn.compare.len(), txn.success.len(), txn.failure.len()];
-    *total += counts.iter().sum::<usize>();
+    total.ops += counts.iter().sum::<usize>();
+    let compared = txn.compare.iter();
+    total.compared_ranges += compared.filter(|one| !one.range.end.is_empty()).count();
     let left = ops_max.checked_sub(counts.into_iter().max().unwrap_or(0));
-    let left = left.filter(|_| *total <= TOTAL_OPS_MAX);
+    let left = left.filter(|_| total.ops <= TOTAL_OPS_MAX && total.compared_ranges <= OPS_MAX);
     let left = left.ok_or(Error::TooManyOps)?;
     for compare in &txn.compare {
         check_key(&compare.range.key)?;

@@ -1,7 +1,7 @@
 //! The JSON mapping of protobuf, as etcd's gateway applies it.
 //!
 //! Output has upstream's field names, 64-bit numbers as strings, enums by name, and no field that has its default value.
-//! Input may also have names in camel case, numbers for strings and enums, `null`, unknown fields and URL-safe base64.
+//! Input may also have names in camel case, numbers for strings and enums, `null` and unknown fields.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +10,6 @@ use std::str::FromStr;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use data_encoding::BASE64_NOPAD;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -222,8 +221,7 @@ impl Visitor<'_> for Input<Bytes> {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Bytes, E> {
-        let digits = text.trim_end_matches(['=', '\r', '\n']);
-        let decoded = BASE64.decode(digits.as_bytes());
+        let decoded = BASE64.decode(text.as_bytes());
         let invalid = |error: data_encoding::DecodeError| {
             E::custom(format_args!(
                 "illegal base64 data at input byte {}",
@@ -234,14 +232,13 @@ impl Visitor<'_> for Input<Bytes> {
     }
 }
 
-/// Base64 in either alphabet, with the line breaks that the program `base64` adds.
+/// Base64 as Go reads it, with the line breaks that the program `base64` adds. Without the padding and the one alphabet,
+/// most keys that a user forgot to encode would pass.
 static BASE64: std::sync::LazyLock<data_encoding::Encoding> = std::sync::LazyLock::new(|| {
-    let mut specification = BASE64_NOPAD.specification();
+    let mut specification = data_encoding::BASE64.specification();
     specification.check_trailing_bits = false;
     specification.ignore.push_str("\r\n");
-    specification.translate.from.push_str("-_");
-    specification.translate.to.push_str("+/");
-    specification.encoding().unwrap_or(BASE64_NOPAD)
+    specification.encoding().unwrap_or(data_encoding::BASE64)
 });
 
 /// Implements [`Value`] for types that are written as serde writes them.

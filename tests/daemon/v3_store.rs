@@ -127,6 +127,20 @@ fn a_transaction_cannot_read_more_than_fits_in_a_response() {
     assert!(refused.is_err_and(|why| why.contains("exceeds 1 GiB")));
 }
 
+#[test]
+fn the_gateway_refuses_keys_that_are_not_encoded() {
+    let cluster = Cluster::start(1);
+    let keys = keys_at(&cluster, 0);
+    for key in ["/cfg/a", "YQ", "my-keys_"] {
+        let refused = keys.try_call("kv/put", &json!({"key": key}));
+        assert!(
+            refused.is_err_and(|why| why.contains("illegal base64")),
+            "{key}"
+        );
+    }
+    keys.call("kv/put", &json!({"key": "YQ==\n"}));
+}
+
 /// A queue would have delivered all events, or ended the watch before the compaction.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_that_does_not_read_falls_behind_until_a_compaction_passes_it() {

@@ -42,6 +42,9 @@ enum Listing {
     WithoutHidden,
 }
 
+/// The error code for a missing permission.
+const UNAUTHORIZED: u64 = 110;
+
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("export")
@@ -242,16 +245,28 @@ async fn read(
             }
             Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
             Err(Error::InvalidResponse { status: 404, .. }) if is_etcd_3 && apis.v3 => {}
+            Err(Error::Api(error)) if error.error_code == UNAUTHORIZED && apis.v3 => {
+                stderr::line(format_args!(
+                    "the tree may not be read; --api v3 exports only the v3 keys"
+                ));
+                return Err(error.into());
+            }
             Err(error) => return Err(error.into()),
         }
     }
     dump.cluster_id = session.client.cluster_id();
     if apis.v3 {
         let is_optional = has_tree || not_found.is_some();
+        // From etcd 3, an export of nothing would pass for a complete one.
+        let needs_login = is_etcd_3 && dump.nodes.is_empty();
         match v3::export::read_keys(&session.client, prefix, local).await {
             Ok(keyspace) => add_v3(session, &mut dump, keyspace, prefix, local).await?,
             Err(error) if is_optional && !is_etcd_3 && has_no_v3(&error) => {}
-            Err(error) if is_optional && (is_closed(&error) || has_no_v3(&error)) => {
+            Err(error)
+                if is_optional
+                    && !(needs_login && error.is_unauthorized())
+                    && (is_closed(&error) || has_no_v3(&error)) =>
+            {
                 omissions.push(format!(
                     "v3 keys, if there are any, are not exported: {error}; --api v2 omits this warning"
                 ));

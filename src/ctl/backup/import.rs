@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
 use super::retry::retry;
 use super::v3::{self, Apis};
@@ -123,6 +124,9 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
         Some(file) => user_file::read_bytes(Path::new(file), FILE_BYTES_MAX),
     };
     let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
+    if is_etcd_snapshot(&bytes) {
+        return Err(invalid(ETCD_SNAPSHOT.to_owned()));
+    }
     match Backup::decode(Path::new(name), &bytes) {
         Ok(backup) => {
             return Ok(Source {

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
+use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use crate::backup::{Backup, Summary, V3Summary};
 use crate::client::{Answer, Request};
 use crate::config::env::hostname;
@@ -104,7 +105,15 @@ fn open(file: &Path) -> Result<Backup, Exit> {
     progress.show("checking the backup");
     let backup = Backup::read(file);
     progress.clear();
-    backup.map_err(|error| Exit::usage(error.to_string()))
+    backup.map_err(|error| {
+        let mut head = [0; 20];
+        let is_read = file.is_file()
+            && File::open(file).is_ok_and(|mut file| file.read_exact(&mut head).is_ok());
+        if is_read && is_etcd_snapshot(&head) {
+            return Exit::usage(format!("{}: {ETCD_SNAPSHOT}", file.display()));
+        }
+        Exit::usage(error.to_string())
+    })
 }
 
 fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {

@@ -10,6 +10,7 @@ use super::role_ranges;
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Global, args, session};
+use crate::host::stderr;
 
 #[derive(Deserialize)]
 struct Role {
@@ -139,6 +140,11 @@ async fn change(
     matches: &ArgMatches,
 ) -> Result<(), Exit> {
     if let Some(range) = role_ranges::read_range(matches) {
+        if verb == "grant" && range.0.ends_with(b"*") {
+            stderr::line(format_args!(
+                "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix"
+            ));
+        }
         role_ranges::change(session, name, range, read_rights(matches)?, verb == "grant").await?;
         return print_done(session, &format!("Role {name} updated"));
     }

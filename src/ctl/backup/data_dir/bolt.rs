@@ -18,6 +18,15 @@ const BUCKET: &[u8; 3] = b"key";
 /// The number of pages that are searched for it. etcd has about a dozen buckets.
 const PAGES_MAX: usize = 64;
 
+/// The refusal of such a file.
+pub(crate) const ETCD_SNAPSHOT: &str = "a snapshot of etcd 3, which only etcd can restore: start etcd on it, and move its \
+                                        keys with etcdctl export and etcdctl import";
+
+/// Returns whether a file that begins with `bytes` is a database, as etcd's snapshots are.
+pub(crate) fn is_etcd_snapshot(bytes: &[u8]) -> bool {
+    bytes.get(16..20) == Some(&MAGIC.to_le_bytes()[..4])
+}
+
 /// Returns whether a database has a version of any v3 key; none if it cannot be read.
 pub(super) fn has_keys(path: &Path) -> Option<bool> {
     let file = File::open(path).ok()?;

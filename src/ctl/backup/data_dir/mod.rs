@@ -18,6 +18,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
+pub(super) use bolt::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use tree::Tree;
 
 /// The way to export the v3 keys of a data directory.

@@ -55,6 +55,7 @@ pub(super) async fn read_until_success(
         match read(client, &plan.subject, at_least).await {
             Ok(listing) => return listing,
             Err(error) => {
+                let error = error.explain(&plan.subject);
                 let text = format!("cannot read the keys ({error}); retrying");
                 if notify.update(name, |status| status.block(&text)) {
                     print(plan.name.as_deref(), &text);

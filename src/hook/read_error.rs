@@ -1,5 +1,6 @@
 //! The errors of both APIs, as hooks tell them apart.
 
+use super::subject::Subject;
 use crate::client::{self, v3};
 
 /// An error of reading or watching keys.
@@ -22,6 +23,31 @@ impl From<v3::Error> for ReadError {
 }
 
 impl ReadError {
+    /// Returns the text of the error, with the remedy if the hook lacks a user or a permission for its v3 keys.
+    pub(crate) fn explain(&self, subject: &Subject) -> String {
+        let (kind, key, flag) = if subject.recursive {
+            let prefix = format!("{}/", subject.key.trim_end_matches('/'));
+            ("prefix", prefix, " --prefix")
+        } else {
+            ("key", subject.key.clone(), "")
+        };
+        match self {
+            Self::V3(error) if error.is_without_user() => format!(
+                "{error}; set ETCDCTL_USERNAME and ETCDCTL_PASSWORD_FILE to a user who may read the {kind} {key:?}"
+            ),
+            Self::V3(error) if error.is_permission_denied() => {
+                // The command has the key only if no shell would interpret it.
+                let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+                let is_word = key.chars().all(is_plain) && !key.starts_with('-');
+                let word = if is_word { key.as_str() } else { "KEY" };
+                format!(
+                    "{error} for the {kind} {key:?}; grant it with `etcdctl role grant ROLE --key {word}{flag} --read`"
+                )
+            }
+            Self::Client(_) | Self::V3(_) => self.to_string(),
+        }
+    }
+
     /// Returns whether events are gone, so that the keys must be listed.
     pub(super) fn needs_listing(&self) -> bool {
         match self {

@@ -57,6 +57,11 @@ impl Api {
         }
     }
 
+    /// Returns whether a key that a user has named stands for the keys below it, as one with a trailing slash does in v3.
+    pub(crate) fn is_prefix(self, text: &str) -> bool {
+        self == Self::V3 && text.ends_with('/')
+    }
+
     /// Returns a key as messages and tables show it.
     pub(crate) fn label(self, key: &str) -> String {
         match self {

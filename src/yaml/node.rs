@@ -349,9 +349,9 @@ impl Entry<'_> {
         );
     }
 
-    /// Reports a key that is not known, with the nearest known one.
+    /// Reports a key that is not known, with the nearest known one regardless of case.
     pub(crate) fn report_unknown(&self, what: &str, known: &[&str], report: &mut Report) {
-        let suggestion = suggestion(&self.name, known.iter().copied());
+        let suggestion = suggestion(&self.name.to_ascii_lowercase(), known.iter().copied());
         let name = quoted(&self.name);
         report.warning(
             self.position,

@@ -14,11 +14,11 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// etcd's text for a request that was refused before it was proposed.
 const NO_LEADER: &str = "etcdserver: no leader";
 
+/// etcd's text for a missing token.
+const NO_USER: &str = "etcdserver: user name is empty";
+
 /// etcd's texts for a missing token, and for one from before a change of rights.
-const NEEDS_TOKEN: [&str; 2] = [
-    "etcdserver: user name is empty",
-    "etcdserver: revision of auth store is old",
-];
+const NEEDS_TOKEN: [&str; 2] = [NO_USER, "etcdserver: revision of auth store is old"];
 
 /// The beginning of etcd's text for a wrong name or password.
 const LOGIN_FAILED: &str = "etcdserver: authentication failed";
@@ -70,6 +70,11 @@ impl Error {
     /// Returns whether the user may not use the keys.
     pub(crate) fn is_permission_denied(&self) -> bool {
         self.code() == Some(Code::PermissionDenied)
+    }
+
+    /// Returns whether access control is on and the caller has no user.
+    pub(crate) fn is_without_user(&self) -> bool {
+        self.message() == NO_USER
     }
 
     /// Returns whether the caller was refused: for a wrong password, a missing user, or missing rights.

@@ -121,7 +121,12 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             .filter(|limit| !limit.is_zero())
             .ok_or_else(|| Exit::usage("--timeout: expected a number of seconds above 0"))
     });
-    let api = read_api(matches);
+    let (api, recursive) = (read_api(matches), matches.get_flag("recursive"));
+    if api.is_prefix(key) && !recursive {
+        return Err(Exit::usage(format!(
+            "{key:?}: expected a key without / at its end, or --recursive for the keys below it"
+        )));
+    }
     let key = api
         .to_key(key)
         .ok_or_else(|| Exit::usage(format!("{key:?}: expected a key without //, . or .. in it")))?;
@@ -130,7 +135,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
         subject: Subject {
             api,
             key,
-            recursive: matches.get_flag("recursive"),
+            recursive,
         },
         after: args::read_number(matches, "after-index"),
         initial: matches.get_flag("initial"),

@@ -60,7 +60,7 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
                 match previewer.preview(plan, &client, print_line).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
-                    Err(error) => skip(&error.to_string()),
+                    Err(error) => skip(&error.explain(&plan.subject)),
                 }
             }
             Ok(())

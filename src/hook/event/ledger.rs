@@ -10,6 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
 use twox_hash::XxHash3_64;
 
 use super::queue::Item;
@@ -36,6 +39,18 @@ impl Version {
         Self {
             index: node.modified_index,
             digest: (!node.dir).then(|| XxHash3_64::oneshot(value.as_bytes())),
+        }
+    }
+
+    /// Returns the version of a v3 key. A value that is not UTF-8 is only in the JSON of its node.
+    pub(super) fn of_v3(node: &Node, json: &Value) -> Self {
+        let encoded = json["valueBase64"].as_str();
+        match encoded.and_then(|text| STANDARD.decode(text).ok()) {
+            Some(bytes) => Self {
+                index: node.modified_index,
+                digest: Some(XxHash3_64::oneshot(&bytes)),
+            },
+            None => Self::of(node),
         }
     }
 }
@@ -94,6 +109,10 @@ impl KeyUpdate {
         let key = event.node.key.clone();
         match event.action.as_str() {
             "delete" | "expire" | "compareAndDelete" => Self::from_removal(key, api),
+            _ if api == Api::V3 && event.node.value.is_none() => {
+                let json: Value = serde_json::from_slice(&change.json).unwrap_or_default();
+                Self::Set(key, Version::of_v3(&event.node, &json["node"]))
+            }
             _ => Self::Set(key, Version::of(&event.node)),
         }
     }

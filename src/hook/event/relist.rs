@@ -43,6 +43,24 @@ struct Listed {
     json: Option<Value>,
 }
 
+impl Listed {
+    fn version(&self) -> Version {
+        match &self.json {
+            Some(json) => Version::of_v3(&self.node, json),
+            None => Version::of(&self.node),
+        }
+    }
+
+    /// Returns whether the node is as it was handled.
+    fn is_handled(&self, known: Version) -> bool {
+        if self.node.dir {
+            // It may be known from the removal of a child, which came later.
+            return self.node.modified_index <= known.index;
+        }
+        known == self.version() || known == self.node.modified_index.into()
+    }
+}
+
 /// The existing nodes that become changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
@@ -110,7 +128,7 @@ impl Listing {
     pub(crate) fn known_at(&self, index: u64) -> KnownKeys {
         let nodes = self.nodes.iter();
         nodes
-            .map(|(key, listed)| (key.clone(), Version::of(&listed.node)))
+            .map(|(key, listed)| (key.clone(), listed.version()))
             .filter(|(_, version)| version.index <= index)
             .collect()
     }
@@ -122,14 +140,12 @@ impl Listing {
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
-            let (before, now) = (*known.get(key)?, Version::of(&listed.node));
+            let (before, now) = (*known.get(key)?, listed.version());
             let is_earlier = now.digest == before.digest && now.index < before.index;
             let is_kept = listed.has_children
                 || now == before
                 || is_restored && (is_earlier || before == now.index.into());
-            // A value that is not UTF-8 has no digest of its own.
-            let is_binary = listed.json.is_some() && listed.node.value.is_none();
-            (is_kept && !is_binary).then(|| (key.clone(), now))
+            is_kept.then(|| (key.clone(), now))
         });
         kept.collect()
     }
@@ -141,7 +157,8 @@ impl Listing {
             let Event { action, node, .. } = &item.change.event;
             // A refresh raises the index without an event.
             let differs = |known: &Version| {
-                known.digest.is_some() && known.digest != Version::of(node).digest
+                let now = self.nodes.get(&node.key).map(Listed::version);
+                known.digest.is_some() && known.digest != now.and_then(|now| now.digest)
             };
             action == "set"
                 && !node.dir
@@ -162,13 +179,13 @@ impl Listing {
             .nodes
             .values()
             .filter(|listed| !listed.has_children)
-            .map(|listed| &listed.node)
-            .filter(|node| match selection {
+            .filter(|listed| match selection {
                 Selection::Changed => !known
-                    .get(&node.key)
-                    .is_some_and(|known| is_handled(node, *known)),
+                    .get(&listed.node.key)
+                    .is_some_and(|known| listed.is_handled(*known)),
                 Selection::All => true,
             })
+            .map(|listed| &listed.node)
             .collect();
         existing.sort_by_key(|node| node.modified_index);
         let action = match selection {
@@ -207,15 +224,6 @@ impl Listing {
         let json = Bytes::from(text);
         Item::new(self.index, Arc::new(Change { event, json }))
     }
-}
-
-/// Returns whether a node is as it was handled.
-fn is_handled(node: &Node, known: Version) -> bool {
-    if node.dir {
-        // It may be known from the removal of a child, which came later.
-        return node.modified_index <= known.index;
-    }
-    known == Version::of(node) || known == node.modified_index.into()
 }
 
 /// Returns a v3 key as a node, and the JSON of that. A value that is not UTF-8 is only in the JSON, in Base64.

@@ -310,6 +310,7 @@ impl Run {
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
             }
             Some(Err(error)) if error.is_unauthorized() && self.plan.name.is_some() => {
+                let error = error.explain(&self.plan.subject);
                 self.mark_lost(&format!("may not read the keys ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
             }

@@ -155,8 +155,9 @@ impl Follower {
                 _ if error.is_unavailable() => "no member can be watched",
                 ReadError::Client(_) | ReadError::V3(_) => "cannot read the keys",
             };
+            let cause = error.explain(&self.subject);
             self.state.send_modify(|state| {
-                state.outage = Some(format!("{what} ({error}); retrying"));
+                state.outage = Some(format!("{what} ({cause}); retrying"));
                 state.was_reached |= error.is_refusal();
             });
             sleep(RETRY_AFTER).await;

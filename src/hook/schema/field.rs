@@ -131,6 +131,15 @@ pub(super) fn v3_key(node: &Node) -> Result<String, Expected> {
     )
 }
 
+/// Reads the v3 key of a hook that watches no keys below it.
+pub(super) fn single_v3_key(node: &Node) -> Result<String, Expected> {
+    const WHAT: &str = "a key without / at its end, or `recursive: true` for the keys below it";
+    if as_name(node).is_some_and(|key| Api::V3.is_prefix(key)) {
+        return expected(WHAT, node);
+    }
+    v3_key(node)
+}
+
 pub(super) fn api(node: &Node) -> Result<Api, Expected> {
     require(as_str(node).and_then(Api::from_name), "v2 or v3", node)
 }

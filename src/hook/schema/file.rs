@@ -216,14 +216,16 @@ impl Fields<'_> {
             self.required("command", field::command)
         };
         let api = self.optional("api", field::api).unwrap_or_default();
+        let recursive = self.switch("recursive", is_by_state);
         let key: Reader<String> = match api {
             Api::V2 => field::key,
-            Api::V3 => field::v3_key,
+            Api::V3 if recursive || is_by_state => field::v3_key,
+            Api::V3 => field::single_v3_key,
         };
         Hook {
             api,
             key: self.required("key", key).unwrap_or_default(),
-            recursive: self.switch("recursive", is_by_state),
+            recursive,
             words: words.unwrap_or_default(),
             user: self.optional("user", field::user),
             environment: self
@@ -270,7 +272,7 @@ impl Fields<'_> {
             self.problems.push(Problem {
                 line: Some(key.position.line),
                 kind: ProblemKind::UnknownKey {
-                    nearest: nearest(&name, known),
+                    nearest: nearest(&name.to_ascii_lowercase(), known),
                     name,
                 },
             });

@@ -343,6 +343,74 @@ fn after_a_restore_only_the_keys_that_differ_are_handled() {
 }
 
 #[test]
+fn after_a_restore_values_that_are_not_utf_8_are_compared_too() {
+    let (mut site, keys) = start();
+    keys.write(&[(b"/a/older", Some(b"\xff\0a"))]);
+    let _watcher = site.follow_own("");
+    keys.write(&[(b"/a/seen", Some(b"\xff\0b")), (b"/a/k", Some(b"\xff1"))]);
+    site.0.save();
+    keys.write(&[(b"/a/k", Some(b"\xff2"))]);
+    let mut expected = vec!["set /a/seen unset", "set /a/k unset", "set /a/k unset"];
+    site.wait_for_log(&expected);
+    site.0.restore();
+    expected.push("set /a/k unset");
+    site.wait_for_log(&expected);
+    keys.put("/a/last", "1");
+    expected.push("set /a/last 1");
+    site.wait_for_log(&expected);
+}
+
+#[test]
+fn a_trailing_slash_needs_recursive() {
+    let (site, keys) = start();
+    keys.put("/a/k", "1");
+    let hook = LOG.replace("key: /a", "key: /a/");
+    site.write("hooks.d/log.yaml", &hook.replace("true", "false"));
+    let ran = site.shell("etcdctl hook check --dir hooks.d log");
+    let error = "2: error: `key`: expected a key without / at its end, or `recursive: true`";
+    assert!(ran.code == Some(1) && ran.err.contains(error), "{ran:?}");
+    site.write("hooks.d/log.yaml", &hook);
+    site.ctl("hook check --dir hooks.d log");
+
+    let watch = "etcdctl exec-watch --api v3 --initial --on-failure stop";
+    let script = "sh -c 'echo $ETCD_WATCH_KEY; exit 7'";
+    let ran = site.shell(&format!("{watch} /a/ -- {script}"));
+    assert!(
+        ran.code == Some(1) && ran.err.contains("or --recursive"),
+        "{ran:?}"
+    );
+    let ran = site.shell(&format!("{watch} --recursive /a/ -- {script}"));
+    assert_eq!((ran.code, &*ran.out), (Some(7), "/a/k\n"), "{ran:?}");
+}
+
+#[test]
+fn a_hook_that_may_not_read_names_the_remedy() {
+    let (site, keys) = start();
+    let member = site.0.scene.cluster.members[0].client;
+    keys.add_user("hook", "READ", "/other");
+    lock_down(member);
+    site.write("hooks.d/log.yaml", LOG);
+    site.v3_hook("all", "/a", ALL);
+    let run = |flags: &str| {
+        let line = format!("{RUN} {flags}");
+        let arguments: Vec<&str> = line.split_whitespace().collect();
+        Watcher::start(&site.path(""), &[member], &arguments)
+    };
+    let mut watcher = run("");
+    watcher.wait_until_said("ETCDCTL_PASSWORD_FILE to a user who may read the prefix \"/a/\"");
+    watcher.stop(0);
+    let watcher = run("-u hook:pw");
+    let grant = "role grant ROLE --key /a/ --prefix --read";
+    wait(
+        || watcher.said().matches(grant).count() >= 2,
+        || watcher.said(),
+    );
+    let grant = grant.replace("ROLE", "hook");
+    site.ctl(&format!("-u root:pw {grant}"));
+    site.wait_for_status("2 up to date");
+}
+
+#[test]
 fn a_user_needs_the_prefix_only_and_survives_changes_of_access_control() {
     let (site, keys) = start();
     let member = site.0.scene.cluster.members[0].client;

@@ -184,11 +184,18 @@ impl Clients {
     }
 
     fn send(&mut self, world: &mut World) -> Option<Pending> {
-        let member = world.random.index(world.hosts.len());
+        let mut member = world.random.index(world.hosts.len());
         let model = world.reference.model();
         let after = (model.log.len(), model.revision());
         self.sent += 1;
-        let drawn = requests::draw(self.sent, &self.leases, model, &mut world.random);
+        let mut drawn = requests::draw(self.sent, &self.leases, model, &mut world.random);
+        // Chance alone would seldom send the last renewal of a lease to a deposed leader.
+        if let Some(deposed) = (0..world.hosts.len()).find(|other| world.is_deposed(*other))
+            && let Some(oldest) = self.promised.keys().next()
+            && world.random.permille(500)
+        {
+            (member, drawn) = (deposed, Operation::Renew(*oldest));
+        }
         if let Operation::Renew(id) = drawn
             && world.host_bug == Some(HostBug::DeposedRenewal)
             && world.is_deposed(member)

@@ -115,7 +115,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
         [
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
-            "3: unknown key `frequency`; expected one of command, concurrency, debounce, environment, initial, \
+            "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, initial, \
              json, key, on-failure, once, recursive, retry, templates, timeout, user, wait",
         ]
     );

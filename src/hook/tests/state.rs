@@ -109,7 +109,7 @@ fn an_incomplete_last_line_is_ignored_and_damage_is_reported() {
         "",
         "\n",
         "some text\n",
-        "{\"format\":\"etcdctl exec-watch 2\",\"key\":\"/\",\"recursive\":true}\n",
+        "{\"format\":\"etcdctl exec-watch 3\",\"key\":\"/\",\"recursive\":true}\n",
     ] {
         fs::write(&scene.path, text).expect("written");
         let error = load(&scene.path).expect_err("no state");

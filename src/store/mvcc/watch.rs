@@ -23,7 +23,7 @@ pub struct WatchSpec {
     pub no_delete: bool,
     /// Whether events have the previous version.
     pub prev_kv: bool,
-    /// Whether [`WatchStream::idle_watches`] reports it.
+    /// Whether it gets periodic progress while it is idle.
     pub progress_notify: bool,
 }
 

@@ -1,5 +1,7 @@
 //! `-proxy`: forwarding, failover, membership changes, and the rights of callers.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 
 use crate::authority::Authority;
@@ -46,19 +48,23 @@ fn it_follows_new_members_and_restarts_without_its_peer() {
     assert_eq!(machines.body, format!("http://{address}"));
 
     // A watch at a frozen member ends, so that its client can resume.
-    let watch = std::thread::spawn(move || {
-        request(address, "GET", "/v2/keys/never?wait=true", "", TIMEOUT * 3)
-    });
+    let mut watch = TcpStream::connect(address).expect("it listens");
+    watch.set_read_timeout(Some(TIMEOUT * 3)).expect("set");
+    let head = format!(
+        "GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
+    );
+    watch.write_all(head.as_bytes()).expect("sent");
+    // Until the head of the response is relayed, the proxy would repeat the request at another member.
+    let mut status = [0; 12];
+    watch.read_exact(&mut status).expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 200");
     cluster.wait_for(0, |member| {
         member
             .get("/v2/stats/store")
             .is_ok_and(|stats| stats.json()["watchers"] == 1)
     });
     cluster.members[0].signal("-STOP");
-    assert_eq!(
-        watch.join().expect("no panic").expect("it ends").status,
-        200
-    );
+    watch.read_to_end(&mut Vec::new()).expect("it ends");
     wait_for_write(&proxy);
 
     cluster.members[0].kill();

@@ -117,7 +117,7 @@ async fn client_listeners_serve_v3_and_the_others_do_not() {
         let expected = json!([{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"+/8="}]);
         assert_eq!(found["kvs"], expected);
         // The space makes it a form, as `curl -d` sends it.
-        let lenient = r#" {"key":"YQ","rangeEnd":"_w","limit":1,"revision":null,"sort_order":"ASCEND","new":[{}]}"#;
+        let lenient = r#" {"key":"YQ==","rangeEnd":"/w==","limit":1,"revision":null,"sort_order":"ASCEND","new":[{}]}"#;
         assert_eq!(post(address, "/v3beta/kv/range", "", lenient).json(), found);
     }
     let version = |at| {

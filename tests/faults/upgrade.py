@@ -14,7 +14,7 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
     expect_refusal(run, third)
     switch(run, third, run.programs)
-    assert "1; 2 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+    assert "v3 API off; 3 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
 
     # The old program has to read a snapshot and a log that the new one wrote.
     reinstall(run, second, run.programs)

@@ -73,6 +73,9 @@ impl Scene {
     }
 }
 
+/// The word in both reports of an outage: "trying all members" once the watch was established, and "retrying" before.
+const OUTAGE: &str = "trying";
+
 #[test]
 fn commands_get_the_whole_change() {
     let scene = Scene::new(&[]);
@@ -138,7 +141,7 @@ fn it_stops_without_a_member() {
     let mut scene = Scene::new(&[]);
     let mut watcher = scene.watch(&["/a", "--", "true"]);
     scene.cluster.members[0].kill();
-    watcher.wait_until_said("watch interrupted");
+    watcher.wait_until_said(OUTAGE);
     let stopped = Instant::now();
     watcher.stop(0);
     assert!(
@@ -154,7 +157,7 @@ fn it_continues_when_the_member_is_back() {
     let mut watcher = scene.watch(&["/a", "--", "sh", "-c", "echo $ETCD_WATCH_VALUE"]);
     scene.put("/a", "1");
     scene.cluster.members[0].kill();
-    watcher.wait_until_said("watch interrupted");
+    watcher.wait_until_said(OUTAGE);
     scene.cluster.members[0].start();
     scene
         .cluster

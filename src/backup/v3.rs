@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Backup;
 use crate::access::Caller;
+use crate::store::BumpError;
 use crate::store::mvcc::{KeyRange, KeyValue, Op, OpResult, Range};
 
 /// The size of the v3 keyspace.
@@ -25,6 +26,15 @@ impl Backup {
             leases: self.store.leases().count(),
         };
         (summary.revision > 1 || summary.leases > 0).then_some(summary)
+    }
+
+    /// Makes a restore continue more than `count` above the revision of the backup.
+    ///
+    /// # Errors
+    ///
+    /// [`BumpError`]: the backup has no revisions, or the result is too high.
+    pub(crate) fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
+        self.store.bump_revision(count)
     }
 
     /// Returns the current version of each v3 key, in order.

@@ -322,11 +322,10 @@ fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), Failure> {
 
 /// Replace all members by this one, at indices that the old cluster did not reach; returns the names of the others.
 fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Failure> {
-    if !store.skip_indices_to(wall_clock()) {
+    if !store.skip_to(wall_clock()) {
         warn!(
-            "the clock of this host is behind: indices of an earlier recovery of this data may repeat"
+            "the clock of this host is behind: indices and revisions of an earlier recovery of this data may repeat"
         );
-        store.skip_indices();
     }
     let old: Vec<Member> = store.members().cloned().collect();
     let removals = old.iter().map(|member| Command::RemoveMember {

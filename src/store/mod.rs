@@ -8,6 +8,7 @@
 //! - `apply`: a file for each verb. A changed rule needs a new cluster version.
 //! - `watch`: the event history, and the watchers of an event.
 //! - `mvcc`: the second keyspace, that of the v3 API.
+//! - `recovery`: the indices and revisions after a restore.
 //! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store.
 
 mod apply;
@@ -18,6 +19,7 @@ pub mod event;
 pub mod image;
 #[doc(hidden)]
 pub mod mvcc;
+mod recovery;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -37,6 +39,7 @@ pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
 pub(crate) use command::{LogEntry, VersionRaise};
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
+pub(crate) use recovery::BumpError;
 pub use state::alarms::{Alarm, AlarmChange};
 pub use state::counters::Counts;
 pub use time::{ClusterTime, WallTime};
@@ -61,12 +64,6 @@ use state::idempotency::IdempotencyCache;
 use state::members::Members;
 use tree::Tree;
 use watch::history::History;
-
-/// Number of indices skipped when an older state is continued: a month of 400 writes a second.
-const INDICES_SKIPPED: u64 = 1_000_000_000;
-
-/// The earliest plausible wall clock, in microseconds: September 2001.
-const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 /// The replicated state of the cluster, and counters.
 ///
@@ -124,42 +121,6 @@ impl Store {
             counters: Counters::default(),
             v3: mvcc::State::default(),
         }
-    }
-
-    /// Continue with much higher indices, and without a history: those after this one may have been used, and clients may
-    /// know them.
-    pub fn skip_indices(&mut self) {
-        self.index = self.index.saturating_add(INDICES_SKIPPED);
-        self.history = History::new(self.history.limits(), self.index);
-        self.skip_revisions_to(0);
-    }
-
-    /// Continues the v3 keyspace at `revision`, or [`INDICES_SKIPPED`] further if it is there already.
-    fn skip_revisions_to(&mut self, revision: u64) {
-        if self.has_v3() {
-            let current = self.keyspace().revision().unsigned_abs();
-            let revision = if revision > current {
-                revision
-            } else {
-                current + INDICES_SKIPPED
-            };
-            self.v3.skip_to(revision.cast_signed());
-        }
-    }
-
-    /// Skips to the index that is `now` in microseconds. No cluster writes as fast as that clock runs, so the index is also
-    /// above those that an earlier recovery of the same data used, and it is exact as a JSON number. Returns false, and
-    /// changes nothing, if the clock is behind the index.
-    pub(crate) fn skip_indices_to(&mut self, now: WallTime) -> bool {
-        let index = now.as_nanos() / 1000;
-        // A host without a real-time clock starts near 1970.
-        if index <= self.index || index < CLOCK_INDEX_MIN {
-            return false;
-        }
-        self.index = index;
-        self.history = History::new(self.history.limits(), index);
-        self.skip_revisions_to(index);
-        true
     }
 
     /// Returns the cluster version.

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::cluster::Cluster;
+use crate::v3_keys::Keys;
 
 /// Runs a command line in the cluster's folder, and returns its output.
 pub fn run(cluster: &Cluster, line: &str) -> String {
@@ -77,5 +78,79 @@ fn restoring_a_backup_again_repeats_no_index() {
             &mut cluster,
             "etcdctl snapshot restore --name=m0 --data-dir=m0.etcd backup.snap",
         );
+    }
+}
+
+/// The first revision that Lua's JSON encoder rounds.
+const ROUNDED: u64 = 100_000_000_000_000;
+
+const RESTORE: &str = "etcdctl snapshot restore --name=m0 --data-dir=m0.etcd backup.snap";
+
+/// Returns the revision of a new write.
+fn write_revision(cluster: &Cluster) -> u64 {
+    let revision = Keys::at(cluster.members[0].client).put("k", "v");
+    let revision = revision.as_str().and_then(|text| text.parse().ok());
+    revision.expect("a number")
+}
+
+/// Replaces the data directory with `command`, and returns the revision of a new write.
+fn recover(cluster: &mut Cluster, command: &str) -> u64 {
+    cluster.members[0].kill();
+    fs::remove_dir_all(cluster.directory().join("m0.etcd")).expect("removed");
+    run(cluster, command);
+    cluster.members[0].start();
+    cluster.wait_until_formed();
+    write_revision(cluster)
+}
+
+#[test]
+fn revisions_rise_and_stay_exact_in_14_digits() {
+    let mut cluster = Cluster::start(1);
+    let mut last = write_revision(&cluster);
+    run(&cluster, "etcdctl snapshot save backup.snap");
+    cluster.members[0].kill();
+    run(&cluster, "cp -a m0.etcd copy");
+    let copy = "cp -a copy m0.etcd";
+    for command in [RESTORE, RESTORE, copy, copy] {
+        if command == copy {
+            cluster.members[0].add_argument("-force-new-cluster");
+        }
+        let revision = recover(&mut cluster, command);
+        assert!(last < revision && revision < ROUNDED, "{last}, {revision}");
+        last = write_revision(&cluster);
+    }
+}
+
+#[test]
+fn a_bump_exceeds_a_known_revision_and_later_recoveries_keep_rising() {
+    let mut cluster = Cluster::start(1);
+    write_revision(&cluster);
+    for known in [ROUNDED / 2, 20 * ROUNDED, 39_900 * ROUNDED] {
+        run(&cluster, "etcdctl snapshot save backup.snap");
+        let bumped = recover(&mut cluster, &format!("{RESTORE} --bump-revision {known}"));
+        assert!(bumped > known && (bumped > ROUNDED) == (known > ROUNDED));
+        run(&cluster, "etcdctl snapshot save backup.snap");
+        let first = recover(&mut cluster, RESTORE);
+        let second = recover(&mut cluster, RESTORE);
+        assert!(
+            bumped < first && first < second,
+            "{bumped} {first} {second}"
+        );
+    }
+    let folder = cluster.directory().display();
+    for (count, said) in [
+        ("-1", "invalid value '-1'"),
+        ("1e15", "invalid value '1e15'"),
+        ("18446744073709551616", "too large"),
+        ("18446744073709551615", "too large"),
+        ("10000000000000000", "too large"),
+    ] {
+        let line = format!(
+            "snapshot restore {folder}/backup.snap --data-dir {folder}/new --bump-revision {count}"
+        );
+        let (status, text) = crate::etcdctl::run(&[], &line);
+        let is_named = text.contains("--bump-revision") && text.contains(said);
+        assert!(status != Some(0) && is_named, "{count}: {text}");
+        assert!(!cluster.directory().join("new").exists());
     }
 }

@@ -81,6 +81,14 @@ pub(crate) fn command() -> Command {
                         .value_parser(value_parser!(PathBuf))
                         .value_hint(ValueHint::DirPath),
                     args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else the host name)."),
+                    args::option(
+                        "bump-revision",
+                        "COUNT",
+                        "Continue more than this number above the v3 revision of the backup; give the highest revision that \
+                         clients may know (default: continue at a revision that follows the clock).",
+                    )
+                    .allow_negative_numbers(true)
+                    .value_parser(value_parser!(u64)),
                 ]),
         ])
 }
@@ -252,9 +260,13 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     if name.contains('/') || name.contains(char::is_control) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
     }
-    let backup = open(file)?;
+    let mut backup = open(file)?;
     let index = backup.summary().index;
     let (v3, v3_text) = (backup.v3_summary(), describe_v3(&backup));
+    if let Some(count) = args::read_number(matches, "bump-revision") {
+        let bumped = backup.bump_revision(count);
+        bumped.map_err(|error| Exit::usage(format!("--bump-revision {count}: {error}")))?;
+    }
     let mut progress = Progress::new();
     progress.show("writing the data directory");
     let cluster = backup.restore(data_dir, &name);

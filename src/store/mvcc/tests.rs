@@ -254,16 +254,15 @@ fn a_full_quota_refuses_only_what_stores_data() {
 fn a_restore_raises_the_revision_and_compacts_there() {
     let mut run = Run::new();
     run.ok(put("a", "1", 0));
-    let micros = 1_800_000_000_000_000;
-    assert!(
-        run.store
-            .skip_indices_to(WallTime::from_nanos(micros * 1000))
-    );
-    assert_eq!(run.store.keyspace().revision(), micros.cast_signed());
+    // One year into the clock of revisions.
+    let now = WallTime::from_nanos(1_767_225_600_000_000_000);
+    let revision = 365 * 86_400 * 50_000;
+    assert!(run.store.skip_to(now));
+    assert_eq!(run.store.keyspace().revision(), revision);
     assert_eq!(run.read(2), Err(Error::Compacted));
     run.pass(0);
     run.store.skip_indices();
-    assert!(run.store.keyspace().revision() > micros.cast_signed());
+    assert!(run.store.keyspace().revision() > revision);
     assert_eq!(run.read(0).map(|kvs| kvs[0].mod_revision), Ok(2));
 }
 

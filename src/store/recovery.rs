@@ -1,0 +1,165 @@
+//! The indices and revisions at which a store continues after a restore or a recovery. Those after the stored ones may have
+//! been used, also by an earlier recovery of the same data, and clients may know them. Only the wall clock tells two such
+//! recoveries apart, so both numbers follow it.
+
+use super::mvcc::Revision;
+use super::{History, Store, WallTime};
+
+/// Number of indices or revisions skipped where the clock does not help: a month of 400 writes a second.
+const SKIPPED: u64 = 1_000_000_000;
+
+/// The earliest plausible wall clock, in microseconds: September 2001.
+const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
+
+/// The first revision that Lua's JSON encoder rounds: it writes 14 digits.
+const REVISION_ROUNDED: u64 = 100_000_000_000_000;
+
+/// The time at which the clock of revisions reads zero, in nanoseconds: the start of 2025.
+const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
+
+/// The period of that clock: 50,000 revisions a second, which reach [`REVISION_ROUNDED`] in 2088.
+const REVISION_NANOS: u64 = 20_000;
+
+/// The highest revision that a bump may give; an image holds 62 bits, whose rest is for later writes and recoveries.
+const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;
+
+/// A bump of the revision that is not possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BumpError {
+    /// The store has no v3 keyspace.
+    #[error("the data has no revisions, because its cluster version is below 3")]
+    NoRevisions,
+    /// The result is too high.
+    #[error("too large: the data is at revision {revision}, to which at most {} can be added", BUMPED_MAX.saturating_sub(*.revision))]
+    TooLarge { revision: u64 },
+}
+
+impl Store {
+    /// Continues with much higher indices and revisions, and without a history.
+    pub fn skip_indices(&mut self) {
+        self.skip_to(WallTime::default());
+    }
+
+    /// Skips to the index that is `now` in microseconds, which no cluster outruns and which is exact as a JSON number, and
+    /// to the revision for `now`. Returns false if the clock is behind the index, which then rises by [`SKIPPED`].
+    pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
+        let micros = now.as_nanos() / 1000;
+        // A host without a real-time clock starts near 1970.
+        let has_clock = micros > self.index && micros >= CLOCK_INDEX_MIN;
+        self.index = if has_clock {
+            micros
+        } else {
+            self.index.saturating_add(SKIPPED)
+        };
+        self.history = History::new(self.history.limits(), self.index);
+        if self.has_v3() {
+            let written = self.wall_clock_zero.as_nanos();
+            let written = written.saturating_add(self.clock.as_nanos());
+            let revision = choose_revision(self.revision(), written, now.as_nanos());
+            let revision = Revision::try_from(revision).unwrap_or(Revision::MAX);
+            self.v3.skip_to(revision);
+        }
+        has_clock
+    }
+
+    /// Adds `count` to the revision, and compacts there.
+    ///
+    /// # Errors
+    ///
+    /// [`BumpError`]; the store is unchanged.
+    pub(crate) fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
+        if !self.has_v3() {
+            return Err(BumpError::NoRevisions);
+        }
+        let revision = self.revision();
+        let bumped = revision.saturating_add(count);
+        if bumped > BUMPED_MAX {
+            return Err(BumpError::TooLarge { revision });
+        }
+        self.v3.skip_to(bumped.cast_signed());
+        Ok(())
+    }
+
+    fn revision(&self) -> u64 {
+        self.keyspace().revision().unsigned_abs()
+    }
+}
+
+/// Returns the revision after `current`, for data that was last written at `written`. Times are in nanoseconds.
+fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
+    let read_clock = |time: u64| time.saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
+    let (by_clock, limit) = if current < REVISION_ROUNDED {
+        (read_clock(now), REVISION_ROUNDED)
+    } else {
+        // Such data may come from a release that continued at the time in microseconds.
+        (now / 1000, u64::MAX)
+    };
+    let skipped = current.saturating_add(SKIPPED);
+    let revision = if by_clock > current {
+        by_clock
+    } else {
+        // The data is ahead of the clock, and stays as far ahead.
+        skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
+    };
+    if revision < limit { revision } else { skipped }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+    const YEAR: u64 = 31_557_600 * SECOND;
+    const NOW: u64 = REVISION_EPOCH + 2 * YEAR;
+
+    #[test]
+    fn a_revision_rises_and_stays_exact_whatever_the_clock_shows() {
+        for now in (0..580).map(|years| years * YEAR) {
+            for current in [1, 5_000_000_000, 90_000_000_000_000] {
+                let revision = choose_revision(current, NOW, now);
+                assert!(current < revision && revision < REVISION_ROUNDED, "{now}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_second_recovery_is_above_what_a_fast_cluster_made_of_the_first() {
+        let cases = [
+            (2, NOW),
+            (2, NOW + 60 * YEAR),
+            (50_000_000_000_000, NOW),
+            (1_798_236_000_381_902, NOW),
+            (BUMPED_MAX, NOW),
+        ];
+        for (current, now) in cases {
+            let first = choose_revision(current, NOW, now);
+            let second = choose_revision(current, NOW, now + 10 * SECOND);
+            assert!(current < first, "{current}");
+            assert!(first + 10 * 49_999 < second, "{current}");
+        }
+    }
+
+    #[test]
+    fn an_older_backup_is_above_the_recovery_of_a_newer_one() {
+        let newer = choose_revision(900, NOW - SECOND, NOW);
+        assert!(newer < choose_revision(2, NOW - YEAR, NOW + SECOND));
+    }
+
+    #[test]
+    fn data_at_the_time_in_microseconds_follows_that_clock() {
+        assert_eq!(choose_revision(NOW / 1000 - 5, NOW, NOW), NOW / 1000);
+    }
+
+    #[test]
+    fn an_impossible_bump_is_refused() {
+        let mut store = Store::new(Default::default());
+        assert_eq!(store.bump_revision(1), Err(BumpError::NoRevisions));
+        let mut store = store.at_latest_version();
+        for count in [BUMPED_MAX, u64::MAX] {
+            let refused = Err(BumpError::TooLarge { revision: 1 });
+            assert_eq!(store.bump_revision(count), refused);
+        }
+        assert_eq!(store.bump_revision(BUMPED_MAX - 1), Ok(()));
+        assert_eq!(store.revision(), BUMPED_MAX);
+    }
+}

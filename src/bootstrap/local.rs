@@ -326,7 +326,7 @@ fn read_data(
         hard_state: recovered.hard_state,
         snapshot,
         entries: recovered.entries,
-        is_end_incomplete: recovered.dropped.is_some(),
+        is_end_incomplete: recovered.dropped.is_some() || wal.is_end_uncertain(),
     };
     Ok(Some(RecoveredState {
         wal,

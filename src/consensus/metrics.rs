@@ -1,8 +1,10 @@
 //! Metrics of the driver and the WAL thread. Each value has one writer, and all may read it without a lock.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::metrics::{Histogram, Longest, Number};
+use crate::wal::{Presence, Vanished};
 
 /// An apply that takes longer is counted and logged as slow.
 pub(super) const SLOW_APPLY: Duration = Duration::from_millis(50);
@@ -46,9 +48,25 @@ pub struct Metrics {
     pub failed_snapshots: Number,
     /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
     unsynced_since: Number,
+    /// The location of the log, once it is written.
+    log: OnceLock<Arc<Presence>>,
 }
 
 impl Metrics {
+    /// Sets the log that [`Metrics::check_log`] looks for.
+    pub(super) fn watch_log(&self, presence: Arc<Presence>) {
+        self.log.get_or_init(|| presence);
+    }
+
+    /// Checks that the log is at its path. It asks the file system.
+    ///
+    /// # Errors
+    ///
+    /// [`Vanished`]: it is not.
+    pub(crate) fn check_log(&self) -> Result<(), Vanished> {
+        self.log.get().map_or(Ok(()), |log| log.check())
+    }
+
     /// Note since when a write to the log waits to be on disk.
     pub(super) fn set_unsynced_since(&self, since: Option<Duration>) {
         let nanos = |since: Duration| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX - 1) + 1;

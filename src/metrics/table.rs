@@ -104,6 +104,7 @@ pub static TABLE: &[Metric] = &[
 
     row("etcd_disk_wal_fsync_duration_seconds", Histogram, Seconds, &[], "Time to write a batch of entries to the log and sync it."),
     row("oxetcd_wal_unsynced_seconds", Gauge, Seconds, &[], "Age of the oldest write to the log that is not on disk yet."),
+    row("oxetcd_wal_vanished", Gauge, Count, &[], "1 if the data directory was deleted, emptied, moved or replaced; the member then stops."),
     row("oxetcd_wal_longest_write_seconds", Gauge, Seconds, &[], "Longest write to the log in this minute and the one before."),
     row("oxetcd_wal_written_bytes_total", Counter, Bytes, &[], "Bytes of entries written to the log."),
     row("oxetcd_wal_size_bytes", Gauge, Bytes, &[], "Size of the log on disk."),

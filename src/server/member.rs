@@ -130,7 +130,8 @@ impl Member {
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
-        tasks.spawn(disk_watch::watch(directory.path().to_path_buf(), inputs));
+        let path = directory.path().to_path_buf();
+        tasks.spawn(disk_watch::watch(path, wal.presence(), inputs));
         let handlers = handlers(inbox, &disk, &handle, answers);
         let listener = Listener::new(local, known, stats.clone(), handlers);
         let save: SaveSnapshot = Arc::new(move |meta, image| write_snapshot(&disk, meta, image));
@@ -194,8 +195,22 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: the disk failed, the driver stopped, or another member has this one's name or address.
+    /// - [`Failure::Directory`]: the data directory has vanished, or is a copy of a running member's.
+    /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has this one's name or address.
     pub(super) async fn next_event(&mut self) -> Result<MemberEvent, Failure> {
+        let event = self.wait_for_event().await;
+        // Whatever else failed because of it, a restart must not follow: it might found an empty cluster.
+        self.handle.metrics().check_log().map_err(|vanished| {
+            Failure::Directory(format!(
+                "{vanished}. This member has stopped. Put the directory back or restore a backup (etcdctl snapshot \
+                 restore). If the other members are healthy, start it with an empty directory and -peers set to one of \
+                 them; without -peers it may found a new, empty cluster"
+            ))
+        })?;
+        event
+    }
+
+    async fn wait_for_event(&mut self) -> Result<MemberEvent, Failure> {
         loop {
             let needed_index = self.needed_index;
             let applied = async {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::data_dir::owner::{current_user, owner_name};
 use super::disk::Disk;
+use super::disk::presence::Vanished;
 
 /// A storage error. `Display` also says what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -213,6 +214,16 @@ impl StorageError {
             offset,
             what: what.into(),
             directory: disk.path_of(""),
+        }
+    }
+}
+
+impl From<Vanished> for StorageError {
+    fn from(Vanished { path, cause }: Vanished) -> Self {
+        Self::Io {
+            operation: "find",
+            path: path.display().to_string(),
+            error: cause,
         }
     }
 }

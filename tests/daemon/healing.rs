@@ -1,11 +1,15 @@
 //! Members whose data is damaged: they come back by themselves while the others keep the quorum, and say what is intact
 //! where they do not.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::v3_keys::Keys;
+
+const BLOCK: usize = 4096;
 
 /// The time after which an idle member has written its commit index.
 const IDLE: Duration = Duration::from_millis(500);
@@ -131,4 +135,93 @@ fn a_damaged_member_that_is_needed_waits_for_the_others() {
     cluster.members[2].start();
     cluster.wait_for(2, |member| has(member, "first"));
     cluster.wait_for_size(2, 3);
+}
+
+/// Returns the newest segment of a member, and the offsets of its blocks that are not all zeros.
+fn used_blocks(cluster: &Cluster, number: usize) -> (PathBuf, Vec<usize>) {
+    let directory = cluster.directory().join(format!("m{number}.etcd"));
+    let segment = newest(&directory, "wal", "wal");
+    let mut bytes = vec![0; 32 * BLOCK];
+    let read = File::open(&segment).and_then(|file| file.read_exact_at(&mut bytes, 0));
+    read.expect("readable");
+    let blocks = bytes.chunks(BLOCK).zip((0..).step_by(BLOCK));
+    let used = blocks.filter(|(block, _)| *block != [0; BLOCK]);
+    (segment, used.map(|(_, at)| at).collect())
+}
+
+fn overwrite(segment: &Path, at: usize, bytes: &[u8]) {
+    let file = File::options().write(true).open(segment).expect("writable");
+    file.write_all_at(bytes, at as u64).expect("written");
+}
+
+/// Waits until the last used block of a member's first segment is a witness that names the end of its records.
+pub fn wait_for_witness(cluster: &Cluster, number: usize) {
+    cluster.wait_for(number, |_| {
+        let (segment, blocks) = used_blocks(cluster, number);
+        let file = File::open(segment).expect("readable");
+        let read = |at: u64| {
+            let mut field = [0; 8];
+            let read = file.read_exact_at(&mut field, at);
+            read.ok().map(|()| u64::from_le_bytes(field))
+        };
+        let last = *blocks.last().expect("a header") as u64;
+        read(last + 24).is_some_and(|end| 0 < end && end < last && read(end) == Some(0))
+    });
+}
+
+/// Each used block in turn, after a stop directly behind the last write, and after a kill of the idle member.
+#[test]
+fn a_damaged_block_never_leaves_fewer_keys() {
+    for (is_killed, fill) in [(false, 0xa5), (true, 0)] {
+        // The commit index is not written in this time.
+        let timing = [
+            "-peer-heartbeat-interval=1000",
+            "-peer-election-timeout=5000",
+        ];
+        let mut cluster = Cluster::start_with(1, &timing);
+        let keys = Keys::at(cluster.members[0].client);
+        for number in 0..60 {
+            keys.put(&format!("d/{number}"), "x");
+        }
+        if is_killed {
+            wait_for_witness(&cluster, 0);
+            cluster.members[0].kill();
+        } else {
+            cluster.members[0].signal("-TERM");
+            assert!(cluster.members[0].end(TIMEOUT).expect("it ends").success());
+        }
+        let (segment, mut blocks) = used_blocks(&cluster, 0);
+        let original = fs::read(&segment).expect("readable");
+        let witness = blocks.pop().expect("a header");
+        assert!(blocks.len() > 1, "{blocks:?}");
+        for at in blocks {
+            overwrite(&segment, at, &[fill; BLOCK]);
+            let log = cluster.members[0].start_failing(65);
+            assert!(log.contains("is damaged at byte"), "{log}");
+            overwrite(&segment, at, &original[at..at + BLOCK]);
+        }
+        overwrite(&segment, witness, &[fill; BLOCK]);
+        cluster.members[0].start();
+        cluster.wait_for(0, |member| has(member, "formed"));
+        assert_eq!(keys.list("d").len(), 60);
+    }
+}
+
+#[test]
+fn a_member_whose_last_block_is_damaged_heals() {
+    let mut cluster = Cluster::start(3);
+    for number in 0..60 {
+        write(&cluster.members[2], &format!("key-{number}"));
+    }
+    let before = id_of(&cluster.members[2], "m2");
+    wait_for_witness(&cluster, 2);
+    cluster.members[2].kill();
+    let (segment, blocks) = used_blocks(&cluster, 2);
+    let bytes = fs::read(&segment).expect("readable");
+    let mut windows = bytes[..*blocks.last().expect("a header")].windows(6);
+    let at = windows.position(|text| text == b"key-59").expect("logged");
+    overwrite(&segment, at / BLOCK * BLOCK, &[0; BLOCK]);
+    cluster.members[2].start();
+    cluster.wait_for(2, |member| has(member, "key-59"));
+    assert_ne!(id_of(&cluster.members[2], "m2"), before);
 }

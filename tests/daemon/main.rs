@@ -70,5 +70,6 @@ mod v3_keys;
 mod v3_locks;
 mod v3_store;
 mod v3_transport;
+mod vanished;
 mod watch_rights;
 mod writers;

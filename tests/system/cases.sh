@@ -384,6 +384,11 @@ case_sockets() {
   host_run h1 curl -sf http://127.0.0.1:7001/name
   host_run h1 'systemctl stop etcd.service'
   is 'etcd 0.4.6' host_run h1 curl -s http://127.0.0.1:4001/version
+  # Once the data is gone, neither systemd nor a connection starts an empty cluster.
+  host_run h1 'rm -r /var/lib/etcd'
+  within 10 host_run h1 'systemctl is-failed -q etcd && ! systemctl is-active -q etcd.socket etcd-peer.socket'
+  is 65 host_run h1 systemctl show -P ExecMainStatus etcd
+  host_run h1 '! curl -s http://127.0.0.1:4001/version && test ! -e /var/lib/etcd/member'
 }
 
 case_watchdog() {

@@ -147,8 +147,7 @@ impl Core {
     }
 
     /// The commit index, if the log became idle without it; on a full disk also a snapshot, by which the log gets
-    /// shorter. Without a record behind it, damage to the last record could not be told from a write that a crash cut
-    /// short.
+    /// shorter.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

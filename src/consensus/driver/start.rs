@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{oneshot, watch};
+use tracing::warn;
 
 use super::outbox::Outbox;
-use super::wal_thread;
+use super::wal_thread::{self, WalClosed};
 use super::{Driver, End, SaveSnapshot};
 use crate::cluster::MemberId;
 use crate::consensus::applied_state::AppliedState;
@@ -22,6 +23,9 @@ use crate::consensus::settings::Settings;
 use crate::consensus::v3::{V3Link, V3Write};
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
+
+/// Maximum wait for the last write to the log; with the leadership transfer, below `TimeoutStopSec` of the unit.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A member's part in the cluster before it runs: its queue of inputs exists, so that the transport and the
 /// HTTP pages can be connected to it.
@@ -106,7 +110,7 @@ impl Start {
             inputs.clone(),
             self.origin.elapsed(),
         )?;
-        let wal = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
+        let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
             .map_err(StartError::Thread)?;
         let driver = Driver {
             core,
@@ -127,10 +131,26 @@ impl Start {
         };
         let (end, ended) = oneshot::channel();
         runtime.spawn(async move {
+            let ended = match driver.run().await {
+                // The directory may be set aside next, or the process may exit.
+                Ok(reason) => wait_for_log(closed).await.map(|()| reason),
+                failed => failed,
+            };
             // `Running` may have been dropped.
-            let _ = end.send(driver.run().await);
+            let _ = end.send(ended);
         });
         Ok(Running { inputs, ended })
+    }
+}
+
+/// Waits until the WAL thread has ended.
+async fn wait_for_log(closed: WalClosed) -> Result<(), DriverError> {
+    match tokio::time::timeout(CLOSE_WAIT_MAX, closed).await {
+        Ok(Ok(closed)) => closed.map_err(DriverError::Disk),
+        Ok(Err(_)) | Err(_) => {
+            warn!("log not closed: the disk failed or does not respond");
+            Ok(())
+        }
     }
 }
 

@@ -3,12 +3,15 @@
 //! While a sync is under way the driver continues; the writes it queues meanwhile become one record and one
 //! sync. On a full disk a write waits until there is space; the core sees to it that this is rare. Any other failed write
 //! or sync ends the process: pages that the page cache dropped cannot be written again.
+//!
+//! A log that is idle, or whose member stops, gets its witness. A write to a log that has lost its path is never reported.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::consensus::core::WalWrite;
@@ -21,6 +24,13 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// The time between two looks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time from the last write of entries to the witness. With the default heartbeat interval the commit index is written
+/// earlier, and brings the witness without another sync.
+const WITNESS_DELAY: Duration = Duration::from_millis(300);
+
+/// Receives the result of the last write, after the driver has ended.
+pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 
 /// The queue of WAL writes, from the driver to the thread.
 ///
@@ -39,12 +49,14 @@ pub(crate) fn spawn<D: Disk>(
     inputs: Inputs,
     metrics: Arc<Metrics>,
     origin: Instant,
-) -> std::io::Result<WalQueue>
+) -> std::io::Result<(WalQueue, WalClosed)>
 where
     Wal<D>: Send,
 {
     let (sender, receiver) = channel();
+    let (close, closed) = oneshot::channel();
     metrics.log_bytes.set(wal.size());
+    metrics.watch_log(wal.presence());
     let mut meter = Meter {
         metrics,
         origin,
@@ -53,12 +65,13 @@ where
     thread::Builder::new()
         .name("wal".to_owned())
         .spawn(move || {
-            if let Err(error) = run(&mut wal, &receiver, &inputs, &mut meter) {
-                // After the driver has stopped nobody waits for the report.
-                let _ = inputs.send(Input::DiskFailed(error));
+            // Nobody may wait for either report any more.
+            match run(&mut wal, &receiver, &inputs, &mut meter) {
+                Ok(()) => drop(close.send(write_witness(&mut wal))),
+                Err(error) => drop(inputs.send(Input::DiskFailed(error))),
             }
         })?;
-    Ok(sender)
+    Ok((sender, closed))
 }
 
 fn run<D: Disk>(
@@ -69,6 +82,8 @@ fn run<D: Disk>(
 ) -> Result<(), StorageError> {
     let mut has_maintenance = true;
     let mut reported = None;
+    let mut witness_at = Instant::now();
+    let presence = wal.presence();
     loop {
         let first = match queue.try_recv() {
             Ok(first) => first,
@@ -81,10 +96,14 @@ fn run<D: Disk>(
                 }
                 continue;
             }
-            Err(TryRecvError::Empty) => match wait(wal, queue) {
+            Err(TryRecvError::Empty) => match wait(wal, queue, witness_at) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => {
-                    wal.look_for_space();
+                    if wal.bytes_left().is_some() {
+                        wal.look_for_space();
+                    }
+                    write_witness(wal)?;
+                    witness_at = Instant::now() + SPACE_INTERVAL;
                     has_maintenance = true;
                     continue;
                 }
@@ -94,6 +113,9 @@ fn run<D: Disk>(
         };
         let (number, batch) = gather(first, || queue.try_recv().ok());
         let started = Instant::now();
+        if !batch.entries.is_empty() || wal.has_witness() {
+            witness_at = started + WITNESS_DELAY;
+        }
         while let Err(error) = commit(wal, &batch) {
             let is_full = matches!(error, StorageError::Full { .. });
             if !is_full {
@@ -103,9 +125,11 @@ fn run<D: Disk>(
                 return Ok(());
             }
             reported = Some(0);
+            write_witness(wal)?;
             thread::sleep(SPACE_INTERVAL);
             wal.look_for_space();
         }
+        presence.check()?;
         meter.add(&batch, wal.size(), started.elapsed());
         if inputs.send(Input::Persisted(number)).is_err() {
             return Ok(());
@@ -114,8 +138,23 @@ fn run<D: Disk>(
     }
 }
 
-/// Wait for a write; on a full disk only until it is time to look for space.
-fn wait<D: Disk>(wal: &Wal<D>, queue: &Receiver<WalWrite>) -> Result<WalWrite, RecvTimeoutError> {
+/// Writes the witness if the log has none, and the disk has space for it.
+fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
+    match wal.write_witness() {
+        Err(StorageError::Full { .. }) => Ok(()),
+        written => written,
+    }
+}
+
+/// Waits for a write, but only until the witness is due, or it is time to look for space on a full disk.
+fn wait<D: Disk>(
+    wal: &Wal<D>,
+    queue: &Receiver<WalWrite>,
+    witness_at: Instant,
+) -> Result<WalWrite, RecvTimeoutError> {
+    if !wal.has_witness() {
+        return queue.recv_timeout(witness_at.saturating_duration_since(Instant::now()));
+    }
     match wal.bytes_left() {
         Some(_) => queue.recv_timeout(SPACE_INTERVAL),
         None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),

@@ -326,6 +326,10 @@ fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
 }
 
 fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    if metrics.number_or_0("oxetcd_wal_vanished") > 0.0 {
+        let text = "its data directory has vanished, and it stops".to_owned();
+        return Some((Level::Problem, text, "docs/troubleshooting.md describes it"));
+    }
     let active = metrics
         .all("oxetcd_alarm")
         .find(|alarm| alarm.number > 0.0)?;

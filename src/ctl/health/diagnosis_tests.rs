@@ -92,6 +92,7 @@ fn each_check_finds_what_it_is_for() {
             Level::Warning,
             "descriptors",
         ),
+        ("oxetcd_wal_vanished 1", Level::Problem, "alarms"),
         ("oxetcd_watches_lagged_total 2", Level::Warning, "watches"),
         (
             "oxetcd_limit_refused_total{port=\"client\",resource=\"watches\"} 2",

@@ -65,9 +65,12 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
 
 /// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
 pub(crate) fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+    // Without the lock on the store, for which the driver would wait.
+    let metrics = api.service.applied().metrics.clone();
+    let vanished = metrics.check_log().err().map(|error| error.to_string());
     let view = api.service.applied();
     let status = view.raft_status;
-    let unsynced = view.metrics.unsynced(view.origin.elapsed());
+    let unsynced = metrics.unsynced(view.origin.elapsed());
     let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
         let seconds = unsynced.as_secs_f64();
         format!("a write to the log has not been synced for {seconds:.1} s")
@@ -79,7 +82,9 @@ pub(crate) fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
         ),
         Check::new(
             "disk",
-            stuck.or_else(|| status.disk.problem().map(String::from)),
+            vanished
+                .or(stuck)
+                .or_else(|| status.disk.problem().map(String::from)),
         ),
         Check::new(
             "store",

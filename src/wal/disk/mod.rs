@@ -5,12 +5,15 @@
 //! are durable once [`DiskFile::sync`] has returned, names once [`Disk::sync_folder`] has. Overwriting a byte
 //! with the same value is assumed to leave it intact if the power fails.
 
+pub(super) mod presence;
 pub(super) mod real_disk;
 pub(super) mod reclaim;
 pub(super) mod replace;
 pub(super) mod reserve;
 
 use std::io;
+
+use presence::Location;
 
 /// The files below one directory. A handle: clones refer to the same directory.
 ///
@@ -56,6 +59,16 @@ pub trait Disk: Clone + Send + 'static {
     ///
     /// An I/O error; `NotFound` if there is no such file.
     fn open(&self, name: &str) -> io::Result<Self::File>;
+
+    /// Returns the place of an open file with this name in the file system; none if this disk is not one.
+    ///
+    /// # Errors
+    ///
+    /// An I/O error.
+    #[doc(hidden)]
+    fn locate(&self, _name: &str, _file: &Self::File) -> io::Result<Option<Location>> {
+        Ok(None)
+    }
 
     /// Rename a file within a folder, replacing a file with the new name.
     ///

@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
+use super::presence::Location;
 use super::reclaim;
 use super::{Disk, DiskFile};
 
@@ -119,6 +120,10 @@ impl Disk for RealDisk {
         let file = open_with_spare(|| options.open(self.path(name)))?;
         reclaim::protect(&file);
         Ok(RealFile(file))
+    }
+
+    fn locate(&self, name: &str, file: &RealFile) -> io::Result<Option<Location>> {
+        Location::of(&file.0, self.path(name)).map(Some)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

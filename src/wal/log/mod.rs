@@ -1,6 +1,7 @@
 //! The write-ahead log: hard state, entries and snapshot metadata, durable in order, with one record and one
 //! sync per batch. Synchronous, and owned by one thread.
 
+mod active;
 pub mod batch;
 pub mod entry;
 pub mod intact;
@@ -9,20 +10,24 @@ pub(super) mod record;
 pub mod recover;
 pub(super) mod segment;
 pub(super) mod state;
+mod witness;
 
 use std::collections::VecDeque;
-use std::io;
+use std::sync::Arc;
 
-use super::disk::{Disk, DiskFile, is_full};
+use super::disk::presence::Presence;
+use super::disk::{Disk, is_full};
 use super::error::StorageError;
 use super::snapshot;
+use active::{Active, create_segment, reopen};
 use batch::{Batch, Part};
 use entry::HardState;
 use preallocated::Preallocated;
-use record::{Binding, HEADER_BYTES, RecordLookup, find};
-use recover::{LastSegment, Recovered, SealedSegment};
-use segment::{FOLDER, Segment, SegmentHeader, length_for, segment_name};
+use record::{HEADER_BYTES, RecordLookup, find};
+use recover::{Recovered, SealedSegment};
+use segment::{FOLDER, Segment, segment_name};
 use state::State;
+use witness::LogEnd;
 
 /// The default length of a segment, in bytes. A record that does not fit gets a longer segment.
 pub const SEGMENT_BYTES: u64 = 16 << 20;
@@ -61,6 +66,8 @@ pub struct Wal<D: Disk> {
     sequence: u64,
     sealed: VecDeque<SealedSegment>,
     active: Active<D::File>,
+    end: LogEnd,
+    presence: Arc<Presence>,
     preallocated: Preallocated<D>,
     /// The error of the write or sync that failed.
     failed: Option<String>,
@@ -77,15 +84,6 @@ struct Unfinished {
     hard_state: HardState,
     /// The last entry before it.
     last_index: u64,
-}
-
-struct Active<F> {
-    file: F,
-    binding: Binding,
-    length: u64,
-    /// The offset of the next record.
-    offset: u64,
-    index_max: u64,
 }
 
 impl<D: Disk> Wal<D> {
@@ -134,6 +132,12 @@ impl<D: Disk> Wal<D> {
                 bytes = dropped.bytes,
                 "incomplete last record dropped: a crash cut it short, or it is damaged"
             );
+        } else if read.end == LogEnd::Uncertain {
+            tracing::warn!(
+                path = %disk.path_of(&read.last.name),
+                offset = read.last.end,
+                "bytes after the last record ignored: they are left from an earlier use of the file, or damaged"
+            );
         }
         let active = reopen(&disk, read.last)?;
         snapshot::remove_unnamed(&disk, read.recovered.snapshot.as_ref())?;
@@ -149,11 +153,14 @@ impl<D: Disk> Wal<D> {
             sequence: read.sequence,
             sealed: read.sealed.into(),
             active,
+            end: read.end,
+            presence: Arc::default(),
             preallocated,
             failed: None,
             unfinished: None,
             buffer: Vec::new(),
         };
+        wal.watch_active()?;
         Ok((wal, read.recovered))
     }
 
@@ -174,6 +181,48 @@ impl<D: Disk> Wal<D> {
         self.check()?;
         let result = self.write_parts(batch, sync);
         self.remember(result)
+    }
+
+    /// Makes damage to the last records detectable, unless it is already: writes a [witness], or begins the next segment,
+    /// whose header serves as one.
+    ///
+    /// # Errors
+    ///
+    /// - [`StorageError::Full`]: there is no space for it; the log can still be used.
+    /// - [`StorageError::Io`]: the disk failed.
+    /// - [`StorageError::Failed`]: an earlier write or sync failed.
+    pub(crate) fn write_witness(&mut self) -> Result<(), StorageError> {
+        self.check()?;
+        if self.has_witness() {
+            return Ok(());
+        }
+        let result = match self.put_witness(self.active.offset) {
+            Ok(true) => self.active.sync(&self.disk),
+            // The record that waits for space may be whole in this segment, so the next must not begin with it.
+            Ok(false) if self.unfinished.is_some() => Err(StorageError::Full {
+                path: self.disk.path_of(FOLDER),
+            }),
+            Ok(false) => self.roll_over(0),
+            Err(error) => Err(error),
+        };
+        self.remember(result)?;
+        self.end = LogEnd::Witnessed;
+        Ok(())
+    }
+
+    /// Returns whether damage to any one block that holds entries, votes or snapshot marks would be detected.
+    pub(crate) fn has_witness(&self) -> bool {
+        self.end == LogEnd::Witnessed
+    }
+
+    /// Returns whether the log, as it was opened, may have had more records than were read.
+    pub(crate) fn is_end_uncertain(&self) -> bool {
+        self.end == LogEnd::Uncertain
+    }
+
+    /// Returns the check that the log is still at its path.
+    pub(crate) fn presence(&self) -> Arc<Presence> {
+        self.presence.clone()
     }
 
     /// Do one step of the maintenance that keeps later writes fast: preallocate the next segment, or recycle
@@ -284,13 +333,18 @@ impl<D: Disk> Wal<D> {
     }
 
     fn must_write(&self, part: &Part<'_>, sync: bool) -> bool {
+        let moves_commit =
+            part.hard_state.commit != self.state.hard_state.commit || self.is_commit_ahead;
+        !self.is_commit_only(part) || (sync && moves_commit)
+    }
+
+    /// Returns whether `part` changes nothing but the commit index, which no acknowledged write depends on.
+    fn is_commit_only(&self, part: &Part<'_>) -> bool {
         let (old, new) = (self.state.hard_state, part.hard_state);
-        let moves_commit = new.commit != old.commit || self.is_commit_ahead;
-        !part.entries.is_empty()
-            || part.reset.is_some()
-            || part.compact.is_some()
-            || (new.term, new.vote) != (old.term, old.vote)
-            || (sync && moves_commit)
+        part.entries.is_empty()
+            && part.reset.is_none()
+            && part.compact.is_none()
+            && (new.term, new.vote) == (old.term, old.vote)
     }
 
     /// Note the highest index in the active segment.
@@ -318,23 +372,44 @@ impl<D: Disk> Wal<D> {
         }
         let active = &mut self.active;
         record::finish(&mut self.buffer, active.binding, self.sequence).ok_or_else(too_large)?;
-        let segment = active.binding.segment;
-        // Some file systems need new space to overwrite. What was written of the record is overwritten next time.
-        let write = active.file.write_at(active.offset, &self.buffer);
-        write.map_err(|error| full_or_io(&self.disk, "write", &segment_name(segment), error))?;
-        active.file.sync().map_err(|error| {
-            StorageError::io(&self.disk, "write", &segment_name(segment))(error)
-        })?;
-        active.offset += self.buffer.len() as u64;
+        let end = active.offset + self.buffer.len() as u64;
+        self.end = LogEnd::Blank;
+        active.write(&self.disk, active.offset, &self.buffer)?;
+        // The commit index is written alone when the log becomes idle, so the witness shares its sync.
+        let has_witness = self.is_commit_only(part) && self.put_witness(end)?;
+        self.active.sync(&self.disk)?;
+        self.active.offset = end;
         self.sequence += 1;
+        if has_witness {
+            self.end = LogEnd::Witnessed;
+        }
         // Release the memory of a large record.
         self.buffer
             .shrink_to(usize::try_from(self.options.segment_bytes).unwrap_or(usize::MAX));
         Ok(())
     }
 
+    /// Writes the witness of all synced records, for a log that ends at `end`, without a sync. Returns whether it fits.
+    fn put_witness(&mut self, end: u64) -> Result<bool, StorageError> {
+        let active = &mut self.active;
+        match witness::encode(active.binding, self.sequence, end, active.length) {
+            Some((at, bytes)) => active.write(&self.disk, at, &bytes).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    fn watch_active(&self) -> Result<(), StorageError> {
+        let name = self.active.name();
+        let location = self.disk.locate(&name, &self.active.file);
+        let location = location.map_err(StorageError::io(&self.disk, "read", &name))?;
+        self.presence.watch(location);
+        Ok(())
+    }
+
     /// Start the next segment, with room for a payload.
     fn roll_over(&mut self, payload: usize) -> Result<(), StorageError> {
+        // A directory that has replaced this log's must not get a segment of it.
+        self.presence.check()?;
         self.recycle(usize::MAX)?;
         let number = self.active.binding.segment + 1;
         let (disk, preallocated) = (&self.disk, &mut self.preallocated);
@@ -354,7 +429,7 @@ impl<D: Disk> Wal<D> {
             length: full.length,
             index_max: full.index_max,
         });
-        Ok(())
+        self.watch_active()
     }
 
     /// Whether the oldest segment contains no entry that is still needed.
@@ -389,94 +464,9 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Create segment `number`, with room for a payload.
-fn create_segment<D: Disk>(
-    disk: &D,
-    preallocated: &mut Preallocated<D>,
-    number: u64,
-    sequence: u64,
-    state: &State,
-    options: LogOptions,
-    payload: usize,
-) -> Result<Active<D::File>, StorageError> {
-    let header = SegmentHeader {
-        binding: Binding {
-            segment: number,
-            secret: scramble(options.seed ^ scramble(number)),
-        },
-        sequence,
-        state: state.clone(),
-    };
-    let bytes = header.encode();
-    let length = length_for(bytes.len(), payload).max(options.segment_bytes);
-    let name = segment_name(number);
-    let taken = preallocated.take(length);
-    let (mut file, temporary) = taken.map_err(|error| full_or_io(disk, "create", &name, error))?;
-    let create = || -> io::Result<D::File> {
-        file.write_at(0, &bytes)?;
-        file.sync()?;
-        disk.rename(&temporary, &name)?;
-        disk.sync_folder(FOLDER)?;
-        Ok(file)
-    };
-    let file = create().map_err(StorageError::io(disk, "create", &name))?;
-    Ok(Active {
-        file,
-        binding: header.binding,
-        length,
-        offset: bytes.len() as u64,
-        index_max: 0,
-    })
-}
-
-/// The error of a write that can be repeated if the disk was only full.
-fn full_or_io<D: Disk>(
-    disk: &D,
-    operation: &'static str,
-    name: &str,
-    error: io::Error,
-) -> StorageError {
-    if is_full(&error) {
-        let path = disk.path_of(FOLDER);
-        return StorageError::Full { path };
-    }
-    StorageError::io(disk, operation, name)(error)
-}
-
-/// Open the last segment for writing, and make its content durable.
-///
-/// Its last record may never have been synced, and after a failed sync the page cache may contain bytes that
-/// the system considers written. So the record is written again, unchanged, and then synced.
-fn reopen<D: Disk>(disk: &D, last: LastSegment) -> Result<Active<D::File>, StorageError> {
-    let (start, bytes) = &last.last_record;
-    let reopen = || -> io::Result<D::File> {
-        let mut file = disk.open(&last.name)?;
-        file.write_at(*start as u64, bytes)?;
-        file.sync()?;
-        disk.sync_folder(FOLDER)?;
-        Ok(file)
-    };
-    let file = reopen().map_err(StorageError::io(disk, "write", &last.name))?;
-    Ok(Active {
-        file,
-        binding: last.binding,
-        length: last.length,
-        offset: last.end as u64,
-        index_max: last.index_max,
-    })
-}
-
 fn is_untouched(segment: &Segment) -> bool {
     let binding = segment.header.binding;
     let first = find(&segment.bytes, segment.start, binding, 1);
     first == RecordLookup::Absent
         && record::find_later(&segment.bytes, segment.start, binding, 0).is_none()
-}
-
-/// Spread a number over all 64 bits, so that close numbers give distant results (the finalizer of splitmix64).
-fn scramble(number: u64) -> u64 {
-    let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -8,6 +8,7 @@ use super::entry::{Entry, HardState, SnapshotMeta};
 use super::record::{Binding, RecordLookup, find, find_later};
 use super::segment::{FOLDER, Segment, segment_number};
 use super::state::{State, StateError};
+use super::witness::LogEnd;
 use crate::wal::disk::Disk;
 use crate::wal::error::StorageError;
 use crate::wal::snapshot::Snapshot;
@@ -67,6 +68,7 @@ pub(crate) struct ReadLog {
     /// The other segments, oldest first.
     pub(crate) sealed: Vec<SealedSegment>,
     pub(crate) last: LastSegment,
+    pub(crate) end: LogEnd,
 }
 
 /// An error in a record with a valid checksum.
@@ -313,6 +315,7 @@ fn finish<D: Disk>(
         Snapshot::open(disk, meta)?;
     }
     Ok(ReadLog {
+        end: LogEnd::examine(&segment, end, replay.sequence),
         recovered: Recovered {
             hard_state: replay.state.hard_state,
             snapshot: replay.state.snapshot.clone(),

@@ -1,0 +1,77 @@
+//! Detects that the log has lost its path. Writes and syncs of an open file succeed after it was deleted or moved, but no
+//! later start would find them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The path and the inode of an open file.
+#[derive(Debug)]
+pub struct Location {
+    path: PathBuf,
+    inode: (u64, u64),
+}
+
+/// The location of the segment that is being written, for all threads that check it.
+#[derive(Debug, Default)]
+pub(crate) struct Presence(Mutex<Option<Location>>);
+
+/// A log that is no longer at its path.
+#[derive(Debug, thiserror::Error)]
+#[error("the data directory was deleted, emptied, moved or replaced: {}: {cause}", .path.display())]
+pub(crate) struct Vanished {
+    pub(in crate::wal) path: PathBuf,
+    pub(in crate::wal) cause: io::Error,
+}
+
+impl Location {
+    /// Returns the location of `file`, which was opened at `path`.
+    pub(super) fn of(file: &File, path: PathBuf) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let inode = (metadata.dev(), metadata.ino());
+        Ok(Self { path, inode })
+    }
+}
+
+impl Presence {
+    /// Watches this file from now on. It must stay open, so that no other file gets its inode.
+    pub(in crate::wal) fn watch(&self, location: Option<Location>) {
+        *self.lock() = location;
+    }
+
+    /// Checks that the path still leads to the file.
+    ///
+    /// # Errors
+    ///
+    /// [`Vanished`]: it leads to another file, or to none that this process can reach.
+    pub(crate) fn check(&self) -> Result<(), Vanished> {
+        // Held during the lookup: after a change of segments, the old one may be recycled.
+        let location = self.lock();
+        let Some(Location { path, inode }) = &*location else {
+            return Ok(());
+        };
+        let cause = match fs::metadata(path) {
+            Ok(found) if (found.dev(), found.ino()) == *inode => return Ok(()),
+            Ok(_) => io::Error::other("not the file that this member writes"),
+            Err(error) if is_unreachable(&error) => error,
+            // A failing disk is reported by writes and syncs.
+            Err(_) => return Ok(()),
+        };
+        let path = path.clone();
+        Err(Vanished { path, cause })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Location>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_unreachable(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, StaleNetworkFileHandle};
+    matches!(
+        error.kind(),
+        NotFound | NotADirectory | PermissionDenied | StaleNetworkFileHandle
+    )
+}

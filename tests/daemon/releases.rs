@@ -7,24 +7,27 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Member};
 use crate::copies::succeed;
 use crate::discovery_service::Service;
 use crate::exec_watch::{TIMEOUT, Watcher, wait_for_lines};
+use crate::v3_keys::{Keys, encode};
 
-/// The name of an archive, and the last byte of its members' address.
-type Release = (&'static str, u8);
+/// The name of an archive, the last byte of its members' address, and its cluster version.
+type Release = (&'static str, u8, u8);
 
-const FIRST: Release = ("3a6880d", 1);
-const RELEASES: [Release; 2] = [FIRST, ("7bf539a", 2)];
+const FIRST: Release = ("3a6880d", 1, 1);
+const WITH_V3: Release = ("cbf6df6", 3, 3);
+const RELEASES: [Release; 3] = [FIRST, ("7bf539a", 2, 1), WITH_V3];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";
 
 /// Members on recorded data, at their recorded addresses.
 struct Fixture {
     cluster: Cluster,
+    release: Release,
     _addresses: MutexGuard<'static, ()>,
 }
 
@@ -38,7 +41,7 @@ fn shell(directory: &Path, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn unpack((name, _): Release, arguments: &str, directory: &Path) {
+fn unpack((name, ..): Release, arguments: &str, directory: &Path) {
     let root = env!("CARGO_MANIFEST_DIR");
     shell(
         directory,
@@ -90,6 +93,7 @@ impl Fixture {
         }
         Self {
             cluster,
+            release,
             _addresses,
         }
     }
@@ -179,7 +183,7 @@ fn assert_cluster_continues(fixture: &mut Fixture) {
     });
     assert_eq!(
         get(&cluster.members[0], "/v2/cluster-version")["version"],
-        1
+        fixture.release.2
     );
     cluster.configure(0, r#"{"activeSize":4}"#);
     cluster.wait_for_size(3, 4);
@@ -313,6 +317,8 @@ fn exports_and_backups_are_imported() {
         (FIRST, "export.json"),
         (RELEASES[1], "export.json"),
         (RELEASES[1], "backup.snap"),
+        (WITH_V3, "export.json"),
+        (WITH_V3, "backup.snap"),
     ] {
         let cluster = Cluster::start(1);
         unpack(release, "--exclude='*.etcd'", cluster.directory());
@@ -335,4 +341,95 @@ fn exports_and_backups_are_imported() {
         };
         assert_eq!(nodes("again.json"), nodes("export.json"));
     }
+}
+
+/// Repeats the recorded v3 calls as root, and checks what the user `web` may do. Ranges at a revision are included only with
+/// `has_history`, except for the last one, which is made at the current revision.
+fn assert_v3_whole(fixture: &Fixture, has_history: bool) {
+    fixture.cluster.wait_for(0, Member::is_voter);
+    let guest = Keys::at(fixture.cluster.members[0].client);
+    let root = guest.log_in("root", "pw");
+    let calls = fs::read_to_string(fixture.path("calls.json")).expect("recorded");
+    let parse = |line| serde_json::from_str(line).expect("JSON");
+    let mut calls: Vec<(String, Value, Value)> = calls.lines().map(parse).collect();
+    let last = calls.iter().rposition(|(path, ..)| path == "kv/range");
+    let last = last.expect("a range");
+    if !has_history {
+        calls[last].1["revision"] = 0.into();
+        calls.drain(..last);
+    }
+    for (path, body, expected) in calls {
+        let mut response = root.call(&path, &body);
+        let fields = response.as_object_mut().expect("an object");
+        fields.remove("header");
+        if let Some(left) = fields.remove("TTL") {
+            assert!(left.as_str().is_some_and(|left| left.len() == 10), "{left}");
+        }
+        assert_eq!(response, expected, "{path} {body}");
+    }
+    let range = |key: &str, revision| json!({"key": encode(key), "revision": revision});
+    let compacted = root.try_call("kv/range", &range("/a/text", 2));
+    assert!(compacted.is_err_and(|error| error.contains("compacted")));
+    let web = guest.log_in("web", "pw");
+    for (key, is_allowed) in [("/a/text", true), ("/b/text", true), ("/b/x", false)] {
+        let read = web.try_call("kv/range", &range(key, 0));
+        assert_eq!(read.is_ok(), is_allowed, "{key}: {read:?}");
+    }
+    assert!(guest.try_call("kv/range", &range("/a/text", 0)).is_err());
+}
+
+#[test]
+fn v3_keys_leases_users_and_hooks_continue() {
+    let mut fixture = Fixture::new(WITH_V3, "v3", 1);
+    for _ in 0..2 {
+        fixture.restart_whole();
+        assert_v3_whole(&fixture, true);
+    }
+    let line = "-u root:pw hook run --all --dir hooks.d --state-dir hooks";
+    let arguments: Vec<_> = line.split(' ').collect();
+    let client = fixture.cluster.members[0].client;
+    let _hooks = Watcher::start(fixture.cluster.directory(), &[client], &arguments);
+    wait_for_lines(&fixture.path("v2.log"), &["set /a/unhandled"]);
+    let missed = ["set /a/unhandled", "delete /a/handled"];
+    wait_for_lines(&fixture.path("v3.log"), &missed);
+}
+
+#[test]
+fn a_backup_with_v3_keys_is_restored() {
+    let mut fixture = Fixture::new(WITH_V3, "v3", 1);
+    let restore = "rm -r m0.etcd; ctl snapshot restore backup.snap --name m0 --data-dir m0.etcd";
+    succeed(&fixture.cluster, restore);
+    fixture.cluster.members[0].start();
+    assert_v3_whole(&fixture, false);
+}
+
+#[test]
+fn v3_keys_and_leases_are_imported() {
+    for file in ["export.json", "backup.snap"] {
+        let cluster = Cluster::start(1);
+        let only_files = "--strip-components=1 v3/export.json v3/backup.snap";
+        unpack(WITH_V3, only_files, cluster.directory());
+        let script = format!("ctl import {file}; ctl export again.json");
+        succeed(&cluster, &script);
+        let content = |name| {
+            let export = fs::read(cluster.directory().join(name)).expect("an export");
+            let export: Value = serde_json::from_slice(&export).expect("JSON");
+            let fields = |list: &str, names: &[&str]| -> Vec<Value> {
+                let items = export["v3"][list].as_array().expect("a list").iter();
+                let pick = |item: &Value| names.iter().map(|name| item[name].clone()).collect();
+                items.map(pick).collect()
+            };
+            let leases = fields("leases", &["id", "grantedTtl"]);
+            (fields("keys", &["key", "value", "lease"]), leases)
+        };
+        assert_eq!(content("again.json"), content("export.json"), "{file}");
+    }
+}
+
+#[test]
+fn the_log_of_a_release_is_protected_once_it_was_opened() {
+    let mut fixture = Fixture::new(WITH_V3, "cluster", 4);
+    // Without a quorum it appends nothing.
+    fixture.cluster.members[0].start();
+    crate::healing::wait_for_witness(&fixture.cluster, 0);
 }

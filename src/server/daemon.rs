@@ -14,7 +14,7 @@ use crate::host::systemd::{self, Sockets};
 use crate::host::{Failure, signals};
 use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
-use crate::server::{Condition, Server, Tls};
+use crate::server::{Condition, Server, Tls, other_etcd};
 
 /// The extension of the start timeout, and how often it is sent: replaying a large log, and waiting for other
 /// members, has no time limit.
@@ -41,6 +41,7 @@ pub fn run(
     logging: Logging,
     read: impl Fn() -> Result<Invocation, Error> + Send + 'static,
 ) -> Result<(), Failure> {
+    other_etcd::check(&config.data_dir)?;
     match switch_to_owner(&config.data_dir) {
         Ok(None) => {}
         Ok(Some(user)) => {

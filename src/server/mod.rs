@@ -12,6 +12,7 @@ mod member;
 mod monitoring;
 mod moved_members;
 mod other_clusters;
+mod other_etcd;
 mod ports;
 mod proxy;
 pub mod standby;

@@ -30,6 +30,7 @@ pub use self::log::batch;
 pub use self::log::entry;
 pub use self::log::intact;
 pub use self::log::recover;
+pub(crate) use data_dir::foreign::find_replaced;
 pub use data_dir::notes::Note;
 pub use data_dir::{DataDir, Destroyed, draw_member, random_bytes, random_number};
 pub(crate) use disk::presence::{Presence, Vanished};

@@ -674,7 +674,7 @@ case_readme() {
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
   for path in $(print_section docs/install.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
-    case $path in /var/lib/cloud/* | /var/lib/etcd-before-oxetcd) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
+    case $path in /var/lib/cloud/*) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"
   host_run h2 'systemctl start etcd-hook@x && etcdctl set /a 1'
@@ -777,22 +777,6 @@ END
   is "" host_run h1 'journalctl -b -o cat | grep -i "ordering cycle" || true'
   # It founds one cluster, at the first start.
   is 1 host_run h1 'journalctl -u etcd -o cat | grep -c "cluster founded"'
-}
-
-# Replacing Debian's etcd, whose data must be kept.
-case_debian() {
-  host_make h1
-  install_debian h1 etcd-server etcd-client
-  host_boot h1
-  within 20 is_active h1 etcd
-  host_run h1 'ETCDCTL_API=3 etcdctl put old value'
-  install h1
-  within 20 is_active h1 etcd
-  host_run h1 etcdctl set /new value
-  host_run h1 test -d /var/lib/etcd-before-oxetcd/member
-  grep -q "WARNING: apt-get purge etcd-server would delete" "$HOSTS_STATE/h1/apt" || fail "no warning"
-  host_run h1 apt-get purge -y -q oxetcd >/dev/null 2>&1
-  host_run h1 test -d /var/lib/etcd-before-oxetcd/member
 }
 
 # A refused document starts no member.

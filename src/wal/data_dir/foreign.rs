@@ -1,6 +1,6 @@
 //! Recognizes directories that contain files of another program. Only reads.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
@@ -17,6 +17,9 @@ use crate::wal::snapshot;
 
 /// The content of a new file system.
 const HARMLESS: &str = "lost+found";
+
+/// The file by which the operator permits a member beside the data of another etcd.
+const IGNORE_ETCD: &str = "ignore-etcd";
 
 /// Check that a directory contains nothing but files of oxetcd. `names` is its whole content.
 ///
@@ -50,6 +53,9 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         }
         return foreign(format!("a file {MEMBER_FILE:?} of another program"));
     }
+    if has_etcd_log(&path.join(segment::FOLDER)) {
+        return foreign(format!("the log of etcd 2 or later ({}/)", segment::FOLDER));
+    }
     let ours = [
         LOCK_FILE,
         MEMBER_FILE_COPY,
@@ -63,14 +69,40 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         super::MIGRATION_FOLDER,
         super::ORIGINAL_FOLDER,
         HARMLESS,
+        IGNORE_ETCD,
     ];
-    match names
+    let is_etcd = |name: &str| path.join(name).join(MEMBER_FILE).is_dir();
+    let mut others = names
         .iter()
-        .find(|name| !ours.contains(&name.as_str()) && !is_side_file(name) && !is_aside(name))
-    {
+        .filter(|name| !ours.contains(&name.as_str()) && !is_side_file(name) && !is_aside(name));
+    match others.find(|name| !(has(IGNORE_ETCD) && is_etcd(name))) {
+        Some(other) if is_etcd(other) => foreign(format!(
+            "the data of etcd 2 or later in {other:?}; to start without its keys, create the file {IGNORE_ETCD} beside it"
+        )),
         Some(other) => foreign(format!("{other:?}, which is a file of another program")),
         None => Ok(()),
     }
+}
+
+/// Returns the first of the data directories of etcd in `list`, one on each line, whose keys the operator would expect in
+/// `path`: one within it, or any if `path` is the default. None if oxetcd has used `path`, or the operator permits it.
+pub(crate) fn find_replaced(path: &Path, is_default: bool, list: &Path) -> Option<String> {
+    let is_permitted = [LOCK_FILE, MEMBER_FILE, IGNORE_ETCD]
+        .iter()
+        .any(|name| path.join(name).is_file());
+    let list = fs::read_to_string(list).ok()?;
+    let is_replaced = |other: &&str| {
+        let other = Path::new(other);
+        other == path || !is_permitted && (is_default || other.starts_with(path))
+    };
+    list.lines().find(is_replaced).map(str::to_owned)
+}
+
+/// Whether a folder has segments of etcd, whose names are two numbers. Its `wal-dir` may have the name of ours.
+fn has_etcd_log(folder: &Path) -> bool {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.any(|name| name.ends_with(".wal") && name.contains('-'))
 }
 
 /// Whether a file is one that may be there without a member.

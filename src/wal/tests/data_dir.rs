@@ -75,6 +75,16 @@ fn a_foreign_directory_is_refused_and_not_changed() {
         (&["conf", "log", "snapshot/"], "etcd 0.4"),
         (&["standby_info"], "etcd 0.4"),
         (&["member/", "member/wal/"], "etcd 2"),
+        (
+            &["default/", "default/member/"],
+            "create the file ignore-etcd",
+        ),
+        (&["ignore-etcd", "member/"], "etcd 2"),
+        (&["ignore-etcd", "photos/"], "photos"),
+        (
+            &["wal/", "wal/0000000000000000-0000000000000000.wal"],
+            "the log of etcd",
+        ),
         (&["photos/", "letter.txt"], "letter.txt"),
         (&["member"], "of another program"),
     ];
@@ -97,6 +107,35 @@ fn a_foreign_directory_is_refused_and_not_changed() {
         }
         assert_eq!(everything(place.path()), before);
     }
+}
+
+#[test]
+fn a_member_is_founded_beside_etcd_only_if_permitted() {
+    let place = tempfile::tempdir().expect("a directory");
+    let (path, list) = (place.path().join("etcd"), place.path().join("list"));
+    let etcd = path.join("default");
+    fs::create_dir_all(etcd.join("member")).expect("fresh");
+    fs::write(etcd.join("member/db"), "keys").expect("fresh");
+    let before = everything(&etcd);
+    let find = |listed: &str, is_default| {
+        fs::write(&list, format!("{listed}\n")).expect("writable");
+        crate::wal::find_replaced(&path, is_default, &list)
+    };
+    let within = etcd.to_str().expect("UTF-8");
+    assert_eq!(find(within, false).as_deref(), Some(within));
+    assert_eq!(find("/srv/etcd", true).as_deref(), Some("/srv/etcd"));
+    assert_eq!(find("/srv/etcd", false), None);
+
+    fs::write(path.join("ignore-etcd"), "").expect("fresh");
+    assert_eq!(find(within, true), None);
+    drop(DataDir::open(&path).expect("permitted"));
+    DataDir::destroy(&path).expect("ours");
+    drop(DataDir::open(&path).expect("still permitted"));
+    assert_eq!(everything(&etcd), before);
+
+    // A directory that oxetcd has used needs no permission.
+    fs::remove_file(path.join("ignore-etcd")).expect("there");
+    assert_eq!(find("/srv/etcd", true), None);
 }
 
 #[test]

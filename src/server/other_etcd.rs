@@ -1,0 +1,28 @@
+//! Keeps `etcd.service` from starting empty in place of another etcd. The unit lists that etcd's data directories
+//! before each start, since its sandbox and its user may hide them from this process.
+
+use std::path::Path;
+
+use crate::host::Failure;
+use crate::host::systemd::sandbox::DATA_DIRECTORY;
+use crate::wal::find_replaced;
+
+/// The variable that names the file with the list.
+const LIST: &str = "OXETCD_OTHERS_LIST";
+
+/// Checks that a start with this data directory does not take the place of another etcd without its keys.
+///
+/// # Errors
+///
+/// [`Failure::Directory`]: it would.
+pub(super) fn check(directory: &Path) -> Result<(), Failure> {
+    let is_default = directory == Path::new(DATA_DIRECTORY);
+    let list = std::env::var_os(LIST);
+    match list.and_then(|list| find_replaced(directory, is_default, Path::new(&list))) {
+        Some(other) => Err(Failure::Directory(format!(
+            "{other} holds the data of etcd, which oxetcd does not take over. Nothing was changed. Export its keys to \
+             go on, or remove oxetcd to go back; for the commands, run /usr/libexec/oxetcd/other-etcd steps"
+        ))),
+        None => Ok(()),
+    }
+}

@@ -124,21 +124,30 @@ macro_rules! oneofs {
         pub(crate) enum $name { $(#[prost($($kind)*, tag = $tag)] $variant($type),)* }
 
         impl $name {
+            fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(_) => $json,)*
+                }
+            }
+
             fn write<M: serde::ser::SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
                 match self {
                     $(Self::$variant(value) => map.serialize_entry($json, &super::json::Output(value, &[])),)*
                 }
             }
 
-            /// Reads the value of the field `name` if it is a variant. Returns whether it is one.
+            /// Reads the value of the field `name` if it is a variant. Returns whether it is one. A second variant is refused.
             fn read<'de, A: serde::de::MapAccess<'de>>(
                 choice: &mut Option<Self>,
                 name: &str,
                 map: &mut A,
             ) -> Result<bool, A::Error> {
                 $(if super::json::is_named(name, $json) {
-                    if let Some(value) = super::json::read_field(map, &[])? {
-                        *choice = Some(Self::$variant(value));
+                    if let Some(value) = super::json::read_field(map, &[])?
+                        && let Some(first) = choice.replace(Self::$variant(value))
+                    {
+                        let why = format_args!("{} and {} exclude each other: send only one", first.name(), $json);
+                        return Err(serde::de::Error::custom(why));
                     }
                     return Ok(true);
                 })*

@@ -168,3 +168,21 @@ async fn a_watcher_that_does_not_read_falls_behind_until_a_compaction_passes_it(
     assert!(next > 2 && Some(next) < last, "{next}");
     assert_eq!(Some(number(&ended["compact_revision"])), last);
 }
+
+#[test]
+fn the_gateway_refuses_two_variants_of_a_oneof() {
+    let cluster = Cluster::start(1);
+    let keys = keys_at(&cluster, 0);
+    let key = json!({"key": "aw=="});
+    let compare = |fields: Value| json!({"compare": [fields]});
+    for request in [
+        compare(json!({"key": "aw==", "target": "MOD", "mod_revision": 7, "create_revision": 0})),
+        compare(json!({"key": "aw==", "target": "VALUE", "value": "", "version": "0"})),
+        json!({"success": [{"request_put": key, "requestDeleteRange": key}]}),
+    ] {
+        let error = keys.try_call("kv/txn", &request).expect_err("refused");
+        assert!(error.contains("exclude each other"), "{error}");
+    }
+    let one = json!({"key": "aw==", "target": "MOD", "mod_revision": 0, "create_revision": null});
+    assert_eq!(keys.call("kv/txn", &compare(one))["succeeded"], true);
+}

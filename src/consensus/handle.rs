@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::answer::{Refused, Written};
 use super::applied_state::AppliedState;
@@ -14,7 +14,7 @@ use super::driver::submissions::{submit, wake_driver};
 use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
-use super::v3::{V3Link, V3Write, V3Written};
+use super::v3::{QueuedWrite, V3Link, V3Write, V3Written};
 use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
@@ -67,18 +67,28 @@ impl Handle {
         answered.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Commits an encoded v3 command, as [`Handle::write`] does.
-    pub(crate) async fn write_v3(&self, command: Bytes) -> Result<V3Written, Refused> {
-        let permit = self.write_permit()?;
-        let (answer, answered) = oneshot::channel();
-        // After the driver has stopped, the write is dropped.
-        let _ = self.v3.writes.send(V3Write {
-            command,
-            answer,
-            permit,
+    /// Submits an encoded v3 command at once, and returns its result as [`Handle::write`] does.
+    ///
+    /// With `overdue`, a command that may still be applied at its timeout reports that there. It stays pending until this
+    /// member has applied it, so that its caller can undo it.
+    pub(crate) fn write_v3(
+        &self,
+        command: Bytes,
+        overdue: Option<mpsc::Sender<Refused>>,
+    ) -> impl Future<Output = Result<V3Written, Refused>> + use<> {
+        let answered = self.write_permit().map(|permit| {
+            let (answer, answered) = oneshot::channel();
+            let write = V3Write {
+                command,
+                answer,
+                permit,
+            };
+            // After the driver has stopped, the write is dropped.
+            let _ = self.v3.writes.send(QueuedWrite { write, overdue });
+            wake_driver(&self.inputs);
+            answered
         });
-        wake_driver(&self.inputs);
-        answered.await.unwrap_or(Err(Refused::Stopping))
+        async { answered?.await.unwrap_or(Err(Refused::Stopping)) }
     }
 
     /// Asks once for a leadership transfer to `member`: any voter if this member leads, otherwise this member itself.

@@ -22,6 +22,13 @@ pub struct V3Write {
     pub permit: OwnedSemaphorePermit,
 }
 
+/// A v3 write in the driver's queue.
+pub(super) struct QueuedWrite {
+    pub(super) write: V3Write,
+    /// With it, a write that may be applied outlasts its timeout, which is reported here, and still gets its result.
+    pub(super) overdue: Option<mpsc::Sender<Refused>>,
+}
+
 /// A v3 command that was committed and applied at this member.
 #[derive(Debug)]
 pub struct V3Written {
@@ -35,7 +42,7 @@ pub struct V3Written {
 
 /// The handle's side: the queue, and the watches that the driver wakes.
 pub(super) struct V3Link {
-    pub(super) writes: mpsc::UnboundedSender<V3Write>,
+    pub(super) writes: mpsc::UnboundedSender<QueuedWrite>,
     pub(super) watches: Arc<WatchIndex>,
     /// The id of the member that a client wants to lead, until the driver takes it; otherwise 0.
     pub(super) transferee: Arc<AtomicU64>,

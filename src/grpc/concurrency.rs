@@ -17,7 +17,7 @@ use crate::store::mvcc::{Error, Put};
 const NOT_LEADER: &str = "election: not leader";
 
 /// The number of times that a name or a key is in the transaction of a call, at most.
-const KEY_COPIES: usize = 4;
+const KEY_COPIES: usize = 6;
 
 pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockResponse, Status> {
     let LockRequest { name, lease } = request;
@@ -127,7 +127,9 @@ fn check_size(key: &[u8], value: &[u8]) -> Result<(), Status> {
 /// try again or log in again keep theirs.
 fn to_status(error: V3Error) -> Status {
     match error {
-        V3Error::Store(Error::InvalidToken) | V3Error::Unavailable(_) => error.into(),
+        V3Error::Store(Error::InvalidToken) | V3Error::LoginEnded(_) | V3Error::Unavailable(_) => {
+            error.into()
+        }
         V3Error::Store(error) => Status::unknown(error.to_string()),
     }
 }

@@ -10,6 +10,8 @@ impl From<V3Error> for Status {
     fn from(error: V3Error) -> Self {
         match error {
             V3Error::Store(error) => error.into(),
+            // The one code after which etcd's clients open the stream again, which makes them log in.
+            V3Error::LoginEnded(error) => Self::unavailable(error.to_string()),
             V3Error::Unavailable(refused) => refused.into(),
         }
     }

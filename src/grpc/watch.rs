@@ -70,7 +70,7 @@ impl Session {
             // The end of the requests does not end the watches.
             let request = tokio::select! {
                 Some(request) = self.requests.next() => request?.request_union,
-                (response, header) = self.watches.next() => return Ok(self.translate(response, header)),
+                next = self.watches.next() => return Ok(self.translate(next?)),
                 _ = self.progress.tick() => {
                     self.watches.notify_idle();
                     continue;
@@ -87,8 +87,8 @@ impl Session {
                 Some(RequestUnion::ProgressRequest(_)) => {
                     self.watches.request_progress();
                     // Before the next request, which would share its response.
-                    if let Some((response, header)) = self.watches.next().now_or_never() {
-                        return Ok(self.translate(response, header));
+                    if let Some(next) = self.watches.next().now_or_never() {
+                        return Ok(self.translate(next?));
                     }
                 }
                 None => {}
@@ -114,12 +114,12 @@ impl Session {
             }
             Ok((Err(error), _)) => Ok(self.refused(error.to_string())),
             Err(V3Error::Store(error)) => Ok(self.refused(to_reason(&error.into()))),
-            // The client tries another member when the stream ends.
-            Err(V3Error::Unavailable(refused)) => Err(refused.into()),
+            // The client logs in again, or tries another member, when the stream ends.
+            Err(error @ (V3Error::LoginEnded(_) | V3Error::Unavailable(_))) => Err(error.into()),
         }
     }
 
-    fn translate(&mut self, response: v3::WatchResponse, header: Header) -> WatchResponse {
+    fn translate(&mut self, (response, header): (v3::WatchResponse, Header)) -> WatchResponse {
         match response {
             v3::WatchResponse::Events(id, events) => self.with_events(id, header, &events),
             v3::WatchResponse::Progress(id) => self.about(id.unwrap_or(NO_WATCH), header),

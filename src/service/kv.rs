@@ -4,7 +4,7 @@ use super::rights::{self, Scope};
 use super::{Clock, Position, Service, ServiceError};
 use crate::access::Caller;
 use crate::consensus::Written;
-use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec};
+use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
 /// Maximum number of proposals of one write while the access rules keep changing.
 const ATTEMPTS_MAX: u32 = 5;
@@ -58,6 +58,9 @@ impl Service {
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };
+            if let Some(path) = reserved::withdrawn_path(command) {
+                return Err(self.applied().store.error(Code::Reserved, path).into());
+            }
             let encoded = codec::encode_checked(check, idempotency_key, command);
             let Written { result, position } = self.handle.write_encoded(encoded).await?;
             match redaction.redact(result, caller, || self.rules()) {

@@ -243,6 +243,11 @@ impl Store {
         found.map(|node| FoundNode::new(path, node, self.tree.nodes()))
     }
 
+    /// Returns whether there is a node at `path`, without counting a read.
+    pub(crate) fn contains(&self, path: &Path) -> bool {
+        self.tree.get(path).is_some()
+    }
+
     /// Whether there is a directory at `path`.
     pub fn is_directory(&self, path: &Path) -> bool {
         self.tree

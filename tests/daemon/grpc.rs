@@ -59,8 +59,24 @@ impl Channel {
         }
     }
 
+    /// Connects with a flow-control window of this many bytes for each call.
+    pub async fn connect_with_window(address: SocketAddr, bytes: u32) -> Self {
+        let stream = TcpStream::connect(address).await.expect("it listens");
+        stream.set_nodelay(true).expect("an option");
+        Self::start(stream, Some(bytes)).await
+    }
+
     pub async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Self {
-        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+        Self::start(stream, None).await
+    }
+
+    async fn start(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        window: Option<u32>,
+    ) -> Self {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.initial_stream_window_size(window);
+        let handshake = builder.handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.expect("HTTP/2");
         tokio::spawn(connection);
         let channel = Self {

@@ -70,6 +70,7 @@ mod v3_keys;
 mod v3_locks;
 mod v3_store;
 mod v3_transport;
+mod v3_watches;
 mod vanished;
 mod watch_rights;
 mod writers;

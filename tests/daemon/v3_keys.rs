@@ -1,6 +1,7 @@
 //! Writing v3 keys through the JSON gateway, for the tests of what builds on them.
 
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -24,6 +25,20 @@ pub fn encode(bytes: impl AsRef<[u8]>) -> String {
 pub fn decode(field: &Value) -> String {
     let bytes = STANDARD.decode(field.as_str().unwrap_or_default());
     String::from_utf8(bytes.expect("Base64")).expect("text")
+}
+
+/// Sends a request, and leaves its connection open.
+pub fn open(member: SocketAddr, path: &str, body: &Value) -> TcpStream {
+    let mut stream = TcpStream::connect(member).expect("connected");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
+    let (body, head) = (body.to_string(), format!("Host: {member}"));
+    let length = body.len();
+    let sent = write!(
+        stream,
+        "POST /v3/{path} HTTP/1.1\r\n{head}\r\nContent-Length: {length}\r\n\r\n{body}"
+    );
+    sent.expect("sent");
+    stream
 }
 
 impl Keys {

@@ -1,16 +1,18 @@
 //! The Lock and Election services of the v3 API.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{BufRead, BufReader};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 
 use serde_json::{Value, json};
+use tonic::Code;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::Cluster;
 use crate::etcdctl::lock_down;
 use crate::exec_watch::wait;
-use crate::v3_keys::{Keys, decode, encode};
+use crate::grpc::{Channel, frame};
+use crate::v3_keys::{Keys, decode, encode, open};
+use crate::v3_transport::{post, proxy_of};
 
 fn start() -> (Cluster, Keys) {
     let cluster = Cluster::start(1);
@@ -27,20 +29,6 @@ fn entry(lease: i64, value: &str) -> Value {
 fn in_thread(keys: &Keys, path: &'static str, body: Value) -> JoinHandle<Result<Value, String>> {
     let keys = keys.clone();
     thread::spawn(move || keys.try_call(path, &body))
-}
-
-/// Sends a request, and leaves its connection open.
-fn open(member: SocketAddr, path: &str, body: &Value) -> TcpStream {
-    let mut stream = TcpStream::connect(member).expect("connected");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
-    let (body, head) = (body.to_string(), format!("Host: {member}"));
-    let length = body.len();
-    let sent = write!(
-        stream,
-        "POST /v3/{path} HTTP/1.1\r\n{head}\r\nContent-Length: {length}\r\n\r\n{body}"
-    );
-    sent.expect("sent");
-    stream
 }
 
 fn wait_for_queue(keys: &Keys, expected: &[&str]) {
@@ -186,4 +174,49 @@ fn bad_requests_and_missing_rights_change_nothing() {
     assert!(root.list("q").is_empty());
     keys.log_in("writer", "pw").call("lock/lock", &entry(1, ""));
     assert_eq!(root.list("q"), ["q/1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deadline_ends_a_call_and_removes_its_waiter_also_through_a_proxy() {
+    let (cluster, keys) = start();
+    let proxy = proxy_of(&cluster, &[]);
+    keys.call("lock/lock", &entry(1, ""));
+    let request = entry(2, "").to_string();
+    for address in [&cluster, &proxy].map(|host| host.members[0].client) {
+        let call = |timeout| {
+            let head = format!("Grpc-Timeout: {timeout}\r\n");
+            let response = post(address, "/v3/election/campaign", &head, &request);
+            (response.status, response.json()["code"].as_i64())
+        };
+        assert_eq!(call("100m"), (504, Some(4)));
+        assert_eq!(call("1 second"), (400, Some(3)));
+        // This client does not reset the stream by itself.
+        let channel = Channel::connect(address).await.with("grpc-timeout", "100m");
+        let (code, _) = channel.fail("v3lockpb.Lock/Lock", &request).await;
+        assert_eq!(code, Code::DeadlineExceeded);
+        let watch = channel.open("Watch/Watch", frame("{}"), true).await;
+        assert_eq!(
+            watch.expect("a stream").end().await.0,
+            Code::DeadlineExceeded
+        );
+        wait_for_queue(&keys, &["q/1"]);
+    }
+}
+
+#[test]
+fn a_repeated_campaign_sets_its_value() {
+    let (_cluster, keys) = start();
+    let [first, second] = ["a", "b"].map(|value| keys.call("election/campaign", &entry(1, value)));
+    assert_eq!(first["leader"], second["leader"]);
+    let leader = keys.call("election/leader", &json!({"name": encode("q")}));
+    assert_eq!(decode(&leader["kv"]["value"]), "b");
+}
+
+#[test]
+fn clients_cannot_record_a_call_as_withdrawn() {
+    let (cluster, _) = start();
+    for path in ["/v2/keys/_etcd/withdrawn", "/v2/keys/_etcd/withdrawn/1"] {
+        let response = cluster.members[0].put(path, "value=").expect("a response");
+        assert_eq!(response.json()["errorCode"], 106, "{path}");
+    }
 }

@@ -34,7 +34,7 @@ pub fn proxy_of(cluster: &Cluster, arguments: &[&str]) -> Cluster {
     start_proxy(&[&[peers.as_str()], arguments].concat())
 }
 
-fn wait_for_metric(cluster: &Cluster, line: &str) {
+pub fn wait_for_metric(cluster: &Cluster, line: &str) {
     cluster.wait_for(0, |member| {
         member
             .get("/metrics")

@@ -186,3 +186,16 @@ def check_access_control(ctl):
     assert "permission denied" in app("get", "/app/a", status=1)
     assert root("auth", "disable") == "Authentication Disabled\n"
     assert ctl("get", "/app/a") == "/app/a\n1\n"
+
+
+def test_a_watch_goes_on_after_its_password_is_set_again(start_cluster, upstream, processes):
+    ctl = Etcdctl(processes, upstream / "etcdctl", "--endpoints", start_cluster(size=1).leader().url)
+    ctl("put", "/app/before", "1")
+    enable_access_control(ctl)
+    root = ctl.with_user(*ROOT)
+    watch = ctl.with_user("app", "app-secret").start("watch", "watch", "--prefix", "--rev=1", "/app/")
+    ctl.wait_for_output("watch", "/app/before")
+    root("user", "passwd", "app", "--interactive=false", stdin="app-secret\n")
+    root("put", "/app/after", "1")
+    ctl.wait_for_output("watch", "/app/after")
+    assert watch.poll() is None

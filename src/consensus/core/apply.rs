@@ -17,6 +17,7 @@ use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::{PendingWrites, Responder};
 use crate::consensus::v3::V3Written;
+use crate::store::mvcc::{Operation, WatchIndex};
 use crate::store::{Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
@@ -28,6 +29,8 @@ type V3Answer = Result<V3Written, Refused>;
 pub(crate) struct Applier {
     applied: Arc<RwLock<AppliedState>>,
     subscriptions: Subscriptions,
+    /// The index of the v3 watches.
+    pub(super) watches: Arc<WatchIndex>,
     configuration: Configuration,
     applied_index: u64,
     hash_every: u64,
@@ -60,6 +63,7 @@ impl Applier {
         Self {
             applied,
             subscriptions,
+            watches: Arc::default(),
             configuration,
             applied_index,
             hash_every,
@@ -253,8 +257,11 @@ impl Applier {
     ) {
         let responder = entry.id().and_then(|id| writes.take(id));
         if let LogEntry::V3 { stamp, id, command } = entry {
+            if matches!(command.operation, Operation::Maintain) {
+                self.watches.retain_before_sweep(store.keyspace());
+            }
             let result = store.apply_v3(*stamp, *id, logged.term, command);
-            if let Some(Responder::V3(answer)) = responder {
+            if let Some(Responder::V3(answer, _)) = responder {
                 let revision = store.keyspace().revision();
                 let written = result.map(|result| V3Written {
                     result,

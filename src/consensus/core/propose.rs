@@ -12,7 +12,7 @@ use super::pipeline::Batch;
 use crate::access::Caller;
 use crate::consensus::message::{Body, Forwarded, Message};
 use crate::consensus::pending::writes::Responder;
-use crate::consensus::v3::V3Write;
+use crate::consensus::v3::{QueuedWrite, V3Write};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
@@ -24,12 +24,15 @@ impl Core {
     /// Accepts a v3 write of a client of this member.
     #[doc(hidden)]
     pub fn request_v3(&mut self, write: V3Write, now: Duration) {
-        self.write(
-            write.command,
-            Responder::V3(write.answer),
-            write.permit,
-            now,
-        );
+        let overdue = None;
+        self.request_queued(QueuedWrite { write, overdue }, now);
+    }
+
+    /// Accepts a v3 write from the driver's queue.
+    pub(in crate::consensus) fn request_queued(&mut self, queued: QueuedWrite, now: Duration) {
+        let QueuedWrite { write, overdue } = queued;
+        let answer = Responder::V3(write.answer, overdue);
+        self.write(write.command, answer, write.permit, now);
     }
 
     /// Accepts a write, unless the disk is full.

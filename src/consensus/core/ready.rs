@@ -1,5 +1,6 @@
 //! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to apply.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::eraftpb::{self, EntryType, MessageType};
@@ -54,9 +55,14 @@ impl Core {
         self.applier.deliver();
     }
 
+    /// Makes `index` the index of this member's v3 watches.
+    pub(in crate::consensus) fn set_watches(&mut self, index: Arc<WatchIndex>) {
+        self.applier.watches = index;
+    }
+
     /// Wakes the v3 watches that the applied changes concern.
-    pub(in crate::consensus) fn wake_watches(&self, index: &WatchIndex) {
-        (self.applier).with_store(|store| index.advance(store.keyspace()));
+    pub(in crate::consensus) fn wake_watches(&self) {
+        (self.applier).with_store(|store| self.applier.watches.advance(store));
     }
 
     /// Turn the next `Ready` of the raft crate into work, and apply its committed entries.

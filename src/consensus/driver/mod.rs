@@ -23,7 +23,7 @@ use super::core::{Core, Work};
 use super::error::DriverError;
 use super::input::{DriverHealth, Input, Inputs};
 use super::metrics::{LineLimit, Metrics, SLOW_APPLY};
-use super::v3::V3Write;
+use super::v3::QueuedWrite;
 use crate::cluster::MemberId;
 use crate::store::mvcc::WatchIndex;
 use crate::store::{WallTime, image};
@@ -52,7 +52,7 @@ pub(super) struct Driver<O> {
     pub(super) core: Core,
     pub(super) inputs: UnboundedReceiver<Input>,
     /// An input follows each of these, to wake the driver.
-    pub(super) v3_writes: UnboundedReceiver<V3Write>,
+    pub(super) v3_writes: UnboundedReceiver<QueuedWrite>,
     pub(super) watches: Arc<WatchIndex>,
     pub(super) transferee: Arc<AtomicU64>,
     /// Receives the results of the jobs the driver starts.
@@ -114,7 +114,7 @@ impl<O: Outbox> Driver<O> {
             });
             is_busy = batch.len() > 1;
             for write in v3_writes.drain(..) {
-                self.core.request_v3(write, now);
+                self.core.request_queued(write, now);
             }
             if let Some(member) = MemberId::new(self.transferee.swap(0, Ordering::Relaxed)) {
                 self.core.request_leader(member);
@@ -177,6 +177,10 @@ impl<O: Outbox> Driver<O> {
         let at_origin = wall_clock().as_nanos().saturating_sub(since_origin);
         self.core.set_wall_clock(WallTime::from_nanos(at_origin));
         self.core.tick(now);
+        let expired = self.watches.tick(now);
+        if !expired.is_empty() {
+            tokio::task::spawn_blocking(move || drop(expired));
+        }
         self.do_work(now).await;
         // A process that was paused does not catch up on ticks: time passed for its peers as well.
         *next_tick = (*next_tick + self.tick).max(now);
@@ -273,7 +277,7 @@ impl<O: Outbox> Driver<O> {
                 now = self.deliver(applied, applying);
             }
             if has_new_state {
-                batch_wakeups(Waiter::Stream, || self.core.wake_watches(&self.watches));
+                batch_wakeups(Waiter::Stream, || self.core.wake_watches());
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::consensus::handle::Handle;
 use crate::consensus::input::{Input, Inputs};
 use crate::consensus::metrics::LineLimit;
 use crate::consensus::settings::Settings;
-use crate::consensus::v3::{V3Link, V3Write};
+use crate::consensus::v3::{QueuedWrite, V3Link};
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
 
@@ -36,7 +36,7 @@ pub struct Start {
     origin: Instant,
     removed_ids: watch::Sender<BTreeSet<MemberId>>,
     v3: Arc<V3Link>,
-    v3_writes: UnboundedReceiver<V3Write>,
+    v3_writes: UnboundedReceiver<QueuedWrite>,
 }
 
 /// The running driver. Dropping this does not stop it.
@@ -103,13 +103,14 @@ impl Start {
         let tick = settings.heartbeat;
         let inputs = self.inputs.clone();
         let metrics = self.handle().metrics();
-        let core = Core::start(
+        let mut core = Core::start(
             settings,
             recovered,
             self.applied,
             inputs.clone(),
             self.origin.elapsed(),
         )?;
+        core.set_watches(self.v3.watches.clone());
         let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
             .map_err(StartError::Thread)?;
         let driver = Driver {

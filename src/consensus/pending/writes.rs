@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::cluster::MemberId;
 use crate::consensus::answer::{Refused, Written};
@@ -37,7 +37,11 @@ pub(crate) struct PendingWrites {
 /// The way to the client of a write.
 pub(crate) enum Responder {
     V2(oneshot::Sender<Result<Written, Refused>>),
-    V3(oneshot::Sender<Result<V3Written, Refused>>),
+    /// With the receiver of timeouts, if the write stays pending until its result is known.
+    V3(
+        oneshot::Sender<Result<V3Written, Refused>>,
+        Option<mpsc::Sender<Refused>>,
+    ),
 }
 
 impl Responder {
@@ -45,7 +49,7 @@ impl Responder {
     pub(crate) fn refuse(self, refused: Refused) {
         match self {
             Self::V2(answer) => drop(answer.send(Err(refused))),
-            Self::V3(answer) => drop(answer.send(Err(refused))),
+            Self::V3(answer, _) => drop(answer.send(Err(refused))),
         }
     }
 }
@@ -153,16 +157,21 @@ impl PendingWrites {
     /// Refuse the writes that timed out. Returns their number.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
-        let is_late =
-            |_: &u64, write: &mut PendingWrite| now.saturating_sub(write.since) >= self.timeout;
-        for (_, write) in self.pending.extract_if(.., is_late) {
-            let may_be_applied = write.sent.is_some() || write.sent_before;
-            let refused = match disk {
-                DiskStatus::Full if !may_be_applied => Refused::DiskFull,
-                _ if !may_be_applied => Refused::NoLeader,
-                DiskStatus::Stalled => Refused::DiskStalled,
-                DiskStatus::Working | DiskStatus::Full => Refused::Unanswered,
-            };
+        let is_refused = |_: &u64, write: &mut PendingWrite| {
+            if now.saturating_sub(write.since) < self.timeout {
+                return false;
+            }
+            match &write.answer {
+                Responder::V3(_, Some(overdue)) if write.may_be_applied() => {
+                    // The first report is enough.
+                    let _ = overdue.try_send(write.refusal(disk));
+                    false
+                }
+                Responder::V2(_) | Responder::V3(..) => true,
+            }
+        };
+        for (_, write) in self.pending.extract_if(.., is_refused) {
+            let refused = write.refusal(disk);
             write.answer.refuse(refused);
             expired += 1;
         }
@@ -176,6 +185,20 @@ impl PendingWrites {
 }
 
 impl PendingWrite {
+    fn may_be_applied(&self) -> bool {
+        self.sent.is_some() || self.sent_before
+    }
+
+    /// Returns the refusal at its timeout.
+    fn refusal(&self, disk: DiskStatus) -> Refused {
+        match disk {
+            DiskStatus::Full if !self.may_be_applied() => Refused::DiskFull,
+            _ if !self.may_be_applied() => Refused::NoLeader,
+            DiskStatus::Stalled => Refused::DiskStalled,
+            DiskStatus::Working | DiskStatus::Full => Refused::Unanswered,
+        }
+    }
+
     fn forward(&mut self, id: CommandId, term: u64, now: Duration) -> Forwarded {
         self.sent_before |= self.sent.is_some();
         self.sent = Some((term, now));

@@ -23,7 +23,7 @@ pub(crate) const FORMAT_WITH_V3: &str = "etcd-keys/2";
 pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
 
 /// Keys of the cluster itself, which no client may write.
-const CLUSTER: [&str; 2] = ["/_etcd/machines", "/_etcd/config"];
+const CLUSTER: [&str; 3] = ["/_etcd/machines", "/_etcd/config", "/_etcd/withdrawn"];
 
 /// The content of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,10 +24,11 @@ use crate::http::v3::{Payload, grpc};
 use crate::proto::MemberListResponse;
 
 /// The metadata that is forwarded.
-const METADATA: [&str; 5] = [
+const METADATA: [&str; 6] = [
     "authorization",
     "token",
     "hasleader",
+    "grpc-timeout",
     "grpc-metadata-token",
     "grpc-metadata-hasleader",
 ];

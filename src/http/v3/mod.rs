@@ -1,6 +1,7 @@
 //! The transports of the v3 API. `grpc` and `gateway` read requests and write responses; between them a [`Session`] runs
 //! the call: at a member its handler in `crate::grpc`, at a proxy by forwarding.
 
+mod deadline;
 pub(super) mod gateway;
 pub(super) mod grpc;
 pub(super) mod reader;
@@ -26,6 +27,7 @@ use crate::grpc::{
     Call, Format, Handler, Messages, Method, Started, UnsentBytes, count_response, hold,
 };
 use crate::limits::{Client, Resource, Share};
+use deadline::Deadline;
 
 /// The election timeouts without a leader after which a call with `hasleader` is ended, as in etcd.
 const LEADERLESS_TIMEOUTS: u32 = 3;
@@ -123,10 +125,16 @@ impl Session {
         requests: impl Future<Output = Result<Payload, Status>>,
     ) -> Result<Payload, Status> {
         let started = self.policy().metrics.requests.calls.start(method);
-        let result = match requests.await {
+        let is_proxy = matches!(self.backend, Backend::Proxy(_));
+        let deadline = Deadline::read(&head.headers, format, is_proxy);
+        let result = match requests
+            .await
+            .and_then(|requests| Ok((requests, deadline?)))
+        {
             // Boxed, since the future of each short call would have room for this one.
-            Ok(requests) if method.is_long_lived() => {
-                match Box::pin(self.start_long_lived(method, format, head, requests)).await {
+            Ok((requests, deadline)) if method.is_long_lived() => {
+                let starting = self.start_long_lived(method, format, head, requests, deadline);
+                match Box::pin(starting).await {
                     Ok((Payload::Many(responses), end, share)) => {
                         trace!(method = method.path, client = %self.source, "stream opened");
                         return Ok(Payload::Many(supervise(responses, end, started, share)));
@@ -134,7 +142,11 @@ impl Session {
                     result => result.map(|(response, ..)| response),
                 }
             }
-            Ok(request) => self.dispatch(method, format, head, request).await,
+            Ok((request, deadline)) => tokio::select! {
+                biased;
+                status = deadline.wait() => Err(status),
+                result = self.dispatch(method, format, head, request) => result,
+            },
             Err(status) => Err(status),
         };
         let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
@@ -150,6 +162,7 @@ impl Session {
         format: Format,
         head: &Parts,
         requests: Payload,
+        deadline: Deadline,
     ) -> Result<(Payload, BoxFuture<'static, Status>, Share), Status> {
         let share = self.client.take(Resource::Watches, 1)?;
         let mut stop = self.policy().stop.clone();
@@ -161,6 +174,7 @@ impl Session {
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => Status::unavailable("etcdserver: server stopped"),
+                status = deadline.wait() => status,
                 Some(()) = wait_for_leader_loss(member) => no_leader(),
             }
         });

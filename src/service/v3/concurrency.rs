@@ -4,10 +4,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::claim::Claim;
 use super::{Header, Service, V3Error, WatchResponse, Watches};
 use crate::access::Caller;
 use crate::service::Refused;
@@ -19,16 +19,12 @@ use crate::store::mvcc::{
 /// The TTL of the lease that a call without one gets, in seconds, as in etcd.
 const DEFAULT_TTL: i64 = 60;
 
-/// The attempts to remove the key of a waiter that has left, and the delay between them. Then it lasts as long as its lease.
-const REMOVALS_MAX: usize = 12;
-const REMOVAL_PAUSE: Duration = Duration::from_millis(500);
-
 /// The first key of a queue, and the state in which it was the first.
 pub(crate) type First = (Arc<KeyValue>, Header);
 
 impl Service {
     /// Enters the queue `name`, and waits to be its first. Returns `None` if the key was removed before, as at the end of its
-    /// lease. If the wait fails or is dropped, the key is removed.
+    /// lease. If the call fails or is dropped, it withdraws its [`Claim`].
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         caller: &Caller,
@@ -36,63 +32,17 @@ impl Service {
         lease: LeaseId,
         value: Bytes,
     ) -> Result<Option<First>, V3Error> {
-        let (queue, lease) = (to_queue(name), self.lease_or_new(caller, lease).await?);
+        let (range, lease) = (to_queue(name), self.lease_or_new(caller, lease).await?);
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
         let put = Put {
-            key: [&queue.key, id.as_bytes()].concat().into(),
+            key: [&range.key, id.as_bytes()].concat().into(),
             value,
             lease,
             ..Put::default()
         };
-        // In a task, so that a write whose caller has left still yields the waiter that undoes it.
-        let entering = tokio::spawn(self.clone().enter(caller.clone(), queue.clone(), put));
-        let (mut waiter, mut header) = entering.await.map_err(|_| Refused::Stopping)??;
-        let own = KeyRange::single(waiter.own.key.clone());
-        while waiter.is_waiting {
-            let before = Range {
-                max_create_revision: waiter.own.create_revision - 1,
-                ..by_age(queue.clone(), SortOrder::Descend)
-            };
-            let reads = vec![Op::Range(first_of(own.clone())), Op::Range(before)];
-            let (current, before);
-            ([current, before], header) = self.find(caller, reads).await?;
-            if current.is_none_or(|current| current.create_revision != waiter.own.create_revision) {
-                waiter.is_waiting = false;
-                return Ok(None);
-            }
-            match before {
-                Some(before) => {
-                    let ranges = [own.clone(), KeyRange::single(before.key.clone())];
-                    let mut watches = self.watch_after(caller, ranges, header, true).await?;
-                    // After any response, the next read tells what has happened.
-                    watches.next().await;
-                }
-                None => waiter.is_waiting = false,
-            }
-        }
-        Ok(Some((waiter.own.clone(), header)))
-    }
-
-    /// Writes the key of a waiter. A key that exists keeps its place, and is written again: so an earlier call with the same
-    /// lease, which the client has given up, cannot remove it once this call holds the lock.
-    async fn enter(
-        self: Arc<Self>,
-        caller: Caller,
-        queue: KeyRange,
-        put: Put,
-    ) -> Result<(Waiter, Header), V3Error> {
-        let own = first_of(KeyRange::single(put.key.clone()));
-        let ops = vec![Op::Put(put), Op::Range(own), Op::Range(first_of(queue))];
-        let ([Some(own), Some(first)], header) = self.find(&caller, ops).await? else {
-            unreachable!("a transaction reads the key that it has written");
-        };
-        let waiter = Waiter {
-            is_waiting: first.create_revision != own.create_revision,
-            service: self,
-            own,
-        };
-        Ok((waiter, header))
+        let service = self.clone();
+        Claim::new(Queue { service, range }, put).wait(caller).await
     }
 
     /// Sets the value of a key that still has this create revision. Returns `None` if it has not.
@@ -153,25 +103,8 @@ impl Service {
             success,
             ..Txn::default()
         };
-        let (OpResult::Txn { results, .. }, header) = self.execute(caller, Op::Txn(txn)).await?
-        else {
-            unreachable!("an operation has a result of its kind");
-        };
-        let mut found = Vec::new();
-        for result in results {
-            let is_long = result.is_long();
-            let OpResult::Range(view) = result else {
-                continue;
-            };
-            let mut read = if is_long {
-                let reading = tokio::task::spawn_blocking(move || view.read());
-                reading.await.map_err(|_| Refused::Stopping)?
-            } else {
-                view.read()
-            };
-            found.push(read.kvs.pop());
-        }
-        Ok((std::array::from_fn(|index| found[index].take()), header))
+        let (result, header) = self.execute(caller, Op::Txn(txn)).await?;
+        Ok((read_firsts(result).await?, header))
     }
 
     /// Watches ranges from the revision after a header.
@@ -198,32 +131,83 @@ impl Service {
     }
 }
 
-/// The key of one call in a queue. Dropped while it waits, it leaves the queue.
-struct Waiter {
-    service: Arc<Service>,
-    /// The version that this call wrote.
-    own: Arc<KeyValue>,
-    is_waiting: bool,
+/// The keys of one lock or election.
+#[derive(Clone)]
+pub(super) struct Queue {
+    pub(super) service: Arc<Service>,
+    pub(super) range: KeyRange,
 }
 
-impl Drop for Waiter {
-    fn drop(&mut self) {
-        let (true, Ok(runtime)) = (self.is_waiting, tokio::runtime::Handle::try_current()) else {
-            return;
+/// A key, and the one before it in its queue.
+pub(super) struct Position {
+    pub(super) own: Arc<KeyValue>,
+    pub(super) before: Option<Arc<KeyValue>>,
+    pub(super) header: Header,
+}
+
+impl Queue {
+    /// Returns the current position of a key; `None` if it was removed since that version.
+    pub(super) async fn locate(
+        &self,
+        caller: &Caller,
+        key: &KeyValue,
+    ) -> Result<Option<Position>, V3Error> {
+        let before = Range {
+            max_create_revision: key.create_revision - 1,
+            ..by_age(self.range.clone(), SortOrder::Descend)
         };
-        let (service, key) = (self.service.clone(), &self.own.key);
-        let written = Operand::Mod(self.own.mod_revision);
-        let removal = only_if(key.clone(), written, delete(key.clone()));
-        runtime.spawn(async move {
-            for _ in 0..REMOVALS_MAX {
-                // The caller's token or rights may have ended, and it was allowed to write this key.
-                match service.execute(&Caller::Root, removal.clone()).await {
-                    Err(V3Error::Unavailable(_)) => tokio::time::sleep(REMOVAL_PAUSE).await,
-                    Ok(_) | Err(V3Error::Store(_)) => return,
-                }
-            }
-        });
+        let reads = [first_of(KeyRange::single(key.key.clone())), before];
+        let ([own, before], header) = self
+            .service
+            .find(caller, reads.map(Op::Range).into())
+            .await?;
+        let own = own.filter(|own| own.create_revision == key.create_revision);
+        Ok(own.map(|own| Position {
+            own,
+            before,
+            header,
+        }))
     }
+
+    /// Waits until the key or the one before it may have changed; with `no_put`, only for a deletion.
+    pub(super) async fn wait_for_change(
+        &self,
+        caller: &Caller,
+        position: Position,
+        no_put: bool,
+    ) -> Result<(), V3Error> {
+        let keys = [Some(position.own), position.before].into_iter().flatten();
+        let ranges: Vec<_> = keys.map(|kv| KeyRange::single(kv.key.clone())).collect();
+        let watches = (self.service).watch_after(caller, ranges, position.header, no_put);
+        // After any response or failure, the next read tells what has happened.
+        let _ = watches.await?.next().await;
+        Ok(())
+    }
+}
+
+/// Returns the first key of each range in the result of a transaction, and `None` for the rest of the `N`.
+pub(super) async fn read_firsts<const N: usize>(
+    result: OpResult,
+) -> Result<[Option<Arc<KeyValue>>; N], Refused> {
+    let OpResult::Txn { results, .. } = result else {
+        unreachable!("an operation has a result of its kind");
+    };
+    let mut found = Vec::new();
+    for result in results {
+        let is_long = result.is_long();
+        let OpResult::Range(view) = result else {
+            continue;
+        };
+        let mut read = if is_long {
+            let reading = tokio::task::spawn_blocking(move || view.read());
+            reading.await.map_err(|_| Refused::Stopping)?
+        } else {
+            view.read()
+        };
+        found.push(read.kvs.pop());
+    }
+    let mut found = found.into_iter();
+    Ok(std::array::from_fn(|_| found.next().flatten()))
 }
 
 /// The leaders of an election and their values, in order.
@@ -262,7 +246,7 @@ impl Observer {
                 return Ok((leader, header));
             };
             // After a deletion, a compaction or a loss of rights, the leader is read again.
-            if let (WatchResponse::Events(_, events), header) = watches.next().await {
+            if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));
                 self.watches = (self.pending.len() == events.len()).then_some(watches);
@@ -280,7 +264,7 @@ impl Observer {
             let queue = [to_queue(&self.name)];
             let mut watches = service.watch_after(caller, queue, header, false).await?;
             // The first event of an empty queue is a put.
-            if let (WatchResponse::Events(_, events), header) = watches.next().await
+            if let (WatchResponse::Events(_, events), header) = watches.next().await?
                 && let Some(event) = events.first()
             {
                 return Ok(as_written(&event.kv, header));
@@ -300,7 +284,7 @@ fn to_queue(name: &[u8]) -> KeyRange {
 }
 
 /// Returns the read of the oldest key of a range.
-fn first_of(range: KeyRange) -> Range {
+pub(super) fn first_of(range: KeyRange) -> Range {
     by_age(range, SortOrder::Ascend)
 }
 
@@ -314,7 +298,7 @@ fn by_age(range: KeyRange, sort_order: SortOrder) -> Range {
     }
 }
 
-fn delete(key: Bytes) -> Op {
+pub(super) fn delete(key: Bytes) -> Op {
     Op::Delete(Delete {
         range: KeyRange::single(key),
         prev_kv: false,
@@ -322,7 +306,12 @@ fn delete(key: Bytes) -> Op {
 }
 
 /// Returns a transaction that carries out `op` if a field of `key` equals `operand`.
-fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
+pub(super) fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
+    branch(key, operand, vec![op], Vec::new())
+}
+
+/// Returns a transaction that carries out `success` if a field of `key` equals `operand`, and `failure` otherwise.
+pub(super) fn branch(key: Bytes, operand: Operand, success: Vec<Op>, failure: Vec<Op>) -> Op {
     let compare = Compare {
         range: KeyRange::single(key),
         relation: Relation::Equal,
@@ -330,7 +319,7 @@ fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
     };
     Op::Txn(Txn {
         compare: vec![compare],
-        success: vec![op],
-        failure: Vec::new(),
+        success,
+        failure,
     })
 }

@@ -9,6 +9,9 @@ pub(crate) enum V3Error {
     /// The store refused the operation.
     #[error(transparent)]
     Store(#[from] Error),
+    /// The caller of an open stream is no longer valid, for this reason.
+    #[error(transparent)]
+    LoginEnded(Error),
     /// The cluster did not confirm the operation.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),

@@ -3,9 +3,11 @@
 //! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
 //! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
 //! - `concurrency`: locks and elections, on top of keys, leases and watches.
+//! - `claim`, `withdrawal`: how one call enters their queue, and leaves it.
 
 mod admin_error;
 mod auth;
+mod claim;
 mod cluster;
 mod concurrency;
 mod error;
@@ -14,6 +16,7 @@ mod lease;
 mod maintenance;
 mod token;
 mod watch;
+mod withdrawal;
 
 pub(crate) use admin_error::AdminError;
 pub(crate) use auth::Restriction;
@@ -88,7 +91,7 @@ impl Service {
             result,
             revision,
             term,
-        } = (self.handle.write_v3(mvcc::encode(caller, operation))).await?;
+        } = (self.handle.write_v3(mvcc::encode(caller, operation), None)).await?;
         Ok((result?, Header { revision, term }))
     }
 

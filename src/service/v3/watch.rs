@@ -1,4 +1,5 @@
-//! Authorized streams of watches. A watch ends when its caller may no longer read its range.
+//! Authorized streams of watches. A watch ends when its caller may no longer read its range, and the whole stream when
+//! the caller has to log in again.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,12 +19,17 @@ pub(crate) struct Watches {
     service: Arc<Service>,
     caller: Caller,
     stream: WatchStream,
-    /// The hash of the rules under which all watches were last authorized.
-    rules: u64,
+    /// The hash of the rules under which all watches were last authorized; `None` if they were under different ones.
+    rules: Option<u64>,
+    /// Whether the caller was valid at some time. One that never was gets refusals, since it would reconnect in vain.
+    was_valid: bool,
     /// Responses that precede the next events: at most one for each watch.
     queued: VecDeque<(WatchResponse, Header)>,
     is_progress_due: bool,
 }
+
+/// The next response of a stream, or its end.
+type Next = Result<(WatchResponse, Header), V3Error>;
 
 /// A response of a stream of watches.
 #[derive(Debug)]
@@ -41,9 +47,11 @@ pub(crate) enum WatchResponse {
 impl Service {
     /// Opens a stream without watches.
     pub(crate) fn open_stream(self: &Arc<Self>, caller: Caller) -> Watches {
+        let store = &self.applied().store;
         Watches {
             stream: WatchStream::new(self.handle.watch_index().clone()),
-            rules: self.applied().store.access_hash(),
+            rules: Some(store.access_hash()),
+            was_valid: store.rights(&caller).is_ok(),
             service: self.clone(),
             caller,
             queued: VecDeque::new(),
@@ -64,11 +72,19 @@ impl Watches {
         spec: WatchSpec,
     ) -> Result<(Result<WatchId, WatchError>, Header), V3Error> {
         let check = |store: &Store| may_read(store, &self.caller, &spec.range);
-        self.service.check(check).await?;
-        self.service.inspect(|applied| {
-            may_read(&applied.store, &self.caller, &spec.range)?;
-            Ok(self.stream.create(applied.store.keyspace(), spec))
-        })
+        let created = self.service.check(check).await.and_then(|_| {
+            self.service.inspect(|applied| {
+                let store = &applied.store;
+                may_read(store, &self.caller, &spec.range)?;
+                self.rules.take_if(|rules| *rules != store.access_hash());
+                self.was_valid = true;
+                Ok(self.stream.create(store.keyspace(), spec))
+            })
+        });
+        if let Err(V3Error::Store(_)) = created {
+            self.check_login(&self.service.applied().store)?;
+        }
+        created
     }
 
     /// Ends a watch. Returns whether there was one with this id.
@@ -90,28 +106,33 @@ impl Watches {
     }
 
     /// Waits for the next response. It is safe to cancel.
-    pub(crate) fn next(&mut self) -> impl Future<Output = (WatchResponse, Header)> {
+    ///
+    /// # Errors
+    ///
+    /// [`V3Error::LoginEnded`], which ends the stream.
+    pub(crate) fn next(&mut self) -> impl Future<Output = Next> {
         poll_fn(|context| self.poll_next(context))
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<(WatchResponse, Header)> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Next> {
         if let Some(queued) = self.queued.pop_front() {
-            return Poll::Ready(queued);
+            return Poll::Ready(Ok(queued));
         }
         let (synced, header) = {
             let service = self.service.clone();
             let applied = service.applied();
             let header = Header::of(&applied);
-            self.reauthorize(&applied.store, header);
+            self.reauthorize(&applied.store, header)?;
             let latest = applied.store.keyspace();
             (self.stream.sync(latest, context.waker()), header)
         };
+        let is_busy = self.stream.has_backlog();
         if std::mem::take(&mut self.is_progress_due) {
             let idle = self.stream.idle_watches(&synced).into_iter();
             (self.queued).extend(idle.map(|id| (WatchResponse::Progress(Some(id)), header)));
         }
         if let Some(queued) = self.queued.pop_front() {
-            return Poll::Ready(queued);
+            return Poll::Ready(Ok(queued));
         }
         let (response, revision) = match self.stream.next_notice(&synced) {
             Some(Notice::Events(id, events, reached)) => {
@@ -120,21 +141,23 @@ impl Watches {
             Some(Notice::Progress(reached)) => (WatchResponse::Progress(None), reached),
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
-                if self.stream.has_backlog() {
-                    // The other tasks of this worker run between two steps.
+                if is_busy {
+                    // The other tasks of this thread run between two steps. The last step tells the index that it waits.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;
             }
         };
-        Poll::Ready((response, Header { revision, ..header }))
+        Poll::Ready(Ok((response, Header { revision, ..header })))
     }
 
     /// Ends the watches that new rules do not allow.
-    fn reauthorize(&mut self, store: &Store, header: Header) {
-        if std::mem::replace(&mut self.rules, store.access_hash()) == store.access_hash() {
-            return;
+    fn reauthorize(&mut self, store: &Store, header: Header) -> Result<(), V3Error> {
+        if self.rules == Some(store.access_hash()) {
+            return Ok(());
         }
+        self.check_login(store)?;
+        self.rules = Some(store.access_hash());
         let checked = self.stream.ranges();
         let denied: Vec<_> = checked
             .filter_map(|(id, range)| Some((id, may_read(store, &self.caller, range).err()?)))
@@ -142,6 +165,15 @@ impl Watches {
         for (id, error) in denied {
             self.stream.cancel(id);
             (self.queued).push_back((WatchResponse::Denied(id, error), header));
+        }
+        Ok(())
+    }
+
+    /// Fails if the caller is no longer valid: its password has changed, its user is gone, or it now needs a user.
+    fn check_login(&self, store: &Store) -> Result<(), V3Error> {
+        match store.rights(&self.caller) {
+            Err(error) if self.was_valid => Err(V3Error::LoginEnded(error)),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 }

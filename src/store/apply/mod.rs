@@ -191,7 +191,7 @@ impl Store {
         ttl.map(|ttl| self.clock.plus(ttl))
     }
 
-    fn error(&self, code: Code, path: &Path) -> Error {
+    pub(crate) fn error(&self, code: Code, path: &Path) -> Error {
         Error::at(code, path, self.index)
     }
 }

@@ -6,7 +6,7 @@
 pub(super) mod access_codec;
 pub(crate) mod binary;
 pub(super) mod field_codec;
-pub(super) mod hash;
+pub(crate) mod hash;
 pub(super) mod transaction_codec;
 
 use bytes::Bytes;

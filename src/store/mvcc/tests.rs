@@ -379,6 +379,30 @@ fn progress_follows_a_long_backlog_and_holds_back_later_events() {
 }
 
 #[test]
+fn freed_changes_are_retained_for_a_while_and_not_for_a_stalled_stream() {
+    let (mut run, index) = (Run::new(), Arc::new(WatchIndex::default()));
+    let [mut prompt, mut late, mut stalled] = [(); 3].map(|()| {
+        let mut stream = WatchStream::new(index.clone());
+        watch(&mut stream, &run.store, span("a", ""), 0);
+        stream
+    });
+    run.ok(put("a", "", 0));
+    let synced = stalled.sync(run.store.keyspace(), Waker::noop());
+    assert!(stalled.next_notice(&synced).is_some());
+    index.tick(Duration::from_secs(1));
+    (0..2).for_each(|_| run.ok(put("a", "", 0)));
+    run.ok(Operation::Compact(4));
+    index.retain_before_sweep(run.store.keyspace());
+    run.pass(0);
+    assert_eq!(drain(&mut stalled, &run.store), [Notice::Compacted(0, 4)]);
+    assert!(index.tick(Duration::from_secs(60)).is_empty());
+    let notices = drain(&mut prompt, &run.store);
+    assert!(matches!(&notices[..], [Notice::Events(0, events, 4)] if events.len() == 3));
+    assert_eq!(index.tick(Duration::from_secs(60)).len(), 1);
+    assert_eq!(drain(&mut late, &run.store), [Notice::Compacted(0, 4)]);
+}
+
+#[test]
 fn an_idle_watch_outlives_compactions() {
     let (mut run, index) = (Run::new(), Arc::new(WatchIndex::default()));
     let mut stream = WatchStream::new(index.clone());
@@ -392,7 +416,7 @@ fn an_idle_watch_outlives_compactions() {
         run.ok(put(key, "", 0));
         run.ok(Operation::Compact(run.store.keyspace().revision()));
         run.pass(0);
-        index.advance(run.store.keyspace());
+        index.advance(&run.store);
     }
     assert_eq!(drain(&mut stream, &run.store), []);
     assert_eq!(stream.idle_watches(run.store.keyspace()), [0]);

@@ -166,7 +166,7 @@ impl WatchStream {
     /// Learns which watches are behind `latest`, and returns a clone of it for [`WatchStream::next_notice`], which can then run
     /// without the lock on the store. A later change for a watch wakes `waker`.
     pub fn sync(&mut self, latest: &Keyspace, waker: &Waker) -> Keyspace {
-        let marks = self.index.lock_at(latest).take(self.id, waker);
+        let marks = (self.index.lock_at(latest)).take(self.id, self.has_backlog(), waker);
         for (id, first_unseen) in marks {
             if let Some(watch) = self.watches.get_mut(&id)
                 && watch.cursor.is_none()
@@ -197,12 +197,17 @@ impl WatchStream {
         let id = self.behind.pop_front()?;
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
-        if cursor < synced.swept.max(watch.compacted) {
+        // At the swept revision the changes remain, but not the versions before them.
+        let retained =
+            (cursor <= synced.swept).then(|| self.index.lock().find_retained(self.id, cursor));
+        let retained = retained.flatten();
+        let keyspace = retained.as_deref().unwrap_or(synced);
+        if cursor < keyspace.swept.max(watch.compacted) {
             self.cancel(id);
             return Some(Notice::Compacted(id, synced.compacted));
         }
         let last = self.progress.unwrap_or(synced.revision);
-        let (events, next) = watch.scan(synced, cursor, last);
+        let (events, next) = watch.scan(keyspace, cursor, last);
         if next <= synced.revision {
             watch.cursor = Some(next);
             self.behind.push_back(id);

@@ -2,12 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::{KeyRange, Keyspace, Revision};
+use crate::store::Store;
+
+/// The time for which streams can still read the changes that a compaction frees.
+const RETAINED_FOR: Duration = Duration::from_secs(5);
+
+/// The time after which a stream whose client has not taken a response counts as stalled, and gets no such grace.
+const STALLED_AFTER: Duration = Duration::from_millis(150);
 
 /// The id of a watch within its stream.
 pub type WatchId = i64;
@@ -28,6 +36,12 @@ pub(super) struct Index {
     streams: BTreeMap<StreamId, Marks>,
     next_stream: StreamId,
     watches: usize,
+    /// The hash of the access rules when the streams were last woken for them.
+    rules: u64,
+    /// The time of the last tick.
+    now: Duration,
+    /// The keyspace before each recent compaction, and the time at which it was retained.
+    retained: Vec<(Arc<Keyspace>, Duration)>,
 }
 
 pub(super) type StreamId = u64;
@@ -43,12 +57,55 @@ struct Entry {
 struct Marks {
     first_unseen: BTreeMap<WatchId, Revision>,
     waker: Option<Waker>,
+    /// The start of the stream's current step; `None` while it waits for a change.
+    busy_since: Option<Duration>,
+    /// The retained keyspaces that it may read.
+    retained: Vec<Weak<Keyspace>>,
+}
+
+impl Marks {
+    fn wake(&mut self) {
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
 }
 
 impl WatchIndex {
-    /// Marks the watches that the new changes of `keyspace` concern, and wakes their streams.
-    pub(crate) fn advance(&self, keyspace: &Keyspace) {
-        drop(self.lock_at(keyspace));
+    /// Marks the watches that the new changes concern, and wakes their streams. New access rules wake all streams.
+    pub(crate) fn advance(&self, store: &Store) {
+        let mut index = self.lock_at(store.keyspace());
+        if std::mem::replace(&mut index.rules, store.access_hash()) != store.access_hash() {
+            index.streams.values_mut().for_each(Marks::wake);
+        }
+    }
+
+    /// Retains the changes that the next sweep of `latest` frees, for the streams that are not stalled. A member that catches
+    /// up applies changes and their compaction at once, before any stream can read them.
+    pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
+        if latest.is_swept_to(latest.compacted) {
+            return;
+        }
+        let index = &mut *self.lock_at(latest);
+        let is_retained = |(last, _): &(Arc<Keyspace>, _)| last.revision >= latest.compacted;
+        if index.watches == 0 || index.retained.last().is_some_and(is_retained) {
+            return;
+        }
+        let keyspace = Arc::new(latest.clone());
+        for marks in index.streams.values_mut() {
+            marks.retained.retain(|kept| kept.strong_count() > 0);
+            if (marks.busy_since).is_none_or(|since| index.now < since + STALLED_AFTER) {
+                marks.retained.push(Arc::downgrade(&keyspace));
+            }
+        }
+        index.retained.push((keyspace, index.now));
+    }
+
+    /// Sets the time, and returns the keyspaces that are no longer retained. Dropping them can take long.
+    pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
+        let mut index = self.lock();
+        // By the previous tick, so that a pause of the process does not use up the time.
+        let before = std::mem::replace(&mut index.now, now);
+        let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
+        expired.map(|(keyspace, _)| keyspace).collect()
     }
 
     /// Returns the number of streams, and of their watches.
@@ -77,7 +134,7 @@ impl Index {
         let mut mark = |(stream, watch): (StreamId, WatchId), revision| {
             if let Some(marks) = self.streams.get_mut(&stream) {
                 marks.first_unseen.entry(watch).or_insert(revision);
-                marks.waker.take().into_iter().for_each(Waker::wake);
+                marks.wake();
             }
         };
         if first < keyspace.swept {
@@ -110,12 +167,29 @@ impl Index {
     }
 
     /// Takes the marks of a stream. The next one wakes `waker`.
-    pub(super) fn take(&mut self, stream: StreamId, waker: &Waker) -> BTreeMap<WatchId, Revision> {
+    pub(super) fn take(
+        &mut self,
+        stream: StreamId,
+        has_backlog: bool,
+        waker: &Waker,
+    ) -> BTreeMap<WatchId, Revision> {
         let marks = self.streams.entry(stream).or_default();
         if !(marks.waker.as_ref()).is_some_and(|known| known.will_wake(waker)) {
             marks.waker = Some(waker.clone());
         }
+        marks.busy_since = (has_backlog || !marks.first_unseen.is_empty()).then_some(self.now);
         std::mem::take(&mut marks.first_unseen)
+    }
+
+    /// Returns a retained keyspace with the changes of `revision` that a stream may read.
+    pub(super) fn find_retained(
+        &self,
+        stream: StreamId,
+        revision: Revision,
+    ) -> Option<Arc<Keyspace>> {
+        let retained = self.streams.get(&stream)?.retained.iter();
+        let mut retained = retained.filter_map(Weak::upgrade);
+        retained.find(|keyspace| (keyspace.swept..=keyspace.revision).contains(&revision))
     }
 
     pub(super) fn add(&mut self, id: (StreamId, WatchId), range: &KeyRange) {

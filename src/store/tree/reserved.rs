@@ -9,23 +9,37 @@ pub const MACHINES: &str = "/_etcd/machines";
 /// The key of the cluster's settings.
 pub const CONFIG: &str = "/_etcd/config";
 
-/// The directory of both.
+/// The directory in which members record the calls that have left the queue of a v3 lock. To the store its keys are like
+/// any others; members refuse the writes of clients before they propose them.
+pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
+
+/// The directory of them all.
 const ETCD: &str = "/_etcd";
 
 /// The key of a client's command if the command would change what only membership commands may write: a key at
 /// or below [`MACHINES`] or [`CONFIG`], or above both.
 pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
+    find_changed(command, is_reserved)
+}
+
+/// Returns a key at or below [`WITHDRAWN`] that a command would change.
+pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
+    find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
+}
+
+/// Returns a key that a command changes and `matches` accepts. Its second argument says that a key below it is created.
+fn find_changed(command: &Command, matches: fn(&Path, bool) -> bool) -> Option<&Path> {
     if let Command::Once { command, .. } | Command::Checked { command, .. } = command {
-        return reserved_path(command);
+        return find_changed(command, matches);
     }
     if let Command::Transaction(transaction) = command {
         let changes = transaction.operations().filter(|change| !change.is_read());
         return changes
             .map(Operation::path)
-            .find(|path| is_reserved(path, false));
+            .find(|path| matches(path, false));
     }
     let made_below = matches!(command, Command::CreateInOrder { .. });
-    command.path().filter(|path| is_reserved(path, made_below))
+    command.path().filter(|path| matches(path, made_below))
 }
 
 fn is_reserved(path: &Path, made_below: bool) -> bool {
@@ -33,21 +47,22 @@ fn is_reserved(path: &Path, made_below: bool) -> bool {
     if !text.starts_with(ETCD) {
         return false;
     }
-    let at_or_below = |key: &str| {
-        let rest = text.strip_prefix(key);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
     let above = text == ETCD && !made_below;
-    above || at_or_below(MACHINES) || at_or_below(CONFIG)
+    above || is_at_or_below(text, MACHINES) || is_at_or_below(text, CONFIG)
 }
 
-/// Whether a key exists in every store: the root, [`MACHINES`], [`CONFIG`], and the keys between and below
+fn is_at_or_below(text: &str, key: &str) -> bool {
+    let rest = text.strip_prefix(key);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Whether the cluster itself wrote a key: the root, [`MACHINES`], [`CONFIG`], [`WITHDRAWN`], and the keys between and below
 /// them.
 pub(crate) fn is_internal(path: &Path) -> bool {
     let text = path.text();
     path.is_root()
         || text == ETCD
         || text == CONFIG
-        || text == MACHINES
-        || text.starts_with("/_etcd/machines/")
+        || is_at_or_below(text, MACHINES)
+        || is_at_or_below(text, WITHDRAWN)
 }

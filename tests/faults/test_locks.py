@@ -1,0 +1,273 @@
+"""Locks and elections whose clients give up calls at paused members, and repeat them at others."""
+
+import contextlib
+import itertools
+import random
+import signal
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+import pytest
+from gateway import UNAVAILABLE, Refused, encode, get_revision, to_range
+from members import wait_for
+
+from cluster import NoAnswer
+
+# The ids of the leases. The holder comes first, then the client that retries, then the one behind it.
+HOLDER, RETRIER, NEXT = 1, 2, 3
+RACES, RACES_PER_PAUSE = 500, 10
+
+each_kind = pytest.mark.parametrize("kind", ["lock", "election"])
+
+
+@dataclass
+class Queue:
+    """A lock or an election."""
+
+    kind: str
+    name: str
+
+    def open(self, member, lease, value="", **options):
+        """Send a call without waiting for its response."""
+        path = "lock/lock" if self.kind == "lock" else "election/campaign"
+        return member.gateway.open(path, {"name": encode(self.name), "lease": lease, "value": encode(value)}, **options)
+
+    def enter(self, member, lease, version=1):
+        """Send a call, and wait until it has written this version of its key."""
+        call = self.open(member, lease)
+        self.wait_for_version(member, lease, version)
+        return call
+
+    def wait_for_version(self, member, lease, version=1):
+        wait_for(lambda: int(self.read(member).get(lease, {}).get("version", 0)) >= version, "a call enters the queue")
+
+    def acquire(self, member, lease, value=""):
+        return get_response(self.open(member, lease, value))
+
+    def release(self, member, granted):
+        """Return the revision from which another client may hold it."""
+        if self.kind == "lock":
+            return get_revision(member.gateway.call("lock/unlock", {"key": granted["key"]}))
+        return get_revision(member.gateway.call("election/resign", {"leader": granted["leader"]}))
+
+    def read(self, member):
+        """Return the keys by lease, oldest first."""
+        response = member.gateway.call("kv/range", {**to_range(f"{self.name}/"), "sort_target": "CREATE"})
+        return {int(kv["lease"]): kv for kv in response.get("kvs", [])}
+
+    def wait_for(self, member, leases):
+        wait_for(lambda: list(self.read(member)) == leases, f"{self.name} has the leases {leases}")
+
+
+def get_response(call):
+    with call:
+        return call.read()
+
+
+def enter_all(queues, member, lease):
+    calls = [queue.open(member, lease) for queue in queues]
+    for queue in queues:
+        queue.wait_for_version(member, lease)
+    return calls
+
+
+def give_up(call):
+    call.connection.close()
+
+
+@contextlib.contextmanager
+def paused(*members):
+    for member in members:
+        member.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for member in members:
+            member.process.send_signal(signal.SIGCONT)
+
+
+def settle(member, kind):
+    """Wait until a member has withdrawn a call that was given up after all others."""
+    probe = Queue(kind, "probe")
+    held = probe.acquire(member, HOLDER)
+    give_up(probe.enter(member, NEXT))
+    probe.wait_for(member, [HOLDER])
+    probe.release(member, held)
+
+
+@pytest.fixture
+def start(start_cluster):
+    """A function that starts three members with the leases, and returns the leader and the followers."""
+
+    def start(**options):
+        cluster = start_cluster(**options)
+        leader = cluster.leader()
+        for lease in (HOLDER, RETRIER, NEXT):
+            leader.gateway.call("lease/grant", {"ID": lease, "TTL": 3600})
+        return leader, *(member for member in cluster.members if member is not leader)
+
+    return start
+
+
+@each_kind
+def test_an_abandoned_call_races_with_its_retry(kind, start, pytestconfig):
+    leader, follower, _ = start()
+    choose, faults = random.Random(pytestconfig.getoption("seed")), []
+    for first in range(0, RACES, RACES_PER_PAUSE):
+        queues = [Queue(kind, f"race{first + number}") for number in range(RACES_PER_PAUSE)]
+        held = [queue.acquire(leader, HOLDER) for queue in queues]
+        with paused(follower):
+            for queue in queues:
+                give_up(queue.open(follower, RETRIER))
+            calls = zip(enter_all(queues, leader, RETRIER), enter_all(queues, leader, NEXT))
+        time.sleep(choose.uniform(0, 0.01))
+        for queue, granted in zip(queues, held):
+            queue.release(leader, granted)
+        settle(follower, kind)
+        for queue, (retry, behind) in zip(queues, calls):
+            try:
+                released = queue.release(leader, get_response(retry))
+            except Refused as error:
+                faults.append(f"the retry failed: {error}")
+                released = 0
+            granted = get_response(behind)
+            if get_revision(granted) < released:
+                faults.append("two holders")
+            queue.release(leader, granted)
+    assert not faults, {fault: faults.count(fault) for fault in faults}
+
+
+@each_kind
+def test_an_abandoned_call_keeps_the_key_of_another_call(kind, start):
+    leader, follower, _ = start()
+    for name, waits_at, leaves_at in (("late", leader, follower), ("early", follower, leader)):
+        queue = Queue(kind, name)
+        held = queue.acquire(leader, HOLDER)
+        waiting = queue.enter(waits_at, RETRIER)
+        repeated = queue.enter(leaves_at, RETRIER, version=2)
+        behind = queue.enter(leader, NEXT)
+        with paused(follower):
+            give_up(repeated)
+            settle(leader, kind)
+            queue.release(leader, held)
+            if waits_at is leader:
+                granted = get_response(waiting)
+        if waits_at is follower:
+            granted = get_response(waiting)
+        settle(follower, kind)
+        assert list(queue.read(leader)) == [RETRIER, NEXT]
+        assert queue.release(leader, granted) <= get_revision(get_response(behind))
+
+    # A late call changes neither the place nor the value of a holder.
+    queue = Queue(kind, "held")
+    with paused(follower):
+        give_up(queue.open(follower, RETRIER, "stale"))
+        queue.acquire(leader, RETRIER, "current")
+        before = queue.read(leader)[RETRIER]
+    settle(follower, kind)
+    after = queue.read(leader)[RETRIER]
+    assert (after["create_revision"], after.get("value")) == (before["create_revision"], before.get("value"))
+
+
+@each_kind
+def test_abandoned_calls_leave_no_key(kind, start):
+    leader, follower, other = start()
+    for number, (members, is_held) in enumerate(itertools.product(([0], [0, 0], [0, 1], [0, 1, 0]), (False, True))):
+        queue = Queue(kind, f"queue{number}")
+        if is_held:
+            queue.acquire(leader, HOLDER)
+        with paused(follower, other):
+            for member in members:
+                give_up(queue.open((follower, other)[member], RETRIER))
+        settle(follower, kind)
+        settle(other, kind)
+        queue.wait_for(leader, [HOLDER] if is_held else [])
+
+    # In either order, the second of two calls to leave removes their key at once.
+    for order in (1, -1):
+        queue = Queue(kind, f"order{order}")
+        queue.acquire(leader, HOLDER)
+        first, second = [queue.enter(follower, RETRIER), queue.enter(leader, RETRIER, version=2)][::order]
+        give_up(first)
+        settle(follower, kind)
+        settle(leader, kind)
+        assert list(queue.read(leader)) == [HOLDER, RETRIER]
+        give_up(second)
+        queue.wait_for(leader, [HOLDER])
+
+
+def test_a_write_that_commits_after_its_timeout_is_undone(start):
+    leader, *followers = start(election_ms=1000)
+    queue = Queue("lock", "late")
+    with leader.gateway.open("watch", {"create_request": to_range("late/")}) as watch:
+        assert watch.read()["created"]
+        with paused(*followers), pytest.raises(Refused, match="request timed out"):
+            queue.acquire(leader, RETRIER)
+        events = []
+        while len(events) < 2:
+            events += [event.get("type", "PUT") for event in watch.read()["events"]]
+    assert events == ["PUT", "DELETE"]
+
+
+def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
+    """The others cannot tell whether its member has died with it."""
+    leader, follower, _ = start()
+    queue = Queue("lock", "silent")
+    held = queue.acquire(leader, HOLDER)
+    silent = queue.enter(follower, RETRIER)
+    # A read that is under way during the pause would time out.
+    settle(follower, "lock")
+    with paused(follower):
+        give_up(queue.enter(leader, RETRIER, version=2))
+        behind = queue.enter(leader, NEXT)
+        queue.release(leader, held)
+        granted = get_response(behind)
+    queue.wait_for(leader, [NEXT, RETRIER])
+    assert queue.release(leader, granted) <= get_revision(get_response(silent))
+
+
+@each_kind
+def test_one_holder_while_members_are_paused(kind, start, pytestconfig):
+    members = start(election_ms=1000)
+    queue, stop, holders, turns = Queue(kind, "shared"), threading.Event(), [], []
+
+    def take_turn(lease, choose):
+        try:
+            granted = get_response(queue.open(choose.choice(members), lease, timeout=choose.uniform(0.01, 0.2)))
+        except NoAnswer:
+            return
+        except Refused as error:
+            assert error.code == UNAVAILABLE, error
+            return
+        holders.append(lease)
+        assert holders == [lease], "two holders"
+        time.sleep(choose.uniform(0, 0.05))
+        assert next(iter(queue.read(choose.choice(members)))) == lease, "a holder has lost its key"
+        holders.remove(lease)
+        turns.append((get_revision(granted), queue.release(choose.choice(members), granted)))
+
+    def run_client(lease):
+        choose = random.Random(pytestconfig.getoption("seed") + lease)
+        try:
+            while not stop.is_set():
+                take_turn(lease, choose)
+        finally:
+            stop.set()
+
+    choose = random.Random(pytestconfig.getoption("seed"))
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(run_client, lease) for lease in (HOLDER, RETRIER, NEXT)]
+        try:
+            for _ in range(20):
+                with paused(choose.choice(members)):
+                    time.sleep(choose.uniform(0.05, 0.4))
+                goal = len(turns) + 2
+                wait_for(lambda goal=goal: len(turns) >= goal or stop.is_set(), "clients take turns")
+        finally:
+            stop.set()
+        for client in clients:
+            client.result()
+    for (_, released), (granted, _) in itertools.pairwise(sorted(turns)):
+        assert released <= granted

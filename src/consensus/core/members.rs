@@ -200,6 +200,10 @@ impl Core {
         if !self.leads() || self.changes.are_idle() || self.raft.raft.lead_transferee.is_some() {
             return;
         }
+        // The inherited log may hold a change, such as a removal, that the plan has to see.
+        if !self.raft.raft.apply_to_current_term() {
+            return;
+        }
         // One may have been added since the last tick.
         self.record_learners(now);
         let configuration = self.applier.configuration().clone();

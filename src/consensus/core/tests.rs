@@ -6,8 +6,8 @@ use futures_util::FutureExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
-use crate::cluster::ClusterId;
-use crate::consensus::{Input, LiveWatch, Refused, WatchRest, Written};
+use crate::cluster::{ClusterId, JoinRequest, Member, PublicKey, Refusal};
+use crate::consensus::{Change, Input, LiveWatch, Refused, WatchRest, Written};
 use crate::store::{Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
 
@@ -41,16 +41,26 @@ impl Cluster {
             .map(finish_work)
             .find(|sent| !sent.is_empty())
         {
-            for message in messages
-                .into_iter()
-                .filter(|message| message.to.get() <= connected)
-            {
-                let to = self
-                    .cores
-                    .iter_mut()
-                    .find(|core| core.settings.member == message.to);
-                to.expect("a member").step(message, NOW);
-            }
+            self.deliver(messages, connected);
+        }
+    }
+
+    /// Lets one member work, and delivers its messages to the first `connected` members.
+    fn run_once(&mut self, sender: usize, connected: u64) {
+        let messages = finish_work(&mut self.cores[sender]);
+        self.deliver(messages, connected);
+    }
+
+    fn deliver(&mut self, messages: Vec<Message>, connected: u64) {
+        for message in messages
+            .into_iter()
+            .filter(|message| message.to.get() <= connected)
+        {
+            let to = self
+                .cores
+                .iter_mut()
+                .find(|core| core.settings.member == message.to);
+            to.expect("a member").step(message, NOW);
         }
     }
 }
@@ -205,4 +215,41 @@ fn writes_overtake_the_delivery_to_many_long_polls_and_each_gets_its_own_event()
             .for_each(|request| core.request(request, NOW));
     }
     assert!(early.iter_mut().all(|watch| received(watch) == Some(1)));
+}
+
+#[test]
+fn a_new_leader_does_not_record_a_member_whose_removal_it_inherited() {
+    let mut cluster = Cluster::new(3);
+    let request = |core: &mut Core, change| {
+        let (answer, answered) = oneshot::channel();
+        // A removal needs messages of the others from after its request.
+        core.request(Request::Change { change, answer }, NOW / 2);
+        answered
+    };
+    let id = cluster.cores[2].settings.member;
+    let _removal = request(&mut cluster.cores[0], Change::Remove(id));
+    // The second member gets the entry, and takes over before it is committed.
+    cluster.run_once(0, 2);
+    finish_work(&mut cluster.cores[1]);
+    cluster.cores[0].raft.raft.send_timeout_now(2);
+    for sender in [0, 1, 0] {
+        cluster.run_once(sender, 2);
+    }
+    assert!(cluster.cores[1].leads());
+    assert!(cluster.cores[1].applier.configuration().contains(id.get()));
+    let member = Member {
+        id,
+        key: PublicKey::new([7; 32]),
+        name: "moved".to_owned(),
+        client_url: "http://moved:4001".to_owned(),
+        peer_url: "http://moved:7001".to_owned(),
+    };
+    let change = Change::Join(JoinRequest {
+        member,
+        cluster: None,
+    });
+    let mut moved = request(&mut cluster.cores[1], change);
+    cluster.run(2);
+    assert_eq!(moved.try_recv(), Ok(Err(Refusal::Removed)));
+    assert_eq!(cluster.cores[1].applier.member(id), None);
 }

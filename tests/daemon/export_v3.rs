@@ -1,8 +1,11 @@
 //! Exports, imports and backups with v3 keys. `tests/v3` exports from etcd 3.
 
+use serde_json::json;
+
 use crate::cluster::Cluster;
 use crate::copies::succeed;
-use crate::etcdctl::at;
+use crate::etcdctl::{at, lock_down};
+use crate::v3_keys::{Keys, decode, encode};
 
 /// An export of etcd 3.4 in the format `etcd-keys/2`, with a lease of 200 years and an expired one.
 const FIXTURE: &str = concat!(
@@ -93,7 +96,7 @@ fn the_fixture_is_imported_and_a_damaged_one_changes_nothing() {
 #[test]
 fn an_import_stays_within_the_limits_and_names_what_is_refused() {
     let cluster = Cluster::start(1);
-    let key = |name: String, size| serde_json::json!({ "key": name, "value": "x".repeat(size) });
+    let key = |name: String, size| json!({ "key": name, "value": "x".repeat(size) });
     let sizes = [vec![1; 300], vec![700_000; 3], vec![1_600_000, 1]].concat();
     let mut file: serde_json::Value =
         serde_json::from_slice(&std::fs::read(FIXTURE).expect("read")).expect("JSON");
@@ -124,12 +127,10 @@ fn a_user_without_v3_rights_is_told_what_is_missing() {
         "ctl v3 put /a 1; ctl user add root:pw; ctl user add anna:pw; ctl auth enable",
     );
     let member = cluster.members[0].client;
-    at(
-        member,
-        "export",
-        0,
-        "warning: v3 keys, if there are any, are not exported",
-    );
+    for line in ["export", "export --prefix /a"] {
+        at(member, line, 4, "only the keys of the v2 API, add --api v2");
+    }
+    at(member, "export --api v2", 0, "etcd-v2-tree/1");
     at(member, "-u anna:pw export --api v3", 4, "permission denied");
     at(member, "-u root:pw export", 0, "exported 1 v3 keys");
     at(
@@ -166,9 +167,155 @@ fn a_cluster_version_without_v3_takes_no_part_of_the_file() {
         ),
     );
     assert!(
-        output.contains("nothing was imported")
-            && output.contains("cluster-version raise")
-            && !output.contains("v3 keys, if"),
+        output.contains("nothing was imported") && output.contains("cluster-version raise"),
         "{output}"
+    );
+}
+
+/// Puts keys one after the other, each on its lease, which is granted if need be.
+fn put_leased(keys: &Keys, all: &[(&str, &str, i64)]) {
+    for (key, value, lease) in all {
+        if *lease != 0 {
+            drop(keys.try_call("lease/grant", &json!({"ID": lease, "TTL": 900})));
+        }
+        let put = json!({"key": encode(key), "value": encode(value), "lease": lease});
+        keys.call("kv/put", &put);
+    }
+}
+
+/// Returns the keys below `name/`, oldest first, and checks that no two were created in one revision.
+fn queue(keys: &Keys, name: &str) -> Vec<String> {
+    let [key, end] = ["/", "0"].map(|last| encode(format!("{name}{last}")));
+    let range = json!({"key": key, "range_end": end, "sort_target": "CREATE"});
+    let kvs = keys.call("kv/range", &range)["kvs"].take();
+    let kvs = kvs.as_array().expect("keys");
+    for pair in kvs.windows(2) {
+        assert_ne!(pair[0]["create_revision"], pair[1]["create_revision"]);
+    }
+    kvs.iter().map(|kv| decode(&kv["key"])).collect()
+}
+
+#[test]
+fn an_import_keeps_the_order_of_waiters() {
+    let cluster = Cluster::start(1);
+    let keys = Keys::at(cluster.members[0].client);
+    let waiters = [
+        ("/job/22", "", 34),
+        ("/job/note", "", 0),
+        ("/job/11", "", 17),
+        ("/job/33", "", 51),
+    ];
+    put_leased(&keys, &waiters);
+    // A holder that writes its key again stays the first.
+    put_leased(&keys, &waiters[..1]);
+    succeed(
+        &cluster,
+        "ctl export all; ctl export --prefix /job part; ctl snapshot save backup",
+    );
+    let fixture = FIXTURE.replace("keys-2", "keys-2-order-1");
+    for source in ["all", "part", "backup", "--prefix /job backup", &fixture] {
+        let script = format!(
+            "for id in 11 22 33; do ctl v3 lease revoke $id; done; ctl v3 del '' --prefix; ctl import {source}; ctl import {source}"
+        );
+        let output = succeed(&cluster, &script);
+        assert!(!output.contains("warning"), "{source}: {output}");
+        assert_eq!(
+            queue(&keys, "/job"),
+            waiters.map(|(key, ..)| key),
+            "{source}"
+        );
+    }
+    let later = "sed s,etcd-order/1,etcd-order/2, all | ctl import || test $? = 1";
+    assert!(succeed(&cluster, later).contains("unsupported format"));
+}
+
+#[test]
+fn an_export_without_the_order_gives_one_holder_and_a_warning() {
+    let cluster = Cluster::start(1);
+    let keys = Keys::at(cluster.members[0].client);
+    let mut file: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(FIXTURE).expect("read")).expect("JSON");
+    // Two members of etcd have granted these; the second one is older.
+    let ids = ["1111a0c1b2d3e409", "2222a0c1b2d3e301"];
+    let lease = |id| json!({"id": id, "grantedTtl": 6_300_000_000_u64, "ttl": 6_300_000_000_u64});
+    file["v3"]["leases"] = ids.map(lease).into();
+    let key = |id| json!({"key": format!("/job/{id}"), "value": "", "lease": id});
+    file["v3"]["keys"] = ids.map(key).into();
+    std::fs::write(cluster.directory().join("old"), file.to_string()).expect("written");
+    let output = succeed(&cluster, "ctl import old");
+    assert!(
+        output.contains("who holds and who waits in \"/job/\""),
+        "{output}"
+    );
+    assert_eq!(
+        queue(&keys, "/job"),
+        [1, 0].map(|at| format!("/job/{}", ids[at]))
+    );
+}
+
+#[test]
+fn an_import_takes_no_key_from_a_live_lease() {
+    let cluster = Cluster::start(1);
+    let (member, keys) = (
+        cluster.members[0].client,
+        Keys::at(cluster.members[0].client),
+    );
+    let saved = [
+        ("/s/leader", "old", 1),
+        ("/s/plain", "old", 0),
+        ("/s/config", "old", 0),
+        ("/s/own", "old", 3),
+    ];
+    put_leased(&keys, &saved);
+    succeed(
+        &cluster,
+        "ctl export all; ctl snapshot save backup; ctl v3 lease revoke 1",
+    );
+    let live = [
+        ("/s/leader", "new", 2),
+        ("/s/plain", "new", 2),
+        ("/s/config", "new", 0),
+        ("/s/own", "new", 3),
+    ];
+    let state = |keys: &Keys| {
+        saved.map(|(key, ..)| {
+            let kv = keys.call("kv/range", &json!({"key": encode(key)}))["kvs"][0].take();
+            decode(&kv["value"]) + kv["lease"].as_str().unwrap_or_default()
+        })
+    };
+    for source in ["all", "--prefix /s backup"] {
+        put_leased(&keys, &live);
+        let output = succeed(
+            &cluster,
+            &format!("ctl import {source} && exit 1 || test $? = 4"),
+        );
+        for part in [
+            "2 of 4 v3 keys",
+            "\"/s/leader\": skipped: another lease",
+            "\"/s/plain\": skipped",
+        ] {
+            assert!(output.contains(part), "{part}: {output}");
+        }
+        assert_eq!(state(&keys), ["new2", "new2", "old", "old3"]);
+        assert_eq!(
+            keys.call("lease/timetolive", &json!({"ID": 1}))["TTL"],
+            "-1"
+        );
+    }
+
+    // A user who may not read writes only what is missing.
+    keys.delete("/s/config");
+    keys.add_user("writer", "WRITE", "/s");
+    lock_down(member);
+    let all = cluster.directory().join("all").display().to_string();
+    at(
+        member,
+        &format!("-u writer:pw import {all}"),
+        4,
+        "needs read permission",
+    );
+    assert_eq!(
+        state(&keys.log_in("root", "pw")),
+        ["new2", "new2", "old", "old3"]
     );
 }

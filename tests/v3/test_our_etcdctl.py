@@ -62,5 +62,5 @@ def test_export_logs_in_over_tls_and_a_data_directory_names_its_v3_keys(start_cl
     member.process.terminate()
     member.process.wait(TIMEOUT)
     words = [programs / "etcdctl", "export", "--data-dir", member.directory]
-    warnings = subprocess.run(words, capture_output=True, text=True, timeout=TIMEOUT, check=True).stderr
-    assert "member/snap/db is not exported; for its v3 keys, start etcd" in warnings
+    assert "member/snap/db is not exported; for its v3 keys, start etcd" in run(*words, status=4)
+    assert json.loads(run(*words, "--api", "v2"))["format"] == "etcd-v2-tree/1"

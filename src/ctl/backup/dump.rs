@@ -2,7 +2,8 @@
 //!
 //! One JSON object with a flat list of nodes, sorted by key, one per line. A directory is in the list only if it
 //! is empty or has a TTL; other directories follow from the keys in them. With v3 keys or leases, the format is
-//! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part.
+//! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part. The order of
+//! leased keys is a field beside `v3` with a format of its own, because releases that do not know it skip a field only there.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::v3::Keyspace;
+use super::v3::order::Order;
 use crate::backup::Backup;
 use crate::client::Node;
 
@@ -47,6 +49,9 @@ pub(crate) struct Dump {
     /// The v3 keys and leases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) v3: Option<Keyspace>,
+    /// The order in which the leased v3 keys were created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) order: Option<Order>,
 }
 
 /// A file or a directory.
@@ -69,6 +74,7 @@ impl Dump {
         let mut nodes = Vec::new();
         flatten(&backup.tree(), &mut nodes);
         let exported = Timestamp::from_nanosecond(backup.made_at().into()).unwrap_or_default();
+        let (v3, order) = Keyspace::from_backup(backup, exported).unzip();
         Self {
             format: String::from(FORMAT),
             server: String::from("oxetcd"),
@@ -77,7 +83,8 @@ impl Dump {
             etcd_index: backup.summary().index,
             prefix: String::from("/"),
             nodes,
-            v3: Keyspace::from_backup(backup, exported),
+            v3,
+            order: order.flatten(),
         }
     }
 
@@ -158,6 +165,7 @@ mod tests {
             prefix: String::from("/"),
             nodes: Vec::new(),
             v3: None,
+            order: None,
         }
     }
 

@@ -12,9 +12,11 @@ use serde_json::Value;
 
 use super::data_dir;
 use super::dump::{self, Dump, FORMAT, FORMAT_WITH_V3, Saved};
+use super::v3::order::Order;
 use super::v3::{self, Apis, Keyspace};
 use crate::client::v3::Error as V3Error;
-use crate::client::{Error, Get, Request, clean_key};
+use crate::client::{Answer, Error, Get, Request, clean_key};
+use crate::ctl::health::metrics::Metrics;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, Global, args, session};
@@ -33,6 +35,9 @@ const HIDDEN: [&str; 2] = ["/_coreos.com", "/_etcd/registry"];
 /// The warning for such a server.
 const NO_HIDDEN_KEYS: &str = "this server does not list hidden keys (names that begin with _); except for /_coreos.com and \
                               /_etcd/registry, export each of them with --prefix";
+
+/// The way to export from a source whose v3 keys cannot be read.
+const ONLY_TREE: &str = "to export only the keys of the v2 API, add --api v2";
 
 /// The kind of response to reading the tree.
 enum Listing {
@@ -57,7 +62,8 @@ pub(crate) fn command() -> Command {
              etcdctl export --data-dir /var/lib/etcd/default tree.json\n\
              \n\
              Works with any server that has the v2 API, and with etcd 3.4 and later. The export contains directories, \
-             values, TTLs and leases, but no indices or revisions of keys. The keys of the cluster itself in /_etcd are omitted. Servers other than oxetcd \
+             values, TTLs, leases and the order of leased keys, but no indices or revisions of keys. It fails if the server \
+             may have v3 keys that cannot be read; --api and --prefix select a part. The keys of the cluster itself in /_etcd are omitted. Servers other than oxetcd \
              do not list hidden keys (those that begin with _): except for /_coreos.com and \
              /_etcd/registry, export them with --prefix.",
         )
@@ -67,7 +73,7 @@ pub(crate) fn command() -> Command {
                 .value_hint(ValueHint::FilePath)
                 .help("Output file, replaced atomically with mode 0600 (default: stdout)."),
             args::option("prefix", "KEY", "Directory or key to export (default: /)."),
-            Apis::flag().conflicts_with("data-dir"),
+            Apis::flag(),
             args::option(
                 "data-dir",
                 "DIR",
@@ -88,7 +94,10 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     let prefix = args::text(matches, "prefix").unwrap_or("/");
     let file = args::text(matches, "file").filter(|file| *file != "-");
     if let Some(directory) = matches.get_one::<PathBuf>("data-dir") {
-        return save(&read_directory(directory, prefix)?, file);
+        return save(
+            &read_directory(directory, prefix, Apis::read(matches))?,
+            file,
+        );
     }
     session::run_v3(global, async |session| {
         let mut progress = Progress::new();
@@ -202,8 +211,14 @@ async fn has_access_rules(session: &Session) -> bool {
 }
 
 /// The keys in a data directory, at `prefix` and below it; what could not be read is reported on stderr.
-fn read_directory(directory: &Path, prefix: &str) -> Result<Dump, Exit> {
+fn read_directory(directory: &Path, prefix: &str, apis: Apis) -> Result<Dump, Exit> {
+    if !apis.v2 {
+        return Err(Exit::usage("--data-dir reads only the keys of the v2 API"));
+    }
     let (mut dump, notes) = data_dir::read(directory, Timestamp::now()).map_err(Exit::usage)?;
+    if let Some(reason) = data_dir::find_v3_keys(directory).filter(|_| apis.v3) {
+        return Err(Exit::refused(format!("{reason}; {ONLY_TREE}")));
+    }
     for note in notes {
         stderr::line(format_args!("warning: {note}"));
     }
@@ -257,22 +272,16 @@ async fn read(
     dump.cluster_id = session.client.cluster_id();
     if apis.v3 {
         let is_optional = has_tree || not_found.is_some();
-        // From etcd 3, an export of nothing would pass for a complete one.
-        let needs_login = is_etcd_3 && dump.nodes.is_empty();
         match v3::export::read_keys(&session.client, prefix, local).await {
-            Ok(keyspace) => add_v3(session, &mut dump, keyspace, prefix, local).await?,
-            Err(error) if is_optional && !is_etcd_3 && has_no_v3(&error) => {}
-            Err(error)
-                if is_optional
-                    && !(needs_login && error.is_unauthorized())
-                    && (is_closed(&error) || has_no_v3(&error)) =>
-            {
-                omissions.push(format!(
-                    "v3 keys, if there are any, are not exported: {error}; --api v2 omits this warning"
-                ));
+            Ok((keyspace, order)) => {
+                dump.order = order;
+                add_v3(session, &mut dump, keyspace, prefix, local).await?;
             }
-            Err(error @ V3Error::Client(_)) => return Err(error.into()),
-            Err(error) => return Err(Exit::refused(format!("cannot export the v3 keys: {error}"))),
+            Err(error) if is_optional && lacks_v3(session, &version, &error).await => {}
+            Err(V3Error::Client(error)) if !matches!(error, Error::InvalidResponse { .. }) => {
+                return Err(error.into());
+            }
+            Err(error) => return Err(explain_v3(&error, is_etcd_3, is_optional)),
         }
     }
     if !has_tree && dump.v3.is_none() && dump.prefix != "/" {
@@ -287,21 +296,56 @@ async fn read(
     Ok((dump, omissions))
 }
 
-/// Returns whether a server has no gateway, or a cluster version without the v3 API.
-fn has_no_v3(error: &V3Error) -> bool {
-    matches!(error, V3Error::NotServed(_)) || error.code() == Some(tonic::Code::FailedPrecondition)
+/// Returns whether a server that did not serve its v3 keys has none. Its refusal alone does not show that: its gateway may be
+/// off, or a proxy may not pass the request.
+async fn lacks_v3(session: &Session, version: &Answer, error: &V3Error) -> bool {
+    if !version.is_oxetcd {
+        // An error with a gRPC status comes from the v3 API.
+        return version.is_success()
+            && !session::is_etcd_3(&version.body)
+            && error.code().is_none();
+    }
+    if error.code() == Some(tonic::Code::FailedPrecondition) {
+        return true;
+    }
+    // A user of the tree alone needs no v3 permission while that keyspace is empty.
+    if let Ok(response) = session.client.send(&Request::page("/metrics")).await {
+        let metrics = Metrics::parse(&String::from_utf8_lossy(&response.body));
+        if ["oxetcd_v3_keys", "oxetcd_v3_leases"].map(|name| metrics.number(name)) == [Some(0.0); 2]
+        {
+            return true;
+        }
+    }
+    let page = Request::page("/v2/cluster-version");
+    session.client.send(&page).await.is_ok_and(|response| {
+        let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        // The first release does not have the endpoint.
+        response.is_oxetcd && response.status == 404
+            || matches!(json["version"].as_u64(), Some(..3))
+    })
 }
 
-/// Returns whether the caller may not read the v3 keys, or a proxy in front of the server does not pass the request.
-fn is_closed(error: &V3Error) -> bool {
-    error.is_unauthorized()
-        || matches!(
-            error,
-            V3Error::Client(Error::InvalidResponse {
-                status: 400..=501,
-                ..
-            })
-        )
+/// Returns the error for v3 keys that cannot be read, with the remedies.
+fn explain_v3(error: &V3Error, is_etcd_3: bool, has_tree: bool) -> Exit {
+    let remedy = match error {
+        _ if error.is_unauthorized() => {
+            "; use a user who may read them all, or --prefix with a part that this user may read"
+        }
+        V3Error::NotServed(_) if is_etcd_3 => {
+            "; the export needs etcd 3.4 or later with its JSON gateway: set enable-grpc-gateway to true, which is not the \
+             default with --config-file"
+        }
+        V3Error::Client(Error::InvalidResponse { cause, .. }) if cause.contains("CommonName") => {
+            "; with authentication, etcd's gateway needs a client certificate without a common name, and a user with a password"
+        }
+        V3Error::NotServed(_) | V3Error::Client(_) => "; a proxy must pass the paths below /v3/",
+        V3Error::Status { .. } | V3Error::Compacted(_) | V3Error::Replaced(_) => "",
+    };
+    let mut text = format!("cannot export the v3 keys: {error}{remedy}");
+    if has_tree {
+        text += &format!("; {ONLY_TREE}");
+    }
+    Exit::refused(text)
 }
 
 /// Adds v3 keys with their leases, if there are any.
@@ -395,6 +439,7 @@ fn write(dump: &Dump, output: impl Write) -> io::Result<()> {
         prefix: dump.prefix.clone(),
         nodes: Vec::new(),
         v3: None,
+        order: None,
         ..*dump
     };
     let head = serde_json::to_string(&head)?;
@@ -410,6 +455,11 @@ fn write(dump: &Dump, output: impl Write) -> io::Result<()> {
         let head = format!(r#","v3":{{"revision":{revision},"exported":"{exported}","leases":"#);
         write_list(&mut output, &head, leases)?;
         write_list(&mut output, r#","keys":"#, keys)?;
+        output.write_all(b"}")?;
+    }
+    if let Some(Order { format, keys }) = &dump.order {
+        let head = format!(r#","order":{{"format":"{format}","keys":"#);
+        write_list(&mut output, &head, keys)?;
         output.write_all(b"}")?;
     }
     output.write_all(b"}\n")?;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
 use super::retry::retry;
+use super::v3::order::Sequence;
 use super::v3::{self, Apis};
 use crate::backup::Backup;
 use crate::client::{Client, Error, Get, Put, Request, clean_key};
@@ -44,8 +45,9 @@ pub(crate) fn command() -> Command {
              etcdctl -C http://old.example:4001 export | etcdctl import --prefix /services\n  \
              etcdctl import --prefix /services backup.snap\n\
              \n\
-             Existing keys are overwritten, other keys are not changed; an import may be repeated. TTLs \
-             count from the time of the export or backup: keys that have expired since are omitted. Leases keep their ids.",
+             Existing keys are overwritten, except v3 keys that another lease owns; an import may be repeated. TTLs \
+             count from the time of the export or backup: keys that have expired since are omitted. Leases keep their ids, \
+             and the waiters of locks and elections their order.",
         )
         .args([
             Arg::new("file")
@@ -157,6 +159,9 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
     if let Some(keyspace) = &dump.v3 {
         keyspace.check().map_err(invalid)?;
     }
+    if let Some(order) = &dump.order {
+        order.check().map_err(invalid)?;
+    }
     Ok(Source { dump, backup: None })
 }
 
@@ -186,7 +191,9 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let mut json =
         json!({ "written": written, "total": total, "expired": expired, "refused": refused });
     if let Some(keyspace) = &dump.v3 {
-        let tally = v3::import::write(&session.client, keyspace).await?;
+        let is_from_etcd = session::is_etcd_3(dump.server.as_bytes());
+        let sequence = Sequence::new(keyspace, dump.order.as_ref(), is_from_etcd);
+        let tally = v3::import::write(&session.client, keyspace, sequence).await?;
         if total == 0 {
             text.clear();
         }

@@ -66,13 +66,6 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
     if !found.prefix.is_empty() && found.tree.nodes.keys().any(is_access_rule) {
         notes.push(super::dump::NO_USERS.to_owned());
     }
-    let database = directory.join("member/snap/db");
-    if database.exists() && bolt::has_keys(&database) != Some(false) {
-        notes.push(format!(
-            "{} is not exported; {V3_ADVICE}",
-            database.display()
-        ));
-    }
     let index = found.tree.index;
     let (nodes, expired) = list(found.tree, found.prefix, now);
     if expired > 0 {
@@ -89,8 +82,16 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
         prefix: String::from("/"),
         nodes,
         v3: None,
+        order: None,
     };
     Ok((dump, notes))
+}
+
+/// Returns the reason why [`read`] would leave out v3 keys; none if the directory has none.
+pub(crate) fn find_v3_keys(directory: &Path) -> Option<String> {
+    let database = directory.join("member/snap/db");
+    (database.exists() && bolt::has_keys(&database) != Some(false))
+        .then(|| format!("{} is not exported; {V3_ADVICE}", database.display()))
 }
 
 /// The nodes to save, in the order of a listing, and the number of those that have expired.

@@ -4,13 +4,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
+use super::order::Order;
 use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId, to_directory};
 use crate::client::Client;
 use crate::client::v3::{Error, prefix_end};
 use crate::ctl::v3::ZERO;
 use crate::proto::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest};
 
-/// Reads the keys that a `--prefix` selects, at one revision.
+/// Reads the keys that a `--prefix` selects, at one revision, and their order.
 ///
 /// # Errors
 ///
@@ -19,7 +20,7 @@ pub(crate) async fn read_keys(
     client: &Client,
     prefix: &str,
     local: bool,
-) -> Result<Keyspace, Error> {
+) -> Result<(Keyspace, Option<Order>), Error> {
     let directory = to_directory(prefix);
     let (key, range_end) = directory.as_ref().map_or((ZERO, ZERO), |directory| {
         (directory.clone(), prefix_end(directory))
@@ -44,14 +45,16 @@ pub(crate) async fn read_keys(
             found => drop(kvs.splice(..0, found?.kvs)),
         }
     }
-    Ok(Keyspace {
+    let order = Order::of(kvs.iter().map(|kv| (&kv.key, kv.lease, kv.create_revision)));
+    let keyspace = Keyspace {
         revision: header.revision,
         keys: kvs
             .into_iter()
             .map(|kv| Key::new(kv.key, kv.value, kv.lease))
             .collect(),
         ..Keyspace::default()
-    })
+    };
+    Ok((keyspace, order))
 }
 
 /// Reads the leases of the keys; if `is_whole` also those without keys.

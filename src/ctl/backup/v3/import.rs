@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 use tonic::Code;
 
+use super::order::Sequence;
+use super::put::{Outcome, is_too_large, put};
 use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
 use crate::client::Client;
 use crate::client::v3::Error;
@@ -15,11 +17,22 @@ use crate::ctl::backup::dump::time_left;
 use crate::ctl::backup::retry::retry;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::v3::{ZERO, format_lease, quote};
-use crate::proto::{LeaseGrantRequest, OpRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::host::stderr;
+use crate::proto::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 
 /// The limits of one transaction: etcd's default number of operations, and a size well below its 1.5 MiB.
 const BATCH_KEYS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The number of queues that a warning names.
+const QUEUES_SHOWN: usize = 10;
+
+/// The state of a lease after its grant.
+enum Grant {
+    New,
+    Existing,
+    Expired,
+}
 
 /// The results for all keys.
 #[derive(Default, Serialize)]
@@ -53,13 +66,18 @@ pub(crate) async fn check_target(client: &Client, keyspace: &Keyspace) -> Result
 }
 
 /// Grants the leases, then writes the keys. Stops when the cluster is unavailable or full.
-pub(crate) async fn write(client: &Client, keyspace: &Keyspace) -> Result<Tally, Exit> {
+pub(crate) async fn write(
+    client: &Client,
+    keyspace: &Keyspace,
+    sequence: Sequence<'_>,
+) -> Result<Tally, Exit> {
+    warn_of_guesses(&sequence.guessed);
     let mut tally = Tally {
         total: keyspace.keys.len(),
         ..Tally::default()
     };
     let mut progress = Progress::new();
-    let stopped = write_all(client, keyspace, &mut tally, &mut progress).await;
+    let stopped = write_all(client, keyspace, sequence, &mut tally, &mut progress).await;
     progress.clear();
     let Tally { written, total, .. } = tally;
     stopped.map(|()| tally).map_err(|error| {
@@ -69,21 +87,44 @@ pub(crate) async fn write(client: &Client, keyspace: &Keyspace) -> Result<Tally,
     })
 }
 
+fn warn_of_guesses(queues: &[&[u8]]) {
+    let mut names: Vec<String> = queues
+        .iter()
+        .take(QUEUES_SHOWN)
+        .map(|name| quote(name))
+        .collect();
+    if queues.len() > QUEUES_SHOWN {
+        names.push(format!("and {} more", queues.len() - QUEUES_SHOWN));
+    }
+    if !names.is_empty() {
+        stderr::line(format_args!(
+            "warning: the file does not record who holds and who waits in {}; each gets one holder, which may be another \
+             than before: restart the clients of these locks and elections before they use this cluster",
+            names.join(", ")
+        ));
+    }
+}
+
 async fn write_all(
     client: &Client,
     keyspace: &Keyspace,
+    mut sequence: Sequence<'_>,
     tally: &mut Tally,
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let mut expired = BTreeSet::new();
     let mut grants = stream::iter(&keyspace.leases)
         .map(async |lease| (lease.id, grant(client, lease, keyspace.exported).await))
         .buffer_unordered(LEASE_CALLS_MAX);
-    let mut refused = BTreeSet::<LeaseId>::new();
+    let [mut new, mut expired, mut refused, mut used, mut displaced] =
+        <[BTreeSet<LeaseId>; 5]>::default();
     while let Some((id, result)) = grants.next().await {
         match result {
-            Ok(true) => tally.leases += 1,
-            Ok(false) => drop(expired.insert(id)),
+            Ok(Grant::New) => {
+                new.insert(id);
+                tally.leases += 1;
+            }
+            Ok(Grant::Existing) => tally.leases += 1,
+            Ok(Grant::Expired) => drop(expired.insert(id)),
             Err(error) if is_refusal(&error) => {
                 refused.insert(id);
                 tally.refused.push(format!(
@@ -96,33 +137,51 @@ async fn write_all(
     }
     let is_in =
         |leases: &BTreeSet<LeaseId>, key: &Key| key.lease.is_some_and(|id| leases.contains(&id));
-    tally.expired = keyspace
-        .keys
-        .iter()
-        .filter(|key| is_in(&expired, key))
-        .count();
-    let keys = keyspace
-        .keys
-        .iter()
-        .filter(|key| !is_in(&expired, key) && !is_in(&refused, key));
-    let keys: Vec<&Key> = keys.collect();
-    // A stack, on which a refused batch is halved until the keys at fault are alone.
-    let mut batches = to_batches(&keys);
+    let ordered = &mut sequence.ordered;
+    tally.expired = ordered.extract_if(.., |key| is_in(&expired, key)).count();
+    ordered.retain(|key| !is_in(&refused, key));
+    // A stack, on which a batch that is not written is halved until the keys at fault are alone.
+    let mut batches = to_batches(&sequence.unordered);
+    batches.extend(ordered.chunks(1));
     batches.reverse();
     while let Some(batch) = batches.pop() {
+        let mut report = |key: &Key, reason: &dyn std::fmt::Display| {
+            let key = quote(&key.key.0);
+            tally.refused.push(format!("{key}: {reason}"));
+        };
         match (put(client, batch).await, batch) {
-            (Ok(()), _) => tally.written += batch.len(),
+            (Ok(Outcome::Written), _) => {
+                tally.written += batch.len();
+                used.extend(batch.iter().filter_map(|key| key.lease));
+            }
             (Err(error), _) if !is_refusal(&error) => return Err(error),
             (Err(error), [_]) if error.code() == Some(Code::NotFound) => tally.expired += 1,
-            (Err(error), [only]) => tally
-                .refused
-                .push(format!("{}: {error}", quote(&only.key.0))),
-            (Err(_), _) => {
+            (Err(error), [only]) => report(only, &error),
+            (Ok(Outcome::Taken), [only]) => {
+                displaced.extend(only.lease);
+                report(
+                    only,
+                    &"skipped: another lease owns it; to overwrite it, delete it first",
+                );
+            }
+            (Ok(Outcome::Unreadable), [only]) => report(
+                only,
+                &"skipped: it exists, and this user needs read permission to check that no lease owns it",
+            ),
+            _ => {
                 let (first, second) = batch.split_at(batch.len() / 2);
                 batches.extend([second, first]);
             }
         }
         progress.count(tally.written + tally.expired, tally.total);
+    }
+    // A former owner whose renewals succeed would act as if it still had its keys.
+    for id in displaced.difference(&used).filter(|id| new.contains(id)) {
+        let request = LeaseRevokeRequest { id: id.0 };
+        match retry(Error::is_transient, || client.call(&request)).await {
+            Err(error) if !is_refusal(&error) => return Err(error),
+            Ok(_) | Err(_) => tally.leases -= 1,
+        }
     }
     Ok(())
 }
@@ -133,25 +192,28 @@ fn is_refusal(error: &Error) -> bool {
         Some(Code::NotFound | Code::PermissionDenied | Code::OutOfRange) => true,
         Some(Code::InvalidArgument) => !error.is_unauthorized(),
         // The code of a full quota, and of a message above gRPC's limit.
-        Some(Code::ResourceExhausted) => error.to_string().contains("larger than max"),
+        Some(Code::ResourceExhausted) => is_too_large(error),
         _ => false,
     }
 }
 
-/// Grants a lease unless it has expired since `exported`, and returns whether it exists. An existing lease is kept.
+/// Grants a lease unless it has expired since `exported`. An existing lease is kept.
 ///
 /// It starts with its whole TTL, as after an election: a grant of the remaining time would also shorten every renewal.
-async fn grant(client: &Client, lease: &Lease, exported: Timestamp) -> Result<bool, Error> {
+async fn grant(client: &Client, lease: &Lease, exported: Timestamp) -> Result<Grant, Error> {
     if time_left(lease.ttl, exported, Timestamp::now()).is_none() {
-        return Ok(false);
+        return Ok(Grant::Expired);
     }
     let request = LeaseGrantRequest {
         id: lease.id.0,
         ttl: lease.granted_ttl.try_into().unwrap_or(i64::MAX),
     };
     match retry(Error::is_transient, || client.call(&request)).await {
-        Err(error) if error.to_string() != "etcdserver: lease already exists" => Err(error),
-        Ok(_) | Err(_) => Ok(true),
+        Ok(_) => Ok(Grant::New),
+        Err(error) if error.to_string() == "etcdserver: lease already exists" => {
+            Ok(Grant::Existing)
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -163,7 +225,8 @@ fn to_batches<'a>(mut keys: &'a [&'a Key]) -> Vec<&'a [&'a Key]> {
             .iter()
             .take(BATCH_KEYS_MAX)
             .take_while(|Key { key, value, .. }| {
-                bytes += key.0.len() + value.0.len();
+                // The key is also in a comparison.
+                bytes += 2 * key.0.len() + value.0.len();
                 bytes <= BATCH_BYTES_MAX
             });
         let (batch, rest) = keys.split_at(fitting.count().max(1));
@@ -171,31 +234,4 @@ fn to_batches<'a>(mut keys: &'a [&'a Key]) -> Vec<&'a [&'a Key]> {
         keys = rest;
     }
     batches
-}
-
-/// Writes keys in one request, with retries: repeating it is harmless.
-async fn put(client: &Client, keys: &[&Key]) -> Result<(), Error> {
-    let to_request = |Key { key, value, lease }: &Key| PutRequest {
-        key: key.0.clone(),
-        value: value.0.clone(),
-        lease: lease.map_or(0, |id| id.0),
-        ..PutRequest::default()
-    };
-    // The largest value that a server accepts does not fit into a transaction.
-    if let [only] = keys {
-        let request = to_request(only);
-        return retry(Error::is_transient, || client.call(&request))
-            .await
-            .map(drop);
-    }
-    let to_operation = |key: &&Key| RequestOp {
-        request: Some(OpRequest::RequestPut(to_request(key))),
-    };
-    let request = TxnRequest {
-        success: keys.iter().map(to_operation).collect(),
-        ..TxnRequest::default()
-    };
-    retry(Error::is_transient, || client.call(&request))
-        .await
-        .map(drop)
 }

@@ -5,6 +5,8 @@
 
 pub(super) mod export;
 pub(super) mod import;
+pub(super) mod order;
+mod put;
 
 use std::collections::BTreeSet;
 
@@ -17,6 +19,7 @@ use jiff::Timestamp;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use self::order::Order;
 use crate::backup::Backup;
 use crate::ctl::args;
 use crate::ctl::v3::{format_lease, parse_lease, quote};
@@ -101,22 +104,30 @@ impl Apis {
 }
 
 impl Keyspace {
-    /// Returns the content of a backup that was made at `exported`; none if it never used the v3 API.
-    pub(super) fn from_backup(backup: &Backup, exported: Timestamp) -> Option<Self> {
+    /// Returns the content of a backup that was made at `exported`, and its order; none if it never used the v3 API.
+    pub(super) fn from_backup(
+        backup: &Backup,
+        exported: Timestamp,
+    ) -> Option<(Self, Option<Order>)> {
         let leases = backup.leases().map(|(id, granted_ttl, left)| Lease {
             id: LeaseId(id),
             granted_ttl,
             ttl: left.as_secs(),
         });
-        let keys = backup.v3_keys().into_iter();
-        Some(Self {
+        let keys = backup.v3_keys();
+        let keyspace = Self {
             revision: backup.v3_summary()?.revision,
             exported,
             leases: leases.collect(),
             keys: keys
+                .iter()
                 .map(|kv| Key::new(kv.key.clone(), kv.value.clone(), kv.lease))
                 .collect(),
-        })
+        };
+        let created = keys
+            .iter()
+            .map(|kv| (&kv.key, kv.lease, kv.create_revision));
+        Some((keyspace, Order::of(created)))
     }
 
     pub(super) fn is_empty(&self) -> bool {

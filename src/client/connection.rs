@@ -40,12 +40,12 @@ impl Client {
 /// Idle connections.
 pub(super) struct Pool {
     pub(super) idle: Mutex<Vec<(Address, Connection)>>,
-    pub(super) tls: Connector,
+    pub(super) tls: Mutex<Connector>,
     proxy: ProxyRule,
     /// The longest body that is read.
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
-    pub(super) authorization: Option<HeaderValue>,
+    pub(super) authorization: Mutex<Option<HeaderValue>>,
     /// The same credentials for the v3 API.
     pub(super) login: v3::Login,
     /// The servers that are sent the credentials.
@@ -58,10 +58,10 @@ impl Pool {
         Self {
             trusted: Mutex::new(trusted),
             idle: Mutex::default(),
-            tls: Connector::default(),
+            tls: Mutex::default(),
             proxy: ProxyRule::Direct,
             body_bytes_max: BODY_BYTES_MAX,
-            authorization: None,
+            authorization: Mutex::default(),
             login: v3::Login::default(),
         }
     }
@@ -150,7 +150,8 @@ impl Pool {
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
-        let opened = Box::pin(Connection::open(member, &self.tls, &self.proxy, OPTIONS)).await;
+        let tls = lock(&self.tls).clone();
+        let opened = Box::pin(Connection::open(member, &tls, &self.proxy, OPTIONS)).await;
         opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
     }
 
@@ -170,7 +171,7 @@ impl Pool {
             }
             v3::AUTHENTICATE => None,
             target if target.starts_with(v3::PREFIX) => self.login.token(),
-            _ => self.authorization.clone(),
+            _ => lock(&self.authorization).clone(),
         };
         if let Some(authorization) = authorization
             && self.trusts(member)

@@ -43,7 +43,7 @@ impl Client {
 
     /// Fails if `member` would give this caller other rights than the unix socket did.
     pub(super) async fn check_same_rights(&self, member: &Address) -> Result<(), Failure> {
-        if member.is_socket() || !self.is_local() || self.pool.authorization.is_some() {
+        if member.is_socket() || !self.is_local() || self.has_user() {
             return Ok(());
         }
         let response = self.pool.probe(member, "/v2/auth/enable").await;

@@ -6,9 +6,11 @@
 mod answer;
 mod api_error;
 mod connection;
+mod credentials;
 mod download;
 mod error;
 mod failover;
+mod probe;
 mod redirect;
 mod request;
 mod response;
@@ -24,15 +26,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use hyper::header::HeaderValue;
 use ring::rand::{SecureRandom, SystemRandom};
 
 pub use answer::{Answer, Event, Node};
 pub(crate) use answer::{DEPTH_MAX, depth};
 pub use api_error::ApiError;
+pub(crate) use credentials::{Credentials, ReadCredentials};
 pub use error::{Cause, Error};
 pub use request::{Body, Delete, Get, Put, Request};
 pub(crate) use request::{clean_key, clean_key_with_slash};
@@ -85,6 +85,8 @@ pub struct Client {
     is_local: AtomicBool,
     /// Whether a redirect has led to a server that is not known to be a member.
     has_left_cluster: AtomicBool,
+    credential_source: Mutex<Option<ReadCredentials>>,
+    reloads: tokio::sync::watch::Sender<()>,
 }
 
 impl Client {
@@ -103,6 +105,8 @@ impl Client {
             server_deduplicates: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
             has_left_cluster: AtomicBool::new(false),
+            credential_source: Mutex::default(),
+            reloads: tokio::sync::watch::Sender::default(),
         }
     }
 
@@ -155,18 +159,15 @@ impl Client {
     /// Use `tls` for members whose URL is `https`; by default the system's CA certificates are trusted.
     #[must_use]
     pub fn with_tls(mut self, tls: Connector) -> Self {
-        self.pool.tls = tls;
+        self.pool.tls = Mutex::new(tls);
         self
     }
 
     /// Sends the name and the password of a user with each request to a member. Other targets of a redirect do not
     /// get them.
     #[must_use]
-    pub fn with_credentials(mut self, name: &str, password: &str) -> Self {
-        let encoded = STANDARD.encode(format!("{name}:{password}"));
-        // Base64 is always valid in a header.
-        self.pool.authorization = HeaderValue::try_from(format!("Basic {encoded}")).ok();
-        self.pool.login = v3::Login::new(name, password);
+    pub fn with_credentials(self, name: &str, password: &str) -> Self {
+        self.set_user(Some((name.to_owned(), password.to_owned())));
         self
     }
 

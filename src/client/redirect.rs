@@ -53,7 +53,7 @@ impl Client {
                     location.to_owned(),
                 )));
             }
-            if self.pool.authorization.is_some() && !self.pool.trusts(&next) {
+            if self.has_user() && !self.pool.trusts(&next) {
                 let cluster = response.cluster_id().filter(|_| self.pool.trusts(&server));
                 if self.is_member_of(&next, cluster).await? {
                     self.pool.trust(&next);

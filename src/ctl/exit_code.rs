@@ -23,7 +23,7 @@ const REFUSED: u8 = 4;
 const UNHEALTHY: u8 = 5;
 
 /// The beginning of a line for people, with two spaces as in 0.4.
-const PREFIX: &str = "Error:  ";
+pub(super) const PREFIX: &str = "Error:  ";
 
 /// The failure of a command: a line on stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use jiff::SignedDuration;
 
-use super::client_config::ClientConfig;
+use super::client_config::{CREDENTIAL_FILES, ClientConfig, CredentialFiles};
 use super::{Exit, Output, args};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
@@ -136,7 +136,11 @@ impl Global {
         let matches = innermost(matches);
         let mut config = ClientConfig::from_flags(matches, uses_cluster)?;
         if uses_cluster {
-            config = config.or_file(matches)?;
+            let flags = config.clone();
+            config = config.or_file()?;
+            if matches!(verb, "hook" | "exec-watch") {
+                CREDENTIAL_FILES.set(Some(CredentialFiles::new(flags, config.clone())));
+            }
         }
         Ok(Self {
             members: config.endpoints(verb)?,

@@ -3,25 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::PrintLine;
+use super::coverage::Coverage;
 use super::event::ledger::KnownKeys;
 use super::event::relist::{Listing, Selection};
-use super::notify::{EXEC_WATCH, Notify};
-use super::plan::Plan;
-use super::read_error::ReadError;
+use super::read_error::{NOT_FOUND, ReadError};
 use super::subject::{Api, Subject};
-use super::v3::{self, Warnings};
+use super::v3;
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 
 /// The number of reads of a member whose store is behind; then the store counts as another one.
 const READS_MAX: usize = 5;
 
-/// The time between two of these reads, and after a failed one.
+/// The time between two of these reads.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// The API's error code "Key not found".
-const NOT_FOUND: u64 = 100;
 
 /// The keys that exist, at an index of at least `at_least` if the store gets there in time.
 ///
@@ -34,41 +29,37 @@ pub(super) async fn read(
     at_least: u64,
 ) -> Result<Listing, ReadError> {
     if subject.api == Api::V2 {
-        return Ok(read_v2(client, subject, at_least).await?);
+        let (index, node, coverage) = read_tree(client, subject, at_least).await?;
+        let mut listing = Listing::new(index, node, subject.recursive);
+        listing.coverage = coverage;
+        return Ok(listing);
     }
     // A range is linearizable: a later one would not be from a more recent member.
-    let mut warnings = Warnings::default();
-    let (index, range) = v3::read(client, subject, &mut warnings).await?;
-    Ok(Listing::from_range(subject, index, range, warnings))
+    Ok(Listing::from_range(v3::read(client, subject, 0).await?))
 }
 
-/// The keys that exist, as soon as they can be read.
-pub(super) async fn read_until_success(
+/// Returns the same as [`read_node`], and the part of the keys that the node has.
+///
+/// # Errors
+///
+/// As for [`read`].
+pub(super) async fn read_tree(
     client: &Client,
-    plan: &Plan,
+    subject: &Subject,
     at_least: u64,
-    notify: &Notify,
-    print: PrintLine,
-) -> Listing {
-    let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
-    loop {
-        match read(client, &plan.subject, at_least).await {
-            Ok(listing) => return listing,
-            Err(error) => {
-                let error = error.explain(&plan.subject);
-                let text = format!("cannot read the keys ({error}); retrying");
-                if notify.update(name, |status| status.block(&text)) {
-                    print(plan.name.as_deref(), &text);
-                }
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-        }
-    }
-}
-
-async fn read_v2(client: &Client, subject: &Subject, at_least: u64) -> Result<Listing, Error> {
+) -> Result<(u64, Option<Node>, Coverage), Error> {
+    let may_read_all =
+        async || Ok::<_, Error>(!subject.recursive || client.may_read_below(&subject.key).await?);
+    // The rights may change during the read.
+    let was_permitted = may_read_all().await?;
     let (index, node) = read_node(client, subject, at_least).await?;
-    Ok(Listing::new(index, node, subject.recursive))
+    let is_file = node.as_ref().is_some_and(|node| !node.dir);
+    let coverage = if is_file || was_permitted && may_read_all().await? {
+        Coverage::Whole
+    } else {
+        Coverage::Part
+    };
+    Ok((index, node, coverage))
 }
 
 /// The index of the store, at least `at_least` if it gets there in time, and the node of the key with all nodes below
@@ -77,7 +68,7 @@ async fn read_v2(client: &Client, subject: &Subject, at_least: u64) -> Result<Li
 /// # Errors
 ///
 /// As for [`read`].
-pub(super) async fn read_node(
+async fn read_node(
     client: &Client,
     subject: &Subject,
     at_least: u64,
@@ -104,7 +95,8 @@ pub(crate) async fn list_changes(
     subject: &Subject,
     at_least: u64,
 ) -> Result<(u64, Vec<Arc<Change>>), Error> {
-    let listing = read_v2(client, subject, at_least).await?;
+    let (index, node) = read_node(client, subject, at_least).await?;
+    let listing = Listing::new(index, node, subject.recursive);
     let items = listing.changes(&KnownKeys::default(), Selection::Changed);
     let changes = items.into_iter().map(|item| item.change);
     Ok((listing.index, changes.collect()))

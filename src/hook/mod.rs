@@ -5,7 +5,8 @@
 //! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
 //! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
 //!
-//! A hook follows the keys of its `subject`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys.
+//! A hook follows the keys of its `subject`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys. `coverage`
+//! tells which of them the user may read, `elsewhere` finds keys that the hook may have meant, and `lookout` reports both.
 //!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
@@ -14,9 +15,12 @@
 
 mod command;
 pub(crate) mod confd;
+mod coverage;
+mod elsewhere;
 mod environment;
 mod event;
 mod listing;
+mod lookout;
 mod notify;
 mod plan;
 mod read_error;
@@ -36,6 +40,7 @@ pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
 
 pub(crate) use command::CommandSpec;
+pub(crate) use elsewhere::find_if_empty;
 pub(crate) use event::queue::Rules;
 pub(crate) use event::run::RunError;
 pub(crate) use listing::list_changes;

@@ -3,6 +3,9 @@
 use super::subject::Subject;
 use crate::client::{self, v3};
 
+/// The API's error code "Key not found".
+pub(super) const NOT_FOUND: u64 = 100;
+
 /// An error of reading or watching keys.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadError {
@@ -53,6 +56,19 @@ impl ReadError {
         match self {
             Self::Client(error) => error.is_history_cleared(),
             Self::V3(error) => error.is_compacted() || matches!(error, v3::Error::Replaced(_)),
+        }
+    }
+
+    /// Returns the oldest index that the member still has, if the error names it.
+    pub(super) fn oldest_index(&self) -> Option<u64> {
+        match self {
+            Self::Client(error @ client::Error::Api(api)) if error.is_history_cleared() => {
+                // The cause ends with `[OLDEST/REQUESTED]`.
+                let (_, indices) = api.cause.rsplit_once('[')?;
+                indices.split_once('/')?.0.parse().ok()
+            }
+            Self::V3(v3::Error::Compacted(revision)) => (*revision).try_into().ok(),
+            Self::Client(_) | Self::V3(_) => None,
         }
     }
 

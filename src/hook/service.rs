@@ -183,7 +183,12 @@ impl Service {
             tokio::select! {
                 Some(ended) = self.tasks.join_next() => self.handle_ended(ended, is_stopping)?,
                 () = notify.maintain() => {}
-                () = self.changes.next(), if !is_stopping => self.reload(),
+                is_requested = self.changes.next(), if !is_stopping => {
+                    if is_requested {
+                        self.client.reload_credentials();
+                    }
+                    self.reload();
+                }
                 _ = stage.changed() => {}
             }
         }
@@ -363,13 +368,13 @@ impl Changes {
         })
     }
 
-    /// Resolves when the files are to be read. Cancel safe.
-    async fn next(&mut self) {
+    /// Resolves when the files are to be read, and returns whether SIGHUP asked for it. Cancel safe.
+    async fn next(&mut self) -> bool {
         loop {
             tokio::select! {
                 _ = self.hangup.recv() => {
                     self.read = HookDirectory::signature(&self.directory);
-                    return;
+                    return true;
                 }
                 _ = self.clock.tick() => {}
             }
@@ -378,7 +383,7 @@ impl Changes {
             self.last = files;
             if is_settled && self.last != self.read {
                 self.read.clone_from(&self.last);
-                return;
+                return false;
             }
         }
     }

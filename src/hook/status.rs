@@ -28,6 +28,12 @@ pub(crate) struct HookStatus {
     pub(crate) is_cut_off: bool,
     /// The error that keeps it from its keys.
     pub(crate) cut_off_by: Option<String>,
+    /// The warning that its user may read only a part of its keys.
+    pub(crate) unreadable: Option<String>,
+    /// The warning that it has no keys, while the other keyspace or spelling has some.
+    pub(crate) elsewhere: Option<String>,
+    /// The number of its v3 keys that it leaves out because of their names.
+    pub(crate) omitted_keys: usize,
     /// When the command that has run longest was started; none if no command runs.
     pub(crate) running_since: Option<u64>,
     /// The failure of the last attempt; none if it succeeded.
@@ -68,6 +74,8 @@ pub(crate) enum Condition {
     Stopped,
     /// A command runs.
     Running,
+    /// Nothing is to be done for the part of its keys that it may read.
+    Partial,
     /// Nothing is to be done.
     UpToDate,
 }
@@ -81,6 +89,7 @@ impl Condition {
             Self::Failing => "failing",
             Self::Stopped => "stopped",
             Self::Running => "running",
+            Self::Partial => "partly up to date",
             Self::UpToDate => "up to date",
         }
     }
@@ -103,6 +112,10 @@ impl HookStatus {
             | Self {
                 is_cut_off: true, ..
             } => Condition::Waiting,
+            Self {
+                unreadable: Some(_),
+                ..
+            } => Condition::Partial,
             _ => Condition::UpToDate,
         }
     }
@@ -147,6 +160,13 @@ impl HookStatus {
         }
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
+        }
+        parts.extend(self.unreadable.clone());
+        parts.extend(self.elsewhere.iter().map(|text| format!("warning: {text}")));
+        match self.omitted_keys {
+            0 => {}
+            1 => parts.push(String::from("1 key omitted")),
+            count => parts.push(format!("{count} keys omitted")),
         }
         parts.join(", ")
     }
@@ -193,6 +213,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
     for condition in [
         Condition::Waiting,
         Condition::NotRunning,
+        Condition::Partial,
         Condition::UpToDate,
     ] {
         let mut such = hooks.values().filter(|hook| hook.condition() == condition);
@@ -205,6 +226,16 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
                 cause.unwrap_or_default()
             ));
         }
+    }
+    let mut misled = hooks
+        .iter()
+        .filter(|(_, hook)| hook.process.is_some() && hook.elsewhere.is_some());
+    if let Some((name, _)) = misled.next() {
+        let count = misled.count() + 1;
+        let more = if count > 1 { ", ..." } else { "" };
+        parts.push(format!(
+            "{count} with keys only in another keyspace or spelling ({name}{more})"
+        ));
     }
     parts.join(", ")
 }

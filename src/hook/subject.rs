@@ -48,6 +48,11 @@ impl Api {
         }
     }
 
+    /// Returns its name.
+    pub(super) fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+
     /// Returns the key that a user has named, without a trailing slash; none if it is a v3 key and not a clean path. In v3,
     /// `a` and `/a` are different keys.
     pub(crate) fn to_key(self, text: &str) -> Option<String> {

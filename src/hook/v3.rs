@@ -1,9 +1,11 @@
 //! The v3 keys of a hook: the range that has them, and those of its keys that are paths.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::coverage::Coverage;
 use super::subject::{Subject, is_clean};
 use crate::client::Client;
 use crate::client::v3::{Error, Watch, WatchEvent, prefix_end};
@@ -12,6 +14,16 @@ use crate::user_file::excerpt;
 
 /// The number of different warnings of one hook; further ones are dropped.
 const WARNINGS_MAX: usize = 100;
+
+/// The time between two checks of the permissions of a user who may read only a part of the keys.
+const RECHECK_AFTER: Duration = Duration::from_secs(3);
+
+/// The keys of a hook at one revision.
+pub(super) struct Range {
+    pub(super) index: u64,
+    pub(super) keys: Vec<KeyValue>,
+    pub(super) coverage: Coverage,
+}
 
 /// The warnings of a hook so far, each once. A clone shares them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,36 +59,56 @@ pub(super) fn is_within(subject: &Subject, key: &[u8]) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
 }
 
-/// Returns the text of a key that the hook acts on. Warns of one that is its own, but not a clean path.
-pub(super) fn to_path<'k>(
-    subject: &Subject,
-    key: &'k [u8],
-    warnings: &mut Warnings,
-) -> Option<&'k str> {
-    if !is_within(subject, key) {
-        return None;
+/// Returns the text of a key; warns if it is not UTF-8.
+pub(super) fn to_text<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
+    let text = str::from_utf8(key).ok();
+    if text.is_none() {
+        let shown = excerpt(&key.escape_ascii().to_string());
+        warnings.add(format!("the key \"{shown}\" is not UTF-8; left out"));
     }
+    text
+}
+
+/// Returns the text of a key that has a place in a tree; warns if it is not a clean path.
+pub(super) fn to_path<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
     let path = str::from_utf8(key).ok().filter(|key| is_clean(key));
     if path.is_none() {
         let shown =
             str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string(), String::from);
         warnings.add(format!(
-            "the key \"{}\" is not a clean path; left out",
+            "the key \"{}\" is not a clean path; left out of templates",
             excerpt(&shown)
         ));
     }
     path
 }
 
-/// Returns the revision of the store, and all keys of the hook's range at it.
+/// Reads the keys of a hook at a revision; at the current one for 0.
 pub(super) async fn read(
     client: &Client,
     subject: &Subject,
-    warnings: &mut Warnings,
-) -> Result<(u64, Vec<KeyValue>), Error> {
-    let range = find_range(client, subject, warnings).await?;
-    let (header, keys) = client.range_all(&range).await?;
-    Ok((to_index(header.revision), keys))
+    revision: u64,
+) -> Result<Range, Error> {
+    let (mut request, coverage) = find_range(client, subject).await?;
+    request.revision = revision.try_into().unwrap_or(i64::MAX);
+    let (header, mut keys) = client.range_all(&request).await?;
+    keys.retain(|kv| is_within(subject, &kv.key));
+    Ok(Range {
+        index: to_index(header.revision),
+        keys,
+        coverage,
+    })
+}
+
+/// Returns whether the user sees any key of a subject.
+pub(super) async fn has_keys(client: &Client, subject: &Subject) -> Result<bool, Error> {
+    let [own, below] = to_ranges(subject);
+    match count(client, &own).await {
+        Ok(0) if subject.recursive => {}
+        Err(error) if subject.recursive && error.is_permission_denied() => {}
+        counted => return Ok(counted? > 0),
+    }
+    Ok(count(client, &below).await? > 0)
 }
 
 /// Converts a revision to the type of a v2 index.
@@ -86,61 +118,85 @@ pub(super) fn to_index(revision: i64) -> u64 {
 
 /// Returns the widest range that the user may read: the key with those below it, only those below it, or only the key. A
 /// role for the prefix `/a/` may read neither `/a` nor the keys between the two.
-async fn find_range(
-    client: &Client,
-    subject: &Subject,
-    warnings: &mut Warnings,
-) -> Result<RangeRequest, Error> {
+async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
+    let [own, below] = to_ranges(subject);
+    if !subject.recursive {
+        return Ok((own, Coverage::Whole));
+    }
+    let whole = RangeRequest {
+        key: own.key.clone(),
+        ..below.clone()
+    };
+    if may_read(client, &whole).await? {
+        return Ok((whole, Coverage::Whole));
+    }
+    Ok(
+        match (
+            may_read(client, &below).await?,
+            may_read(client, &own).await?,
+        ) {
+            (_, false) => (below, Coverage::Prefix),
+            (true, true) => (below, Coverage::Below),
+            (false, true) => (own, Coverage::Own),
+        },
+    )
+}
+
+/// Returns the range of the hook's key, and that of the keys below it.
+fn to_ranges(subject: &Subject) -> [RangeRequest; 2] {
+    let prefix = format!("{}/", subject.key.trim_end_matches('/'));
     let own = RangeRequest {
         key: subject.key.clone().into(),
         ..RangeRequest::default()
     };
-    if !subject.recursive {
-        return Ok(own);
-    }
-    let prefix = format!("{}/", subject.key.trim_end_matches('/'));
-    let whole = RangeRequest {
-        range_end: prefix_end(prefix.as_bytes()),
-        ..own.clone()
-    };
     let below = RangeRequest {
+        range_end: prefix_end(prefix.as_bytes()),
         key: prefix.into(),
-        ..whole.clone()
+        ..RangeRequest::default()
     };
-    if may_read(client, &whole).await? {
-        return Ok(whole);
-    }
-    let key = &subject.key;
-    let (range, left_out) = match (
-        may_read(client, &below).await?,
-        may_read(client, &own).await?,
-    ) {
-        (_, false) => return Ok(below),
-        (true, true) => (below, "the value of"),
-        (false, true) => (own, "every key below"),
-    };
-    warnings.add(format!(
-        "{left_out} {key} is left out: the user may not read the whole prefix {key}"
-    ));
-    Ok(range)
+    [own, below]
 }
 
-async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> {
-    let count = RangeRequest {
+async fn count(client: &Client, range: &RangeRequest) -> Result<i64, Error> {
+    let request = RangeRequest {
         count_only: true,
         ..range.clone()
     };
-    match client.call(&count).await {
+    Ok(client.call(&request).await?.count)
+}
+
+async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> {
+    match count(client, range).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_permission_denied() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
+/// Resolves when the user may read another part of the keys. The member ends no watch for a new permission.
+async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
+    if !known.is_partial() {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(RECHECK_AFTER).await;
+        if find_range(&client, &subject)
+            .await
+            .is_ok_and(|(_, coverage)| coverage != known)
+        {
+            return Error::Status {
+                code: tonic::Code::Unavailable,
+                message: String::from("the permissions of the user have changed"),
+            };
+        }
+    }
+}
+
 /// A watch of the range of a hook.
 pub(super) enum RangeWatch {
-    Starting(BoxFuture<'static, Result<Watch, Error>>),
-    Running(Watch),
+    Starting(BoxFuture<'static, Result<Self, Error>>),
+    /// The watch, and the error that ends it if its range is no longer the widest.
+    Running(Watch, BoxFuture<'static, Error>),
     Failed(Error),
 }
 
@@ -148,8 +204,7 @@ impl RangeWatch {
     /// Prepares a watch from revision `since` on; from now on for 0.
     pub(super) fn new(client: Arc<Client>, subject: Subject, since: u64, prev_kv: bool) -> Self {
         Self::Starting(Box::pin(async move {
-            // The listing has the same warnings.
-            let range = find_range(&client, &subject, &mut Warnings::default()).await?;
+            let (range, coverage) = find_range(&client, &subject).await?;
             let request = WatchCreateRequest {
                 key: range.key,
                 range_end: range.range_end,
@@ -157,24 +212,28 @@ impl RangeWatch {
                 prev_kv,
                 ..WatchCreateRequest::default()
             };
-            Ok(if since == 0 {
-                Watch::start(client, request)
+            let start = if since == 0 {
+                Watch::start
             } else {
-                Watch::resume(client, request)
-            })
+                Watch::resume
+            };
+            let watch = start(Arc::clone(&client), request);
+            let outdated = wait_for_other_rights(client, subject, coverage);
+            Ok(Self::Running(watch, Box::pin(outdated)))
         }))
     }
 
     /// Returns the next item, as [`Watch::next`] does. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
-            match self {
-                Self::Starting(starting) => {
-                    *self = starting.await.map_or_else(Self::Failed, Self::Running);
-                }
-                Self::Running(watch) => return watch.next().await,
+            *self = match self {
+                Self::Starting(starting) => starting.await.unwrap_or_else(Self::Failed),
+                Self::Running(watch, outdated) => tokio::select! {
+                    event = watch.next() => return event,
+                    error = outdated => Self::Failed(error),
+                },
                 Self::Failed(error) => return Err(error.clone()),
-            }
+            };
         }
     }
 }

@@ -20,7 +20,7 @@ const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 /// The credentials of a client, and the result of its last login.
 #[derive(Default)]
 pub(in crate::client) struct Login {
-    credentials: Option<AuthenticateRequest>,
+    credentials: Mutex<Option<AuthenticateRequest>>,
     token: Mutex<Token>,
 }
 
@@ -35,14 +35,11 @@ enum Token {
 }
 
 impl Login {
-    pub(in crate::client) fn new(name: &str, password: &str) -> Self {
-        Self {
-            credentials: Some(AuthenticateRequest {
-                name: name.to_owned(),
-                password: password.to_owned(),
-            }),
-            token: Mutex::default(),
-        }
+    /// Replaces the name and the password, and drops the token.
+    pub(in crate::client) fn set_user(&self, user: Option<(String, String)>) {
+        *lock(&self.credentials) =
+            user.map(|(name, password)| AuthenticateRequest { name, password });
+        *lock(&self.token) = Token::Missing;
     }
 
     /// Returns the value of the `Authorization` header.
@@ -55,12 +52,12 @@ impl Login {
 
     /// Returns whether the next call must be preceded by a login.
     pub(super) fn is_due(&self) -> bool {
-        self.credentials.is_some() && matches!(*lock(&self.token), Token::Missing)
+        lock(&self.credentials).is_some() && matches!(*lock(&self.token), Token::Missing)
     }
 
     /// Returns whether a login may resolve an error: the token has expired, or access control was turned on or off.
     pub(super) fn may_resolve(&self, error: &Error) -> bool {
-        self.credentials.is_some()
+        lock(&self.credentials).is_some()
             && (error.is_token_rejected() || error.is_permission_denied() && self.token().is_none())
     }
 }
@@ -73,11 +70,11 @@ impl Client {
         limit: Option<Duration>,
     ) -> Result<(), Failed> {
         let login = &self.pool.login;
-        let Some(credentials) = &login.credentials else {
+        let Some(credentials) = lock(&login.credentials).clone() else {
             return Ok(());
         };
         // The observer is not told: it would print the password.
-        let request = to_request(AUTHENTICATE, credentials);
+        let request = to_request(AUTHENTICATE, &credentials);
         let token = match self.exchange(member, &request, limit).await {
             Ok(answer) => {
                 let response: AuthenticateResponse = parse(member, &answer.body)?;
@@ -89,7 +86,10 @@ impl Client {
             Err(Failed::Lost(failure)) => return Err(Failed::Lost(Failure::unsent(failure.cause))),
             Err(refused) => return Err(refused),
         };
-        *lock(&login.token) = token;
+        // The user may have been replaced meanwhile.
+        if lock(&login.credentials).as_ref() == Some(&credentials) {
+            *lock(&login.token) = token;
+        }
         Ok(())
     }
 }

@@ -177,10 +177,8 @@ fn write_file(dump: &Dump, path: &Path) -> io::Result<()> {
 
 /// Fails unless the caller may read every key below `directory`: a listing silently omits the others.
 async fn check_rights(session: &Session, directory: &str) -> Result<(), Exit> {
-    // Permissions name a key or a prefix, so only one for the whole directory covers a key that nobody would name.
     let directory = directory.trim_end_matches('/');
-    let probe = Get::default().request(&format!("{directory}/\u{10ffff}"));
-    if matches!(session.client.send(&probe).await?.status, 401 | 403) {
+    if !session.client.may_read_below(directory).await? {
         return Err(Exit::refused(format!(
             "the export would be incomplete: no permission to read {directory}/*; use another user, or --prefix with a \
              directory that this user may read"

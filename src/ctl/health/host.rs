@@ -31,7 +31,8 @@ fn hooks(state: &Path) -> Checked {
     let hooks = status::read_all(state)?;
     let levels = hooks.values().map(|hook| match hook.condition() {
         Condition::Waiting | Condition::Failing | Condition::Stopped => Level::Problem,
-        Condition::NotRunning => Level::Warning,
+        Condition::NotRunning | Condition::Partial => Level::Warning,
+        Condition::Running | Condition::UpToDate if hook.elsewhere.is_some() => Level::Warning,
         Condition::Running | Condition::UpToDate => Level::Good,
     });
     let advice = "see etcdctl hook status; endpoints, certificates and user of the hooks are set in /etc/etcd/client.conf";

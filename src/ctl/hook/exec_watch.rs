@@ -58,7 +58,8 @@ pub(crate) fn command() -> Command {
             )
             .value_parser(value_parser!(PathBuf))
             .value_hint(ValueHint::FilePath),
-            args::switch("initial", "At start, run the command for every existing key (action get)."),
+            args::switch("initial", "At start, run the command for every existing key (action get); with --state, a \
+                 key that has changed meanwhile runs for its changes instead."),
             args::switch("json", "Write the event to the command's stdin, as JSON."),
             args::number(
                 "debounce",

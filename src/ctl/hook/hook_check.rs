@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::hook_service::print_line;
+use crate::client::Request;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global};
 use crate::hook::{
-    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, check_templates,
+    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
+    find_if_empty,
 };
 
 /// Check the files of these hooks, and render their templates from the keys if a member can be reached.
@@ -18,10 +20,11 @@ use crate::hook::{
 /// The errors of all hooks.
 pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) -> Result<(), Exit> {
     let mut errors = Vec::new();
-    let mut plans = Vec::new();
+    let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
         match HookPlan::read(hooks, name, Path::new("")) {
             Ok(plan) => {
+                subjects.push((name, plan.subject().clone()));
                 if let Err(missing) = plan.spec().check() {
                     print_line(Some(name), &format!("warning: {missing}"));
                 }
@@ -43,6 +46,7 @@ pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) ->
             .map_err(|error| errors.push(format!("{}: error: {error}", plan.name)))
             .is_ok()
     });
+    warn_of_keys_elsewhere(global, &subjects)?;
     if !plans.is_empty() {
         run(async || {
             let skip = |reason: &str| {
@@ -111,16 +115,19 @@ pub(crate) fn print_differences(
     hooks: &HookDirectory,
     names: &[String],
 ) -> Result<(), Exit> {
-    let mut plans = Vec::new();
+    let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
         let plan = HookPlan::read(hooks, name, Path::new(""));
-        match plan.map_err(|error| Exit::plain(1, error.to_string()))? {
+        let plan = plan.map_err(|error| Exit::plain(1, error.to_string()))?;
+        subjects.push((name, plan.subject().clone()));
+        match plan {
             HookPlan::State(plan) if plan.has_templates() => plans.push(plan),
             HookPlan::State(_) | HookPlan::Events(_) => {
                 print_line(Some(name), "has no templates; there is nothing to show");
             }
         }
     }
+    warn_of_keys_elsewhere(global, &subjects)?;
     if plans.is_empty() {
         return Ok(());
     }
@@ -139,6 +146,25 @@ pub(crate) fn print_differences(
                     );
                 }
                 output::print(&file.diff)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Warns of each hook that has no keys while the other keyspace or spelling has some. An outage is not reported.
+fn warn_of_keys_elsewhere(global: &Global, subjects: &[(&String, Subject)]) -> Result<(), Exit> {
+    run(async || {
+        let client = Session::new(global).client;
+        // This selects a member that responds.
+        if subjects.is_empty() || client.send(&Request::page("/version")).await.is_err() {
+            return Ok(());
+        }
+        for (name, subject) in subjects {
+            match find_if_empty(&client, subject).await {
+                Ok(Some(text)) => print_line(Some(name), &format!("warning: {text}")),
+                Ok(None) => {}
+                Err(_) => break,
             }
         }
         Ok(())

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::task::LocalSet;
 
-use crate::client::Client;
+use crate::client::{Client, Credentials};
 use crate::cluster::Address;
+use crate::ctl::client_config::CREDENTIAL_FILES;
 use crate::ctl::session::{self, Session};
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, Global, exit_code};
 use crate::hook::{ReadError, RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
@@ -61,6 +62,7 @@ async fn connect(
 ) -> Result<Option<Arc<Client>>, Exit> {
     let connecting = async {
         let session = Session::new(global);
+        follow_credential_files(global, &session.client);
         if !uses_v2 {
             // etcd may not serve the v2 list of members. A v3 watch fetches it from a member of this project.
             if global.sync && !global.members.iter().all(Address::is_socket) {
@@ -82,6 +84,29 @@ async fn connect(
         client = connecting => client.map(Some),
         () = shutdown.requested() => Ok(None),
     }
+}
+
+/// Lets the client read its credentials again.
+fn follow_credential_files(global: &Global, client: &Client) {
+    let Some(mut files) = CREDENTIAL_FILES.take() else {
+        return;
+    };
+    let mut current = Credentials {
+        user: global.credentials.clone(),
+        tls: global.tls.clone(),
+    };
+    client.set_credential_source(Box::new(move || {
+        let report = |exit: Exit| {
+            let reason = exit.message.trim_start_matches(exit_code::PREFIX);
+            print_line(
+                None,
+                &format!("warning: credentials not reloaded: {reason}"),
+            );
+        };
+        current = files.read(&current).map_err(report).ok()??;
+        print_line(None, "credentials reloaded");
+        Some(current.clone())
+    }));
 }
 
 /// Print a line for people to stderr.

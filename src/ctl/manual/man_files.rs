@@ -205,7 +205,8 @@ fn hooks() -> String {
         &mut page,
         "A value of more than 128 KiB, with a NUL character, or that is not UTF-8 is not set; with json it is still in \
          the event. With api v3, the action is set, delete (also when a lease expires) or get, the index is the \
-         revision, and there is no TTL. A v3 key that is not a clean path is left out, with a warning.",
+         revision, and there is no TTL. A v3 key that is not UTF-8 is left out with a warning, and templates also \
+         leave out one that is not a clean path.",
     );
     page.control("SH", ["FILES"]);
     let state = format!("{STATE_DIRECTORY}/NAME.state");

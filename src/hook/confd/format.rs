@@ -150,7 +150,12 @@ impl<'f> Verb<'f> {
 
     fn print(&self, value: &Value) -> Result<String, Error> {
         if value.kind() == ValueKind::Seq {
-            let items = value.try_iter()?.map(|item| self.print(&item));
+            let mut size = 0;
+            let items = value.try_iter()?.map(|item| {
+                let text = self.print(&item)?;
+                size += text.len();
+                check_size(size).map(|()| text)
+            });
             return Ok(format!(
                 "[{}]",
                 items.collect::<Result<Vec<_>, _>>()?.join(" ")

@@ -12,7 +12,7 @@ use super::library;
 use super::value::{Pair, text};
 use crate::hook::reconcile::pattern::Pattern;
 use crate::hook::reconcile::readers::{charge_scan, glob};
-use crate::hook::reconcile::text::invalid;
+use crate::hook::reconcile::text::{Layout, invalid};
 use crate::hook::reconcile::tree::{Tree, TreeNode, clean, is_within};
 use crate::user_file::excerpt;
 
@@ -33,7 +33,8 @@ pub(in crate::hook) fn add(
     variables: &Arc<BTreeMap<String, String>>,
 ) {
     let (tree, variables) = (Arc::clone(tree), Arc::clone(variables));
-    engine.add_function("confd_resource", move |options: Kwargs| {
+    engine.add_function("confd_resource", move |state: &State, options: Kwargs| {
+        Layout::default().measure(state, &options.peek("keys")?)?;
         let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
         let keys = options.get::<Value>("keys")?.try_iter()?;
         let keys = keys.map(|key| tree.watched(&format!("{prefix}/{key}")).map_err(invalid));
@@ -93,7 +94,10 @@ impl Object for View {
                     .or(to_default(default)?)
                     .unwrap_or_else(|| "".into())
             }
-            _ => library::call(name, arguments)?,
+            _ => {
+                library::reserve(state, name, arguments)?;
+                library::call(name, arguments)?
+            }
         })
     }
 }

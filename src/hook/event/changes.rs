@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde_json::json;
 
 use super::queue::Item;
@@ -11,7 +12,7 @@ use crate::client::{Client, Event, v3};
 use crate::cluster::Address;
 use crate::hook::read_error::ReadError;
 use crate::hook::subject::{Api, Subject};
-use crate::hook::v3::{RangeWatch, Warnings, is_within, to_index, to_path};
+use crate::hook::v3::{RangeWatch, Warnings, is_within, to_index, to_text};
 use crate::proto::{self, EventType, KeyValue};
 
 /// A running watch.
@@ -33,6 +34,8 @@ pub(super) enum Update {
         items: Vec<Item>,
         index: u64,
         warnings: Warnings,
+        /// The keys of those that were left out, each with whether it exists afterwards.
+        omitted: Vec<(Bytes, bool)>,
     },
     /// There are no more changes up to this index.
     Progress(u64),
@@ -86,6 +89,7 @@ fn from_v2(event: WatchEvent) -> Update {
                 items: vec![Item::new(index, change)],
                 index,
                 warnings: Warnings::default(),
+                omitted: Vec::new(),
             }
         }
         WatchEvent::Progress { index } => Update::Progress(index),
@@ -113,7 +117,7 @@ fn from_v3(event: v3::WatchEvent, subject: &Subject) -> Update {
 /// Converts the events of whole revisions. The hook's own key has place 0 and those below it count from 1, so that a place
 /// does not depend on the range that the user may read.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Update {
-    let (mut items, mut warnings) = (Vec::new(), Warnings::default());
+    let (mut items, mut omitted, mut warnings) = (Vec::new(), Vec::new(), Warnings::default());
     let (mut index, mut below) = (0, 0);
     for event in events {
         let Some(kv) = &event.kv else {
@@ -122,20 +126,25 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Update {
         if index != to_index(kv.mod_revision) {
             (index, below) = (to_index(kv.mod_revision), 0);
         }
-        let is_below = is_within(subject, &kv.key) && kv.key != subject.key;
+        if !is_within(subject, &kv.key) {
+            continue;
+        }
+        let is_below = kv.key != subject.key;
         below += u64::from(is_below);
-        if let Some(key) = to_path(subject, &kv.key, &mut warnings) {
-            items.push(Item {
+        match to_text(&kv.key, &mut warnings) {
+            Some(key) => items.push(Item {
                 position: index,
                 place: Some(if is_below { below } else { 0 }),
                 change: to_change(key, kv, event),
-            });
+            }),
+            None => omitted.push((kv.key.clone(), event.r#type != EventType::Delete as i32)),
         }
     }
     Update::Changes {
         items,
         index,
         warnings,
+        omitted,
     }
 }
 

@@ -240,6 +240,12 @@ impl Ledger {
         self.open.clear();
     }
 
+    /// Forgets the positions that were handled out of order, so that they are taken again.
+    pub(super) fn forget_ahead(&mut self) {
+        self.above.clear();
+        self.places.clear();
+    }
+
     /// A change that was taken is handled.
     pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
         self.apply(update);

@@ -1,5 +1,6 @@
 //! Event hooks: one command for each change.
 
+mod catch_up;
 mod changes;
 pub(super) mod ledger;
 pub(super) mod queue;

@@ -4,7 +4,7 @@
 //! longer exists one with `delete`. A directory with children is represented by its children. Keys that were
 //! created and removed in between are not seen, and of several changes of a key only the last one is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -12,12 +12,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::ledger::{KnownKeys, Version};
+use super::ledger::{KeyUpdate, KnownKeys, Version};
 use super::queue::Item;
 use crate::client::watch::Change;
 use crate::client::{Event, Node};
-use crate::hook::subject::Subject;
-use crate::hook::v3::{Warnings, to_index, to_path};
+use crate::hook::coverage::Coverage;
+use crate::hook::subject::Api;
+use crate::hook::v3::{Range, Warnings, to_index, to_text};
 use crate::proto::KeyValue;
 
 /// The lowest index of a store that was restored or recovered.
@@ -32,6 +33,11 @@ pub(crate) struct Listing {
     nodes: BTreeMap<String, Listed>,
     /// Warnings about the keys that were left out.
     pub(crate) warnings: Warnings,
+    /// The v3 keys that are not UTF-8.
+    pub(super) omitted: BTreeSet<Bytes>,
+    pub(crate) coverage: Coverage,
+    /// The keys that are no change although they differ from the known ones: they may not be read, or have events.
+    pub(super) exempt: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,27 +107,59 @@ impl Listing {
     }
 
     /// Builds it from the v3 keys of a hook's range. They have no directories.
-    pub(in crate::hook) fn from_range(
-        subject: &Subject,
-        index: u64,
-        range: Vec<KeyValue>,
-        mut warnings: Warnings,
-    ) -> Self {
-        let nodes = range.into_iter().filter_map(|kv| {
-            let key = to_path(subject, &kv.key, &mut warnings)?;
+    pub(in crate::hook) fn from_range(range: Range) -> Self {
+        let mut listing = Self {
+            index: range.index,
+            coverage: range.coverage,
+            ..Self::default()
+        };
+        for kv in range.keys {
+            let Some(key) = to_text(&kv.key, &mut listing.warnings) else {
+                listing.omitted.insert(kv.key);
+                continue;
+            };
             let (node, json) = to_node(key, &kv);
             let listed = Listed {
                 node,
                 has_children: false,
                 json: Some(json),
             };
-            Some((key.to_owned(), listed))
-        });
-        Self {
-            index,
-            nodes: nodes.collect(),
-            warnings,
+            listing.nodes.insert(key.to_owned(), listed);
         }
+        listing
+    }
+
+    /// Returns the known keys that it lacks, except the exempt ones.
+    pub(super) fn missing<'k>(
+        &self,
+        known: &'k KnownKeys,
+    ) -> impl DoubleEndedIterator<Item = &'k String> {
+        let is_missing =
+            |key: &&String| !self.nodes.contains_key(*key) && !self.exempt.contains(*key);
+        known.keys().filter(is_missing)
+    }
+
+    /// Exempts the keys that `events` are about, which are all v2 events from index `since` on.
+    pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
+        let (mut changed, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        for item in events {
+            let key = item.change.event.node.key.as_str();
+            changed.insert(key);
+            if let KeyUpdate::Removed(_) = KeyUpdate::from_change(&item.change, Api::V2) {
+                removed.insert(key);
+            }
+        }
+        let is_below_removed = |key: &&String| {
+            key.match_indices('/')
+                .any(|(end, _)| removed.contains(&key[..end]))
+        };
+        // A directory that is created with its first key has no event of its own.
+        let nodes = self.nodes.values().map(|listed| &listed.node);
+        let created = nodes.filter(|node| node.dir && node.modified_index >= since);
+        self.exempt.extend(created.map(|node| node.key.clone()));
+        self.exempt
+            .extend(known.keys().filter(is_below_removed).cloned());
+        self.exempt.extend(changed.into_iter().map(String::from));
     }
 
     /// The keys that existed unchanged at this index.
@@ -150,35 +188,51 @@ impl Listing {
         kept.collect()
     }
 
-    /// Returns the values up to index `handled` that no event has shown, because the hook was not allowed to read them.
+    /// Returns the changes up to index `handled` that no event has shown, because the hook was not allowed to read them. The
+    /// keys that were removed later must be exempt.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {
             let Event { action, node, .. } = &item.change.event;
+            let known = known.get(&node.key);
+            if action == "delete" {
+                return known.is_some_and(|known| known.index <= handled);
+            }
             // A refresh raises the index without an event.
-            let differs = |known: &Version| {
-                let now = self.nodes.get(&node.key).map(Listed::version);
-                known.digest.is_some() && known.digest != now.and_then(|now| now.digest)
-            };
-            action == "set"
-                && !node.dir
-                && node.modified_index <= handled
-                && known.get(&node.key).is_none_or(differs)
+            let differs =
+                |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
+            !node.dir && node.modified_index <= handled && known.is_none_or(differs)
         });
         items
     }
 
+    /// Returns the keys for which no event after index `handled` is due, with the action `get`.
+    pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
+        let mut items = self.changes(&KnownKeys::new(), Selection::All);
+        items.retain(|item| {
+            let node = &item.change.event.node;
+            // A refresh raises the index without an event.
+            let is_known = |known: &Version| {
+                known.index == node.modified_index
+                    || node.ttl.is_some() && known.digest == self.digest(node)
+            };
+            node.modified_index <= handled || known.get(&node.key).is_some_and(is_known)
+        });
+        items
+    }
+
+    fn digest(&self, node: &Node) -> Option<u64> {
+        self.nodes.get(&node.key)?.version().digest
+    }
+
     /// The changes, in order: removed keys from the leaves up, then existing keys by age.
     pub(crate) fn changes(&self, known: &KnownKeys, selection: Selection) -> Vec<Item> {
-        let removed = known
-            .keys()
-            .rev()
-            .filter(|key| !self.nodes.contains_key(*key));
+        let removed = self.missing(known).rev();
         let mut items: Vec<Item> = removed.map(|key| self.removal(key)).collect();
         let mut existing: Vec<&Node> = self
             .nodes
             .values()
-            .filter(|listed| !listed.has_children)
+            .filter(|listed| !listed.has_children && !self.exempt.contains(&listed.node.key))
             .filter(|listed| match selection {
                 Selection::Changed => !known
                     .get(&listed.node.key)

@@ -1,20 +1,24 @@
 //! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
 use super::digest::digest;
 use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
-use super::plan::StatePlan;
+use super::plan::{FilePlan, StatePlan};
 use super::prepare::{PrepareError, Prepared};
 use super::record::{Record, RecordFile};
+use crate::client::Client;
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::hook::elsewhere;
 use crate::hook::shutdown::Stage;
 
 /// One attempt.
 pub(super) struct Attempt {
     pub(super) plan: Arc<StatePlan>,
+    pub(super) client: Arc<Client>,
     pub(super) file: Arc<RecordFile>,
     /// The previous result. [`Attempt::run`] updates it.
     pub(super) record: Record,
@@ -32,6 +36,9 @@ pub(super) enum ApplyError {
     Prepare(PrepareError),
     #[error("{0}")]
     Write(WriteError),
+    /// The hook may not have found the keys that are meant, for this reason.
+    #[error("nothing was changed: {0}")]
+    Held(String),
     /// The state file cannot be written.
     #[error("cannot write the state file: {0}")]
     Record(std::io::Error),
@@ -53,6 +60,7 @@ impl ApplyError {
             Self::Prepare(PrepareError::Claim(error)) => error.to_string(),
             Self::Prepare(_) => String::from("template not rendered"),
             Self::Write(_) | Self::Record(_) | Self::Lost(_) => String::from("file not written"),
+            Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) => format!("check: {}", outcome.summary()),
             Self::Command(_, outcome) => outcome.summary(),
         }
@@ -70,7 +78,9 @@ impl ApplyError {
     pub(super) fn code(&self) -> u8 {
         match self {
             Self::Check(_, outcome) | Self::Command(_, outcome) => outcome.code(),
-            Self::Prepare(_) | Self::Write(_) | Self::Record(_) | Self::Lost(_) => 1,
+            Self::Prepare(_) | Self::Write(_) | Self::Held(_) | Self::Record(_) | Self::Lost(_) => {
+                1
+            }
         }
     }
 }
@@ -84,7 +94,12 @@ impl Attempt {
     /// stays pending in the record.
     pub(super) async fn run(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
         let Prepared {
-            index, tree, files, ..
+            index,
+            tree,
+            files,
+            is_missing,
+            is_partial,
+            ..
         } = prepared;
         let files = files.map_err(ApplyError::Prepare)?;
         let by_tree = files.is_empty() && tree != self.record.tree;
@@ -94,8 +109,23 @@ impl Attempt {
         });
         let digests = digests.collect();
         let differing = in_thread(move || write_new(files)).await?;
-        let Differing { files, new } = differing;
+        let Differing { files, mut new } = differing;
+        let changed = files
+            .iter()
+            .filter(|(_, difference)| *difference == Difference::Content);
+        let changed: Vec<&Path> = changed.map(|(file, _)| &*file.dest).collect();
+        if is_partial && self.record.was_whole && (by_tree || !changed.is_empty()) {
+            return Err(ApplyError::Held(format!(
+                "the user may read only a part of the keys that the hook last acted on; grant the permission again, or, to go \
+                 on with that part, remove {} and restart the hook",
+                self.plan.state.display()
+            )));
+        }
+        if is_missing {
+            self.protect_foreign(&changed).await?;
+        }
         self.check(&new).await?;
+        self.select_backups(&mut new);
         let mut lines = Vec::new();
         for (file, difference) in &files {
             if *difference == Difference::Content {
@@ -130,9 +160,52 @@ impl Attempt {
             .map(|(_, id)| id.clone())
             .filter(|id| !id.is_empty());
         (self.record.index, self.record.tree) = (index, tree);
-        self.record.is_command_pending = false;
+        (self.record.is_command_pending, self.record.was_whole) = (false, !is_partial);
+        self.record.working.clear();
         self.save().await?;
         Ok(has_run)
+    }
+
+    /// Keeps each backup whose file was replaced since the command last succeeded.
+    fn select_backups(&mut self, new: &mut [NewFile]) {
+        if self.record.is_command_pending && self.record.working.is_empty() {
+            // An earlier release has saved this record, just before it replaced the files.
+            for FilePlan { dest, .. } in &self.plan.files {
+                let before = self.record.files.get(dest).cloned();
+                let before = before.unwrap_or_else(|| String::from("unknown"));
+                self.record.working.insert(dest.clone(), before);
+            }
+        }
+        for file in new {
+            let found = file
+                .old_digest
+                .clone()
+                .unwrap_or_else(|| String::from("none"));
+            let working = self.record.working.entry(file.dest.clone());
+            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
+        }
+    }
+
+    /// Fails if a hook without keys would replace a file that it has not written, while keys that it may have meant exist.
+    async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+        let is_foreign = |dest: &&&Path| {
+            !self.record.files.contains_key(**dest)
+                && dest.metadata().is_ok_and(|found| found.len() > 0)
+        };
+        let Some(dest) = changed.iter().find(is_foreign) else {
+            return Ok(());
+        };
+        let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(warning)) => warning,
+            Err(error) => {
+                format!("the hook has no keys, and cannot look into the other keyspace ({error})")
+            }
+        };
+        Err(ApplyError::Held(format!(
+            "{reason}; to render {} without keys, remove it",
+            dest.display()
+        )))
     }
 
     /// Check the new files with another content.

@@ -18,6 +18,7 @@ use super::tree::Tree;
 use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
 use crate::client::{Client, Error, Event, v3};
 use crate::cluster::Address;
+use crate::hook::coverage::Coverage;
 use crate::hook::listing;
 use crate::hook::read_error::ReadError;
 use crate::hook::subject::{Api, Subject};
@@ -65,6 +66,11 @@ pub(super) struct FeedState {
     pub(super) was_reached: bool,
     /// Warnings about the keys.
     pub(super) warnings: Warnings,
+    pub(super) coverage: Coverage,
+    /// Whether there are no keys.
+    pub(super) is_empty: bool,
+    /// The number of v3 keys that templates do not see.
+    pub(super) omitted: usize,
 }
 
 impl Feeds {
@@ -84,8 +90,11 @@ impl Feed {
     fn start(client: Arc<Client>, subject: Subject) -> Self {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let (sender, state) = watch::channel(FeedState::default());
+        let mut tree = Tree::empty(&subject.key, subject.api, 0);
+        tree.is_partial = true;
         let follower = Follower {
-            tree: Arc::new(Tree::empty(&subject.key, subject.api, 0)),
+            tree: Arc::new(tree),
+            coverage: Coverage::Whole,
             client,
             subject,
             state: sender,
@@ -130,6 +139,8 @@ struct Follower {
     /// The watched member; none during an outage.
     member: Option<Address>,
     tree: Arc<Tree>,
+    /// The part of the keys that the last listing had.
+    coverage: Coverage,
     /// Whether `tree` is known to hold no partial transaction.
     is_consistent: bool,
     /// The index of the store at which `waiting` is served, and the deadline for reaching it.
@@ -142,9 +153,16 @@ struct Follower {
 impl Follower {
     async fn run(mut self) {
         loop {
-            let followed = match self.subject.api {
-                Api::V2 => self.follow().await.map_err(ReadError::from),
-                Api::V3 => self.follow_v3().await.map_err(ReadError::from),
+            let mut reloads = self.client.reloads();
+            let following = async {
+                match self.subject.api {
+                    Api::V2 => self.follow().await.map_err(ReadError::from),
+                    Api::V3 => self.follow_v3().await.map_err(ReadError::from),
+                }
+            };
+            let followed = tokio::select! {
+                followed = following => followed,
+                Ok(()) = reloads.changed() => Ok(()),
             };
             let Err(error) = followed else {
                 continue;
@@ -161,6 +179,7 @@ impl Follower {
                 state.was_reached |= error.is_refusal();
             });
             sleep(RETRY_AFTER).await;
+            self.client.reload_credentials();
         }
     }
 
@@ -214,8 +233,10 @@ impl Follower {
             let (subject, warnings) = (&self.subject, &mut self.warnings);
             match event {
                 v3::WatchEvent::Established { member, .. } => {
-                    let (index, range) = read(&self.client, subject, warnings).await?;
-                    self.tree = Arc::new(Tree::from_range(subject, index, range, warnings));
+                    let range = read(&self.client, subject, 0).await?;
+                    let coverage = range.coverage;
+                    let tree = Tree::from_range(subject, range, warnings);
+                    self.replace_tree(tree, coverage).await?;
                     self.member = Some(member);
                     self.publish();
                 }
@@ -234,16 +255,33 @@ impl Follower {
     }
 
     fn mark_lost(&mut self, cause: &str) {
+        self.client.reload_credentials();
         self.member = None;
         let outage = format!("watch interrupted ({cause}); trying all members");
         self.state.send_modify(|state| state.outage = Some(outage));
     }
 
     async fn list(&mut self, at_least: u64) -> Result<(), Error> {
-        let (index, node) = listing::read_node(&self.client, &self.subject, at_least).await?;
-        self.tree = Arc::new(Tree::new(&self.subject.key, index, node));
+        let (index, node, coverage) =
+            listing::read_tree(&self.client, &self.subject, at_least).await?;
+        self.replace_tree(Tree::new(&self.subject.key, index, node), coverage)
+            .await?;
         self.list_at = Instant::now() + LIST_EVERY;
         self.serve();
+        Ok(())
+    }
+
+    /// Uses a new listing. Keys that may no longer be read keep their last values.
+    async fn replace_tree(&mut self, mut tree: Tree, coverage: Coverage) -> Result<(), Error> {
+        if coverage != Coverage::Whole {
+            let missing = tree.missing(&self.tree);
+            let unreadable = coverage
+                .find_unreadable(&self.client, &self.subject, missing)
+                .await?;
+            tree.keep(&self.tree, &unreadable, &mut self.warnings);
+            tree.is_partial = coverage.is_partial() && self.tree.is_partial;
+        }
+        (self.tree, self.coverage) = (Arc::new(tree), coverage);
         Ok(())
     }
 
@@ -268,6 +306,9 @@ impl Follower {
                 outage: None,
                 was_reached: true,
                 warnings: self.warnings.clone(),
+                coverage: self.coverage,
+                is_empty: self.tree.is_empty(),
+                omitted: self.tree.count_omitted(),
             };
         });
     }

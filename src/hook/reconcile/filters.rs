@@ -8,8 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
 
+use super::memory::{reserve, reserve_format, reserve_items, reserve_parts};
 use super::quote;
-use super::text::{as_text, check_complete, check_defined, find_control, invalid, is_printable};
+use super::text::{
+    Layout, as_text, check_complete, check_defined, check_size, find_control, invalid, is_printable,
+};
 
 /// The prefix of the name of a checked filter.
 pub(super) const CHECKED: &str = "__checked_";
@@ -22,6 +25,12 @@ pub(super) const DEFINED: &str = "__defined";
 
 /// The function that records whether a loop broke at its first item, and returns the previous record.
 pub(super) const BROKE: &str = "__broke";
+
+/// The layout of `pprint`.
+pub(super) const PRETTY: Layout = Layout {
+    indent: 4,
+    has_values: true,
+};
 
 /// Filters whose input is used as text.
 #[rustfmt::skip]
@@ -59,6 +68,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     add_quoting(engine);
     engine.add_filter(OPERAND, as_text);
     engine.add_function(DEFINED, |state: &mut State, value: Value| {
+        check_text(&value)?;
         check_defined(state, &value).map(|()| value)
     });
     engine.add_function(BROKE, |state: &mut State, value: Value| {
@@ -66,7 +76,8 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     });
     for name in checked_names() {
         let twin = move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-            apply_checked(state, name, arguments.into_values())
+            let result = apply_checked(state, name, arguments.into_values())?;
+            check_text(&result).map(|()| result)
         };
         engine.add_filter(format!("{CHECKED}{name}"), twin);
     }
@@ -85,6 +96,7 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
             check_defined(state, argument)?;
         }
     }
+    reserve_filter(state, name, &arguments)?;
     match (name, arguments.as_mut_slice()) {
         ("join", [input, rest @ ..]) => join(state, input, &keywords(rest, &["d", "attribute"])?),
         ("map", [_, filter, ..]) if filter.as_str().is_some_and(is_checked) => {
@@ -105,6 +117,7 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
                     "break_on_hyphens",
                 ],
             )?;
+            reserve_wrapped(state, &input.to_string(), &options)?;
             let is_own = is_printable(input) && !options.has("wrapstring");
             let lines = state.apply_filter(name, &[input.to_string().into(), options.into()])?;
             Ok(if is_own {
@@ -114,11 +127,60 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
             })
         }
         ("tojson", _) => {
-            let json = state.apply_filter(name, &arguments)?.to_string();
-            Ok(Value::from_safe_string(quote::escape_for_yaml(&json)))
+            let json = state.apply_filter(name, &arguments)?;
+            check_text(&json)?;
+            Ok(Value::from_safe_string(quote::escape_for_yaml(
+                json.as_str().unwrap_or_default(),
+            )))
         }
         _ => state.apply_filter(name, &arguments),
     }
+}
+
+/// Fails for a text that is too long.
+fn check_text(value: &Value) -> Result<(), Error> {
+    check_size(value.as_str().map_or(0, str::len))
+}
+
+/// Fails for an argument that is too long once the engine turns it into text.
+fn check_as_text(state: &State, arguments: &[Value]) -> Result<(), Error> {
+    let check = |argument| Layout::default().measure(state, argument).map(drop);
+    arguments.iter().try_for_each(check)
+}
+
+/// Fails if the result of a filter would not fit.
+fn reserve_filter(state: &State, name: &str, arguments: &[Value]) -> Result<(), Error> {
+    let [input, rest @ ..] = arguments else {
+        return Ok(());
+    };
+    check_text(input)?;
+    if OF_TEXT.contains(&name) || name == "join" {
+        check_as_text(state, rest)?;
+    }
+    let text = input.as_str().unwrap_or_default();
+    match name {
+        "split" => reserve_parts(state, text, rest.first().and_then(Value::as_str)),
+        "lines" => reserve_parts(state, text, Some("\n")),
+        "format" => reserve_format(state, text, '%', rest),
+        "pprint" => PRETTY.measure(state, input).map(drop),
+        "tojson" => {
+            let indent = keywords(rest, &["indent"])?.peek::<Option<Value>>("indent")?;
+            let indent = indent.and_then(|indent| indent.as_usize()).unwrap_or(0);
+            Layout { indent, ..PRETTY }.measure(state, input).map(drop)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails if the words and lines of `wordwrap` would not fit.
+fn reserve_wrapped(state: &State, text: &str, options: &Kwargs) -> Result<(), Error> {
+    let width = options.peek::<Option<usize>>("width")?.unwrap_or(79).max(1);
+    let separator = options
+        .peek::<Option<&str>>("wrapstring")?
+        .map_or(1, str::len);
+    let lines = 2 * text.len() / width + text.lines().count();
+    reserve_items(state, lines + text.matches([' ', '-']).count())?;
+    reserve(state, lines.saturating_mul(separator))
 }
 
 /// Returns all arguments by name; `names` are those of the positional ones.
@@ -155,6 +217,7 @@ fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Err
 
 fn as_texts(state: &mut State, list: &Value) -> Result<Value, Error> {
     check_defined(state, list)?;
+    reserve_items(state, list.len().unwrap_or(0))?;
     list.try_iter()?.map(|item| as_text(state, &item)).collect()
 }
 
@@ -172,6 +235,18 @@ fn call_method(
         _ => check_complete(state, argument, 0).map(|()| argument.clone()),
     });
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
+    check_text(value)?;
+    if value.as_str().is_some() {
+        check_as_text(state, &arguments)?;
+    }
+    match (name, value.as_str()) {
+        ("split", Some(text)) => {
+            reserve_parts(state, text, arguments.first().and_then(Value::as_str))?
+        }
+        ("splitlines", Some(text)) => reserve_parts(state, text, Some("\n"))?,
+        ("format", Some(text)) => reserve_format(state, text, '{', &arguments)?,
+        _ => {}
+    }
     minijinja_contrib::pycompat::unknown_method_callback(state, value, name, &arguments)
 }
 

@@ -1,7 +1,7 @@
 //! Hooks by state: files that are rendered from the keys below one key, and commands that run once for all changes.
 //!
 //! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
-//! renders the templates (`render`, with `source`, `readers`, `filters` and `text`). `apply` checks and replaces the
+//! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
 //! files (`claim`, `output`) and runs the command; `record` keeps the state file.
 
 mod apply;
@@ -9,6 +9,7 @@ mod claim;
 mod digest;
 mod feed;
 mod filters;
+pub(super) mod memory;
 mod output;
 pub(super) mod pattern;
 mod plan;

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
+use super::digest::digest;
+use super::text::TEXT_BYTES_MAX;
 use crate::hook::user::Owner;
 use crate::host::target::{Missing, Target, open_target};
 
@@ -22,6 +24,9 @@ pub(super) const NEW: &str = ".etcd-new-";
 
 /// The prefix of a backup's name.
 const BACKUP: &str = ".etcd-old-";
+
+/// The prefix of the name under which an old file that is not to be the backup stays until all files are replaced.
+const UNDO: &str = ".etcd-undo-";
 
 /// A file as it should be.
 #[derive(Clone, Debug)]
@@ -57,6 +62,10 @@ pub(super) struct NewFile {
     pub(super) path: PathBuf,
     /// The old file, in a directory that no user can exchange any more.
     old: Target,
+    /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
+    pub(super) old_digest: Option<String>,
+    /// Whether the old file replaces the backup.
+    pub(super) is_backed_up: bool,
 }
 
 impl Rendered {
@@ -107,10 +116,20 @@ impl Rendered {
         let opened = self
             .open()
             .and_then(|old| old.ok_or_else(|| missing_directory(&self.dest)));
+        let old = opened.map_err(|error| self.error(error))?;
+        let old_digest = fs::symlink_metadata(&*old).ok().map(|found| {
+            let content = (found.len() <= TEXT_BYTES_MAX as u64).then(|| read_file(&old).ok());
+            content
+                .flatten()
+                .map(|content| digest([&content[..]]))
+                .unwrap_or_default()
+        });
         let new = NewFile {
             dest: self.dest.clone(),
             path: beside(&self.dest, NEW),
-            old: opened.map_err(|error| self.error(error))?,
+            is_backed_up: old_digest.is_some(),
+            old_digest,
+            old,
         };
         self.write_to(&new).map_err(|error| self.error(error))?;
         Ok(new)
@@ -159,7 +178,7 @@ impl NewFile {
     }
 
     fn backup_path(&self) -> PathBuf {
-        beside(&self.old, BACKUP)
+        beside(&self.old, if self.is_backed_up { BACKUP } else { UNDO })
     }
 
     fn replace(&self) -> io::Result<()> {
@@ -184,10 +203,11 @@ impl Drop for NewFile {
     fn drop(&mut self) {
         // It does not exist if it has replaced the old file.
         let _ = fs::remove_file(self.new_path());
+        let _ = fs::remove_file(beside(&self.old, UNDO));
     }
 }
 
-/// Replace all old files by the new ones, each with a backup; or none, if one cannot be replaced.
+/// Replace all old files by the new ones; or none, if one cannot be replaced.
 ///
 /// # Errors
 ///

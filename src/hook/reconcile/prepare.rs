@@ -23,6 +23,10 @@ pub(super) struct Prepared {
     pub(super) index: u64,
     /// The digest of the listing; empty for a hook with templates.
     pub(super) tree: String,
+    /// Whether the key of the hook does not exist.
+    pub(super) is_missing: bool,
+    /// Whether the listing may lack keys that the user may not read.
+    pub(super) is_partial: bool,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, PrepareError>,
     /// The digest of what is to be done: of the files, or of the error.
@@ -52,7 +56,7 @@ pub(super) async fn prepare(
     tree: Arc<Tree>,
     claimed: Result<(), ClaimError>,
 ) -> Prepared {
-    let index = tree.index;
+    let (index, is_missing, is_partial) = (tree.index, tree.is_missing(), tree.is_partial);
     let _permit = RENDERING.acquire().await;
     // Rendering a large tree must not hold up the other hooks.
     let rendering = tokio::task::spawn_blocking(move || {
@@ -79,6 +83,8 @@ pub(super) async fn prepare(
     Prepared {
         index,
         tree,
+        is_missing,
+        is_partial,
         files,
         digest,
         signature,

@@ -43,18 +43,22 @@ impl Previewer {
         let subject = &plan.subject;
         let tree = match self.0.entry(subject.clone()) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) if subject.api == Api::V3 => {
+            Entry::Vacant(new) => {
                 let mut warnings = Warnings::default();
-                let (index, range) = v3::read(client, subject, &mut warnings).await?;
-                let tree = Tree::from_range(subject, index, range, &mut warnings);
-                for text in warnings.all() {
+                let (coverage, tree) = if subject.api == Api::V3 {
+                    let range = v3::read(client, subject, 0).await?;
+                    (
+                        range.coverage,
+                        Tree::from_range(subject, range, &mut warnings),
+                    )
+                } else {
+                    let (index, node, coverage) = listing::read_tree(client, subject, 0).await?;
+                    (coverage, Tree::new(&subject.key, index, node))
+                };
+                for text in coverage.describe(subject).iter().chain(warnings.all()) {
                     print(Some(&plan.name), &format!("warning: {text}"));
                 }
                 new.insert(Arc::new(tree))
-            }
-            Entry::Vacant(new) => {
-                let (index, node) = listing::read_node(client, subject, 0).await?;
-                new.insert(Arc::new(Tree::new(&subject.key, index, node)))
             }
         };
         let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;

@@ -81,7 +81,10 @@ impl Object for TreeNode {
             "name" => Some(Value::from(self.name())),
             "value" => self.value.clone().map(Value::from),
             "dir" => Some(Value::from(self.is_dir)),
-            "base64" => self.bytes().map(|bytes| STANDARD.encode(bytes).into()),
+            "base64" => {
+                let bytes = self.bytes()?;
+                Some(Arc::clone(self.encoded.get_or_init(|| STANDARD.encode(bytes).into())).into())
+            }
             _ => None,
         }
     }

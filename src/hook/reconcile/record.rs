@@ -24,6 +24,11 @@ pub(super) struct Record {
     pub(super) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(super) is_command_pending: bool,
+    /// While the command is pending, the digests that the replaced files had before. Only such a file becomes a backup.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) working: BTreeMap<PathBuf, String>,
+    /// Whether the listing is known to have had all keys.
+    pub(super) was_whole: bool,
 }
 
 /// The state file, locked by this process.
@@ -34,7 +39,7 @@ pub(super) struct RecordFile {
 
 impl RecordFile {
     /// Lock the file and read it. A file that is damaged, or about another key, counts as missing: the hook then
-    /// compares what it renders with the files that exist.
+    /// compares what it renders with the files that exist. A pending command stays so for another key.
     ///
     /// # Errors
     ///
@@ -42,17 +47,20 @@ impl RecordFile {
     pub(super) fn open(path: &Path, key: &str) -> Result<(Self, Record), StateError> {
         let lock = Lock::take(path)?;
         let text = std::fs::read_to_string(path).unwrap_or_default();
-        let record = serde_json::from_str::<Record>(&text).ok();
-        let record = record.filter(|record| record.key == key);
+        let mut record: Record = serde_json::from_str(&text).unwrap_or_default();
+        if record.key != key {
+            record = Record {
+                key: String::from(key),
+                is_command_pending: record.is_command_pending,
+                working: record.working,
+                ..Record::default()
+            };
+        }
         let file = Self {
             path: path.to_owned(),
             _lock: lock,
         };
-        let new = || Record {
-            key: String::from(key),
-            ..Record::default()
-        };
-        Ok((file, record.unwrap_or_else(new)))
+        Ok((file, record))
     }
 
     /// Replace the file. Blocks until the new one is synced.

@@ -8,12 +8,12 @@ use std::io;
 use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Serde, Value};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior};
+use minijinja::value::{Rest, Serde, Value};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Template, UndefinedBehavior};
 
 use super::text::{self, TEXT_BYTES_MAX, invalid};
 use super::tree::Tree;
-use super::{filters, readers, source};
+use super::{filters, memory, readers, source};
 use crate::hook::confd;
 use crate::user_file::excerpt;
 
@@ -55,6 +55,10 @@ impl Renderer {
             value.or(default).unwrap_or_default()
         });
         engine.add_function("json", parse_json);
+        engine.add_function("debug", |state: &State, values: Rest<Value>| {
+            filters::PRETTY.measure(state, &values.iter().cloned().collect())?;
+            Ok::<_, Error>(minijinja::functions::debug(state, values))
+        });
         filters::add(&mut engine);
         Self(engine)
     }
@@ -120,8 +124,9 @@ impl io::Write for Bounded {
 }
 
 /// The value of a text in JSON; the default if it is not valid.
-fn parse_json(text: &str, default: Option<Value>) -> Result<Value, Error> {
-    match serde_json::from_str::<serde_json::Value>(text) {
+fn parse_json(state: &mut State, text: Arc<str>, default: Option<Value>) -> Result<Value, Error> {
+    memory::charge_json(state, &text)?;
+    match serde_json::from_str::<serde_json::Value>(&text) {
         Ok(value) => Ok(Value::from(Serde(&value))),
         Err(error) => default.ok_or_else(|| invalid(format!("not valid JSON: {error}"))),
     }
@@ -267,6 +272,39 @@ mod tests {
             good("{% macro two() %}a\nb{% endmacro %}{{ two() }}"),
             "a\nb"
         );
+    }
+
+    #[test]
+    fn a_step_that_would_take_too_much_memory_is_refused() {
+        let start = "{% set s = 'x' * 1000000 %}{% set l = [s] * 100000 %}{% set c = confd_resource(keys=[], prefix='/s') %}";
+        for step in [
+            "l",
+            "l ~ ''",
+            "l | string",
+            "'a' | trim(l)",
+            "'a'.replace('a', l)",
+            "[1, 2] | join(l)",
+            "l | tojson",
+            "{'a': l} | pprint",
+            "debug(l)",
+            "[[1]] | tojson(indent=100000000000)",
+            "'{:99999999999}'.format(1)",
+            "('{0}' * 100000).format(s)",
+            "('%(a)s' * 100000) | format({'a': s})",
+            "(s * 8).split('x') | length",
+            "(s * 8) | split('x') | length",
+            "(s * 8) | join | length",
+            "s | wordwrap(1, wrapstring=s)",
+            "json('[' ~ '{\"a\":1},' * 400000 ~ '1]') | length",
+            "c.print(l | list)",
+            "c.join(l | list, '')",
+            "c.split(s * 8, 'x') | length",
+        ] {
+            let error = bad(&format!("{start}{{{{ {step} }}}}"));
+            let is_limit =
+                error.contains("too much memory") || error.contains("longer than 32 MiB");
+            assert!(is_limit, "{step}: {error}");
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::hook::PrintLine;
 use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
+use crate::hook::lookout::Lookout;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
@@ -52,6 +53,7 @@ struct Run {
     stage: watch::Receiver<Stage>,
     print: PrintLine,
     schedule: Schedule,
+    lookout: Lookout,
     feed: Rc<Feed>,
     /// The state of the feed when it was last handled.
     seen: FeedState,
@@ -82,6 +84,7 @@ pub(in crate::hook) async fn run(
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
+        lookout: Lookout::start(Some(&plan.name), &plan.subject, &client, &notify, print),
         plan: Arc::new(plan),
         client,
         notify,
@@ -189,6 +192,7 @@ impl Run {
         }
         let mut attempt = Attempt {
             plan: Arc::clone(&self.plan),
+            client: Arc::clone(&self.client),
             file: Arc::clone(&self.file),
             record: self.record.clone(),
             context: hook_variables(&self.plan.name, &self.client),
@@ -243,7 +247,8 @@ impl Run {
                         status.fail(summary, now);
                     }
                 });
-                if self.plan.stops && !error.is_shutdown() {
+                if self.plan.stops && !error.is_shutdown() && !matches!(error, ApplyError::Held(_))
+                {
                     self.print(&error.to_string());
                     return Some(error.code());
                 }
@@ -258,6 +263,11 @@ impl Run {
         let name = &self.plan.name;
         for text in state.warnings.since(&self.seen.warnings) {
             self.print(&format!("warning: {text}"));
+        }
+        self.lookout.set_coverage(state.coverage);
+        self.lookout.set_empty(state.is_empty);
+        if self.plan.has_templates() {
+            self.lookout.set_omitted(state.omitted);
         }
         // With its files in place from an earlier run, the boot need not wait for the cluster.
         if state.was_reached || state.outage.is_some() && self.record.index > 0 {

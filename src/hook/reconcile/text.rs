@@ -13,6 +13,65 @@ const DEPTH_MAX: usize = 150;
 /// Maximum size of a rendered file, and of a text in a template, in bytes.
 pub(in crate::hook) const TEXT_BYTES_MAX: usize = 32 << 20;
 
+/// The bytes that the engine builds for one unit of fuel.
+pub(super) const BYTES_PER_FUEL: usize = 64;
+
+/// The way in which a value becomes text.
+#[derive(Clone, Copy, Default)]
+pub(in crate::hook) struct Layout {
+    /// The spaces before an item, for each level of its depth.
+    pub(super) indent: usize,
+    /// Whether a node appears with its value.
+    pub(super) has_values: bool,
+}
+
+impl Layout {
+    /// Returns the least size of a value as text. A list may hold one long text many times.
+    ///
+    /// # Errors
+    ///
+    /// That is too long for a text.
+    pub(in crate::hook) fn measure(self, state: &State, value: &Value) -> Result<usize, Error> {
+        let mut total = 0;
+        self.add(value, 0, &mut total)?;
+        // The engine has charged a text, but not the walk through a list.
+        if value.as_str().is_none() {
+            state.consume_fuel((total / BYTES_PER_FUEL) as u64)?;
+        }
+        Ok(total)
+    }
+
+    fn add(self, value: &Value, depth: usize, total: &mut usize) -> Result<(), Error> {
+        let node = value.downcast_object_ref::<TreeNode>();
+        let own = match node {
+            Some(node) if self.has_values => node.key.len() + node.bytes().map_or(0, <[u8]>::len),
+            Some(node) => node.key.len(),
+            None => value.as_str().map_or(1, str::len),
+        };
+        let around = self
+            .indent
+            .saturating_mul(depth)
+            .saturating_add(2 * depth.min(1));
+        *total = total.saturating_add(own).saturating_add(around);
+        check_size(*total)?;
+        let kind = value.kind();
+        if node.is_some() || !matches!(kind, ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
+        {
+            return Ok(());
+        }
+        if depth > DEPTH_MAX {
+            return Err(invalid("a value is nested too deeply"));
+        }
+        for item in value.try_iter()? {
+            if kind == ValueKind::Map {
+                self.add(&value.get_item(&item)?, depth + 1, total)?;
+            }
+            self.add(&item, depth + 1, total)?;
+        }
+        Ok(())
+    }
+}
+
 /// Returns an error of a template.
 pub(in crate::hook) fn invalid(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.to_string())
@@ -75,7 +134,12 @@ pub(super) fn check_complete(state: &mut State, value: &Value, depth: usize) -> 
 /// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
 pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
     check_complete(state, value, 0)?;
-    check_size(value.as_str().map_or(0, str::len))?;
+    // In a list, a node is printed with its value.
+    let layout = Layout {
+        has_values: value.downcast_object_ref::<TreeNode>().is_none(),
+        indent: 0,
+    };
+    layout.measure(state, value)?;
     if value.is_none() {
         return Err(invalid(
             "a value is null; check it first, or use `| default('', true)`",

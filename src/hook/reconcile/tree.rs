@@ -2,6 +2,7 @@
 //!
 //! v3 keys are split at `/`, so a node may have a value and children. Those without a leading slash get one in the tree.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -10,8 +11,8 @@ use imbl::OrdMap;
 use super::digest::digest;
 use crate::client::{Event, Node};
 use crate::hook::subject::{Api, Subject};
-use crate::hook::v3::{Warnings, to_index, to_path};
-use crate::proto::{self, EventType, KeyValue};
+use crate::hook::v3::{self, Range, Warnings, to_index, to_path};
+use crate::proto::{self, EventType};
 use crate::user_file::excerpt;
 
 /// The keys at one index. A clone shares their structure.
@@ -26,6 +27,10 @@ pub(in crate::hook) struct Tree {
     pub(super) index: u64,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
+    /// The v3 keys that are not clean paths, with their values.
+    omitted: OrdMap<Bytes, Bytes>,
+    /// Whether it may lack keys that the user may not read.
+    pub(super) is_partial: bool,
     digest: OnceLock<String>,
 }
 
@@ -39,6 +44,8 @@ pub(in crate::hook) struct TreeNode {
     pub(super) binary: Option<Bytes>,
     pub(in crate::hook) is_dir: bool,
     is_relative: bool,
+    /// The value in Base64, shared by all uses in templates.
+    pub(super) encoded: OnceLock<Arc<str>>,
 }
 
 /// A key that the hook does not watch, and the key of the hook.
@@ -61,6 +68,8 @@ impl Tree {
             is_relative: !root.starts_with('/'),
             index,
             nodes: OrdMap::new(),
+            omitted: OrdMap::new(),
+            is_partial: false,
             digest: OnceLock::new(),
         }
     }
@@ -124,17 +133,56 @@ impl Tree {
     }
 
     /// Builds it from the v3 keys of a hook's range.
-    pub(super) fn from_range(
-        subject: &Subject,
-        index: u64,
-        range: Vec<KeyValue>,
-        warnings: &mut Warnings,
-    ) -> Self {
-        let mut tree = Self::empty(&subject.key, Api::V3, index);
-        for kv in range {
-            tree.write(subject, &kv.key, Some(&kv.value), warnings);
+    pub(super) fn from_range(subject: &Subject, range: Range, warnings: &mut Warnings) -> Self {
+        let mut tree = Self::empty(&subject.key, Api::V3, range.index);
+        for kv in range.keys {
+            tree.write(&kv.key, Some(&kv.value), warnings);
         }
         tree
+    }
+
+    /// Returns the keys of an earlier tree that this one lacks.
+    pub(super) fn missing(&self, earlier: &Self) -> BTreeSet<String> {
+        let is_key = |node: &TreeNode| self.api == Api::V2 || node.has_value();
+        let nodes = earlier.nodes.values().filter(|node| is_key(node));
+        let missing = nodes.filter(|node| !self.find(&node.key).is_some_and(|own| is_key(own)));
+        missing.map(|node| node.stored_key().to_owned()).collect()
+    }
+
+    /// Copies keys from an earlier tree.
+    pub(super) fn keep(
+        &mut self,
+        earlier: &Self,
+        keys: &BTreeSet<String>,
+        warnings: &mut Warnings,
+    ) {
+        for node in keys.iter().filter_map(|key| earlier.find(&clean(key))) {
+            if self.api == Api::V2 {
+                self.store(TreeNode::clone(node));
+            } else {
+                let value = node.bytes().map(Bytes::copy_from_slice);
+                self.write(node.stored_key().as_bytes(), value.as_ref(), warnings);
+            }
+        }
+    }
+
+    /// Returns whether it has no key, except for the hook's own directory.
+    pub(super) fn is_empty(&self) -> bool {
+        self.omitted.is_empty()
+            && self
+                .nodes
+                .values()
+                .all(|node| *node.key == self.root && !node.has_value())
+    }
+
+    /// Returns whether not even the hook's own directory was created.
+    pub(super) fn is_missing(&self) -> bool {
+        self.is_empty() && (self.nodes.is_empty() || self.root == "/")
+    }
+
+    /// Returns the number of v3 keys that templates do not see.
+    pub(super) fn count_omitted(&self) -> usize {
+        self.omitted.len()
     }
 
     /// Applies those events of whole v3 revisions that are newer than the tree.
@@ -150,25 +198,28 @@ impl Tree {
                 && to_index(kv.mod_revision) > listed
             {
                 let value = (event.r#type != EventType::Delete as i32).then_some(&kv.value);
-                self.write(subject, &kv.key, value, warnings);
+                if v3::is_within(subject, &kv.key) {
+                    self.write(&kv.key, value, warnings);
+                }
                 (self.index, self.digest) = (to_index(kv.mod_revision), OnceLock::new());
             }
         }
     }
 
     /// Sets or removes the value of a v3 key. A node exists while it has a value or children.
-    fn write(
-        &mut self,
-        subject: &Subject,
-        key: &[u8],
-        value: Option<&Bytes>,
-        warnings: &mut Warnings,
-    ) {
-        let Some(key) = to_path(subject, key, warnings) else {
+    fn write(&mut self, key: &[u8], value: Option<&Bytes>, warnings: &mut Warnings) {
+        let Some(key) = to_path(key, warnings) else {
+            match value {
+                Some(value) => self
+                    .omitted
+                    .insert(Bytes::copy_from_slice(key), value.clone()),
+                None => self.omitted.remove(key),
+            };
             return;
         };
         let mut node = self.find_or_new(&clean(key));
         node.value = value.and_then(|value| Some(str::from_utf8(value).ok()?.into()));
+        node.encoded = OnceLock::new();
         node.binary = value.filter(|_| node.value.is_none()).cloned();
         if node.binary.is_some() {
             warnings.add(node.describe_binary());
@@ -256,14 +307,17 @@ impl Tree {
         self.digest.get_or_init(|| {
             let mut nodes: Vec<_> = self.nodes.values().collect();
             nodes.sort_by(|one, other| one.key.cmp(&other.key));
-            digest(nodes.into_iter().flat_map(|node| {
+            let omitted = self.omitted.iter();
+            let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
+            let parts = nodes.into_iter().flat_map(|node| {
                 let kind = if node.has_value() { "file" } else { "dir" };
                 [
                     kind.as_bytes(),
                     node.key.as_bytes(),
                     node.bytes().unwrap_or_default(),
                 ]
-            }))
+            });
+            digest(parts.chain(omitted))
         })
     }
 }

@@ -1,11 +1,14 @@
 //! `etcdctl exec-watch` and hooks as real processes.
 
+mod catching_up;
 mod commands;
 mod confd;
+mod credentials;
 mod every_change;
 mod failures;
 mod following;
 mod hooks;
+mod missing_keys;
 mod proxy;
 mod rendering;
 mod schema;

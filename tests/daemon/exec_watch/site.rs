@@ -85,6 +85,24 @@ impl Site {
         self.0.start(&["run", "--all", "--state-dir", "state"])
     }
 
+    /// Adds an event hook `log` and a template hook `all` on `/a` of an API, and returns the command that writes its keys.
+    pub fn add_both(&self, api: &str) -> &'static str {
+        let head = format!("api: {api}\nkey: /a\nrecursive: true\n");
+        let command = "command: echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
+        self.write("hooks.d/log.yaml", &format!("{head}{command}\n"));
+        let text = "{% for n in tree('/a') %}{{ n.name }}{{ n.value }}{% endfor %}.";
+        let template = json!({"dest": self.path("all"), "inline": text});
+        let rest = format!("wait: {{min: 0}}\ntemplates: [{template}]\n");
+        self.write("hooks.d/all.yaml", &(head + &rest));
+        if api == "v3" { "v3 put" } else { "set" }
+    }
+
+    /// Starts all hooks with further flags.
+    pub fn start_with(&self, flags: &str) -> Watcher {
+        let line = format!("run --all --state-dir state {flags}");
+        self.0.start(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
     pub fn wait_for(&self, name: &str, text: &str) {
         wait(
             || self.read(name).as_deref() == Some(text),

@@ -29,7 +29,7 @@ const FORMAT_2: &str = r#"{"format":"etcdctl exec-watch 2","key":"/a","recursive
 const RUN: &str = "hook run --all --dir hooks.d --state-dir state";
 
 /// A site whose keys are written through the gateway.
-fn start() -> (Site, Keys) {
+pub(super) fn start() -> (Site, Keys) {
     let site = Site::new(&[]);
     let keys = Keys::at(site.0.scene.cluster.members[0].client);
     (site, keys)
@@ -37,7 +37,7 @@ fn start() -> (Site, Keys) {
 
 impl Site {
     /// Adds a hook on a v3 key that renders `text` to the file `name`.
-    fn v3_hook(&self, name: &str, key: &str, text: &str) {
+    pub(super) fn v3_hook(&self, name: &str, key: &str, text: &str) {
         let text = text.replace("KEY", &format!("'{key}'"));
         let template = json!({"dest": self.path(name), "inline": text});
         let hook = format!("api: v3\nkey: {key}\nwait: {{min: 0}}\ntemplates: [{template}]\n");
@@ -45,7 +45,7 @@ impl Site {
     }
 
     /// Runs an event hook and a template hook on `/a` at these members, and waits until they follow it.
-    fn follow(&self, members: &[SocketAddr], flags: &str) -> Watcher {
+    pub(super) fn follow(&self, members: &[SocketAddr], flags: &str) -> Watcher {
         self.write("hooks.d/log.yaml", LOG);
         self.v3_hook("all", "/a", ALL);
         let line = format!("{RUN} {flags}");
@@ -55,11 +55,11 @@ impl Site {
         watcher
     }
 
-    fn follow_own(&self, flags: &str) -> Watcher {
+    pub(super) fn follow_own(&self, flags: &str) -> Watcher {
         self.follow(&[self.0.scene.cluster.members[0].client], flags)
     }
 
-    fn wait_for_log(&self, expected: &[&str]) {
+    pub(super) fn wait_for_log(&self, expected: &[&str]) {
         wait_for_lines(&self.path("out"), expected);
     }
 }

@@ -1,17 +1,20 @@
 //! One watch that runs its command for each change: carries out what `queue` and `ledger` decide.
 
-use std::collections::VecDeque;
+mod listings;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
+use super::catch_up;
 use super::changes::{Changes, Update};
 use super::ledger::{KeyUpdate, Ledger};
 use super::queue::{Completion, Item, Queue};
-use super::relist::{Listing, Selection};
 use super::saver::{Saved, Saver};
 use super::state::{self, Loaded, State, StateError};
 use crate::client::Client;
@@ -19,7 +22,7 @@ use crate::cluster::Address;
 use crate::hook::PrintLine;
 use crate::hook::command::{self, Input, Outcome};
 use crate::hook::environment;
-use crate::hook::listing;
+use crate::hook::lookout::Lookout;
 use crate::hook::notify::{EXEC_WATCH, Notify};
 use crate::hook::plan::{OnFailure, Plan};
 use crate::hook::read_error::ReadError;
@@ -50,8 +53,8 @@ pub(crate) enum RunError {
 /// The source of changes.
 enum Source {
     Watch(Changes),
-    /// The tree is read once every change so far is handled.
-    Relist,
+    /// The tree is read once every change so far is handled; with the oldest index of the member, if that is known.
+    Relist(Option<u64>),
     /// A watch is started at this time.
     Retry(Instant),
 }
@@ -77,6 +80,9 @@ struct Run {
     needs_audit: bool,
     /// The warnings that were printed.
     warnings: Warnings,
+    /// The existing keys that are not UTF-8.
+    omitted: BTreeSet<Bytes>,
+    lookout: Lookout,
 }
 
 /// Watch, and run the command for each change, until the shutdown or a failure that ends the watch. Returns the
@@ -101,6 +107,8 @@ pub(crate) async fn run(
         None => (None, None),
     };
     let mut run = Run {
+        lookout: Lookout::start(plan.name.as_deref(), &plan.subject, &client, &notify, print),
+        omitted: BTreeSet::new(),
         queue: Queue::new(plan.rules),
         saver: Saver::new(plan.subject.clone(), state),
         plan,
@@ -109,7 +117,7 @@ pub(crate) async fn run(
         stage,
         print,
         ledger: Ledger::default(),
-        source: Source::Relist,
+        source: Source::Relist(None),
         backlog: VecDeque::new(),
         running: JoinSet::new(),
         exit_code: None,
@@ -157,36 +165,13 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
 }
 
 impl Run {
-    /// Determine the index to watch from, and the changes to run for first.
-    async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
-        let resumes = ledger.is_some();
-        if let Some(ledger) = ledger {
-            self.ledger = ledger;
-            if !self.plan.initial {
-                if !self.ledger.has_keys_of_another() {
-                    self.watch_from(self.ledger.handled().saturating_add(1));
-                }
-                return Ok(());
-            }
-        }
-        let listing = self.list(self.ledger.taken()).await?;
-        self.note_store(&listing);
-        if self.plan.initial {
-            self.enqueue_listing(&listing, Selection::All);
-        } else if !resumes {
-            let from = self.plan.after.unwrap_or(listing.index);
-            self.ledger =
-                Ledger::new(from, [], listing.known_at(from)).in_cluster(self.client.cluster_id());
-            self.watch_from(from.saturating_add(1));
-        }
-        Ok(())
-    }
-
     async fn run_until_stopped(
         &mut self,
         mut stage: watch::Receiver<Stage>,
     ) -> Result<u8, RunError> {
+        let mut reloads = self.client.reloads();
         loop {
+            self.lookout.set_empty(self.seems_empty());
             self.start_due();
             self.saver.start(&self.ledger);
             if let Some(code) = self.exit_code
@@ -200,16 +185,27 @@ impl Run {
             }
             let due = self.queue.due_at(Instant::now());
             let accepts_events = self.accepts_events();
+            let oldest = match self.source {
+                Source::Relist(oldest) => oldest,
+                Source::Watch(_) | Source::Retry(_) => None,
+            };
+            let (client, subject, ledger) = (&self.client, &self.plan.subject, &self.ledger);
+            let read_gap = async move || catch_up::read(client, subject, ledger, oldest).await;
             tokio::select! {
                 Some(ended) = self.running.join_next() => self.handle_exit(ended),
                 saved = self.saver.saved() => self.handle_saved(saved),
                 event = next(&mut self.source), if accepts_events => {
                     self.handle_event(event).map_err(RunError::Cluster)?;
                 }
-                listing = listing::read_until_success(&self.client, &self.plan, self.ledger.taken(), &self.notify, self.print),
-                    if self.may_relist() => self.handle_listing(listing),
-                listing = listing::read(&self.client, &self.plan.subject, self.ledger.taken()),
-                    if self.may_audit() => self.audit(listing),
+                read = listings::retry(client, &self.plan, &self.notify, self.print, read_gap), if self.may_relist() => {
+                    self.handle_gap(read);
+                }
+                listing = catch_up::audit(client, subject, ledger), if self.may_audit() => self.audit(listing),
+                Ok(()) = reloads.changed() => {
+                    if matches!(self.source, Source::Watch(_)) {
+                        self.resume();
+                    }
+                }
                 () = sleep_until(due), if self.exit_code.is_none() => {}
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if self.exit_code.is_none() => {
                     self.exit_code = Some(0);
@@ -266,24 +262,41 @@ impl Run {
         self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
     }
 
+    /// Returns whether no key is known, except for the hook's own directory.
+    fn seems_empty(&self) -> bool {
+        let mut known = self.ledger.known().iter();
+        known.all(|(key, version)| *key == self.plan.subject.key && version.digest.is_none())
+    }
+
     fn may_audit(&self) -> bool {
         self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
     }
 
     /// Whether the tree is to be read now.
     fn may_relist(&self) -> bool {
-        matches!(self.source, Source::Relist) && self.is_idle()
+        matches!(self.source, Source::Relist(_)) && self.is_idle()
     }
 
     fn handle_event(&mut self, event: Option<Result<Update, ReadError>>) -> Result<(), ReadError> {
+        let has_failed = matches!(event, Some(Err(_) | Ok(Update::Lost(_))));
+        let has_new_credentials = has_failed && self.client.reload_credentials();
         match event {
-            None => self.watch_from(self.ledger.taken().saturating_add(1)),
+            None => self.resume(),
             Some(Ok(Update::Changes {
                 items,
                 index,
                 warnings,
+                omitted,
             })) => {
                 self.warn(&warnings);
+                for (key, exists) in omitted {
+                    if exists {
+                        self.omitted.insert(key);
+                    } else {
+                        self.omitted.remove(&key);
+                    }
+                    self.lookout.set_omitted(self.omitted.len());
+                }
                 // All events of a revision are taken at once, so that it is not handled before the last of them.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
@@ -303,13 +316,15 @@ impl Run {
             }
             Some(Err(error)) if error.needs_listing() => {
                 self.print(&format!("{error}; reading all keys"));
-                self.source = Source::Relist;
+                self.source = Source::Relist(error.oldest_index());
             }
             Some(Err(error)) if error.is_unavailable() => {
                 self.mark_lost(&format!("no member can be watched ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
             }
-            Some(Err(error)) if error.is_unauthorized() && self.plan.name.is_some() => {
+            Some(Err(error))
+                if error.is_unauthorized() && (self.plan.name.is_some() || has_new_credentials) =>
+            {
                 let error = error.explain(&self.plan.subject);
                 self.mark_lost(&format!("may not read the keys ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + RETRY_AFTER);
@@ -327,12 +342,12 @@ impl Run {
             self.print(&format!(
                 "{member} is of another cluster than before; reading all keys"
             ));
-            self.source = Source::Relist;
+            self.source = Source::Relist(None);
         } else if index.saturating_add(1) < since {
             self.print(&format!(
                 "{member} is at index {index}, below {since}: its store may have been replaced"
             ));
-            self.source = Source::Relist;
+            self.source = Source::Relist(None);
         } else {
             self.note_cluster();
             self.needs_audit = !std::mem::take(&mut self.has_listed) && self.plan.name.is_some();
@@ -349,105 +364,14 @@ impl Run {
         }
     }
 
-    fn is_in_another_cluster(&self) -> bool {
-        self.ledger
-            .is_of_another(self.client.cluster_id().as_deref())
-    }
-
-    /// Records the cluster of the last response, if the ledger has none.
-    fn note_cluster(&mut self) {
-        if self.ledger.cluster().is_none() {
-            self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
-            self.saver.request_rewrite();
-        }
-    }
-
-    /// Moves the ledger to the store of a listing, if that is another one than before.
-    fn note_store(&mut self, listing: &Listing) {
-        self.warn(&listing.warnings);
-        let is_another = self.is_in_another_cluster();
-        let is_replaced = !is_another && listing.index < self.ledger.taken();
-        if is_replaced {
-            self.print("the store was replaced: its index is lower than before");
-        }
-        if is_another || is_replaced {
-            let kept = listing.kept(self.ledger.known());
-            self.ledger.move_to(self.client.cluster_id(), kept);
-        }
-        self.note_cluster();
-        self.has_listed = true;
-    }
-
-    /// Queues the values that have become readable since the watch passed their index.
-    fn audit(&mut self, listing: Result<Listing, ReadError>) {
-        self.needs_audit = false;
-        let handled = self.ledger.handled();
-        match listing {
-            Ok(listing) if listing.index >= handled && !self.is_in_another_cluster() => {
-                self.warn(&listing.warnings);
-                if self.ledger.add_digests(listing.known_at(handled)) {
-                    self.saver.request_rewrite();
-                }
-                let missed = listing.missed(self.ledger.known(), handled).into_iter();
-                self.backlog = missed
-                    .map(|item| Item {
-                        position: handled,
-                        ..item
-                    })
-                    .collect();
-            }
-            // In both cases the watch fails too, and the next one is audited.
-            Ok(_) => {}
-            Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
-        }
-    }
-
-    fn handle_listing(&mut self, listing: Listing) {
-        self.note_store(&listing);
-        self.enqueue_listing(&listing, Selection::Changed);
-        let count = self.backlog.len();
-        self.print(&format!(
-            "read all keys at index {}: {count} changes",
-            listing.index
-        ));
-    }
-
-    /// Queue the changes of a listing, and watch from its index on.
-    fn enqueue_listing(&mut self, listing: &Listing, selection: Selection) {
-        let mut items = listing.changes(self.ledger.known(), selection);
-        if listing.index <= self.ledger.handled() {
-            self.ledger.restart_at(listing.index.saturating_sub(1));
-        }
-        // Until all of them are handled, nothing after the last known position is: a start in between lists again.
-        let position = self.ledger.handled().saturating_add(1);
-        for item in &mut items {
-            item.position = position;
-            self.ledger.take(position);
-        }
-        self.ledger.skip_to(listing.index);
-        self.saver.request_rewrite();
-        self.backlog = items.into();
-        self.watch_from(listing.index.saturating_add(1));
+    /// Watches from the first index that was not taken.
+    fn resume(&mut self) {
+        self.watch_from(self.ledger.taken().saturating_add(1));
     }
 
     fn watch_from(&mut self, since: u64) {
         let (client, subject) = (Arc::clone(&self.client), self.plan.subject.clone());
         self.source = Source::Watch(Changes::start(client, subject, since));
-    }
-
-    /// The keys that exist. A hook retries until they can be read; `exec-watch` reports the error.
-    async fn list(&self, at_least: u64) -> Result<Listing, ReadError> {
-        if self.plan.name.is_some() {
-            return Ok(listing::read_until_success(
-                &self.client,
-                &self.plan,
-                at_least,
-                &self.notify,
-                self.print,
-            )
-            .await);
-        }
-        listing::read(&self.client, &self.plan.subject, at_least).await
     }
 
     fn handle_exit(&mut self, ended: Result<(String, Outcome), JoinError>) {
@@ -579,7 +503,7 @@ impl Run {
 async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
     match source {
         Source::Watch(watch) => Some(watch.next().await),
-        Source::Relist => std::future::pending().await,
+        Source::Relist(_) => std::future::pending().await,
         Source::Retry(at) => {
             tokio::time::sleep_until((*at).into()).await;
             None

@@ -1,6 +1,8 @@
 //! The client configuration: endpoints, certificates and user, from flags, variables and one file, in this order of
 //! precedence.
 
+mod reload;
+
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -8,6 +10,8 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde::Deserialize;
+
+pub(super) use reload::{CREDENTIAL_FILES, CredentialFiles};
 
 use super::terminal::password;
 use super::{Exit, args};
@@ -30,8 +34,10 @@ const SOCKET: &str = "/run/etcd/client.sock";
 const LOOPBACK: &str = "http://127.0.0.1:4001";
 
 /// The settings of one source, or of all.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct ClientConfig {
+    /// The value of `--config`.
+    file: Option<PathBuf>,
     peers: Vec<Address>,
     ca: Option<PathBuf>,
     identity: Option<TlsFiles>,
@@ -85,6 +91,11 @@ impl ClientConfig {
         // The password in the variable is not that of a user on the command line.
         let has_password = is_flag("password-file") || uses_cluster && !is_flag("username");
         Ok(Self {
+            file: if uses_cluster {
+                path(matches, "config")?
+            } else {
+                None
+            },
             peers: parse_peers(&peers.unwrap_or_default())
                 .map_err(|problem| Exit::usage(format!("--peers: {problem}")))?,
             ca: path(matches, "ca-file")?,
@@ -97,9 +108,9 @@ impl ClientConfig {
     }
 
     /// Fills in what is not set from the file, unless that describes other endpoints than the ones given.
-    pub(super) fn or_file(mut self, matches: &ArgMatches) -> Result<Self, Exit> {
-        let file = match path(matches, "config")? {
-            Some(path) => Self::from_file(&path)?,
+    pub(super) fn or_file(mut self) -> Result<Self, Exit> {
+        let file = match &self.file {
+            Some(path) => Self::from_file(path)?,
             None if Path::new(FILE).exists() && may_read(Path::new(FILE)) => {
                 Self::from_file(Path::new(FILE))?
             }
@@ -156,6 +167,7 @@ impl ClientConfig {
             return Err(invalid("password_file needs username"));
         }
         Ok(Self {
+            file: None,
             peers: parse_peers(&peers).map_err(|problem| invalid(&format!("peers: {problem}")))?,
             ca: resolve(document.ca_file),
             identity: identity(resolve(document.cert_file), resolve(document.key_file))

@@ -1,0 +1,62 @@
+//! Replacing the user and the certificates of a running client.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::HeaderValue;
+use tokio::sync::watch;
+
+use super::Client;
+use super::sync::lock;
+use crate::net::tls::Connector;
+
+/// A function that reads the credentials again; it returns none if they are unchanged or unusable.
+pub(crate) type ReadCredentials = Box<dyn FnMut() -> Option<Credentials> + Send>;
+
+/// The means by which a client identifies itself and verifies its servers.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    /// The name and the password.
+    pub(crate) user: Option<(String, String)>,
+    pub(crate) tls: Connector,
+}
+
+impl Client {
+    /// Sets the source of [`Client::reload_credentials`].
+    pub(crate) fn set_credential_source(&self, source: ReadCredentials) {
+        *lock(&self.credential_source) = Some(source);
+    }
+
+    /// Reads the credentials again, for all further requests. Returns whether they have changed.
+    pub(crate) fn reload_credentials(&self) -> bool {
+        let read = lock(&self.credential_source)
+            .as_mut()
+            .and_then(|read| read());
+        let Some(Credentials { user, tls }) = read else {
+            return false;
+        };
+        self.set_user(user);
+        *lock(&self.pool.tls) = tls;
+        lock(&self.pool.idle).clear();
+        self.reloads.send_replace(());
+        true
+    }
+
+    /// Notifies of each change of the credentials. An open watch keeps the old ones.
+    pub(crate) fn reloads(&self) -> watch::Receiver<()> {
+        self.reloads.subscribe()
+    }
+
+    pub(super) fn set_user(&self, user: Option<(String, String)>) {
+        *lock(&self.pool.authorization) = user.as_ref().and_then(|(name, password)| {
+            let encoded = STANDARD.encode(format!("{name}:{password}"));
+            // Base64 is always valid in a header.
+            HeaderValue::try_from(format!("Basic {encoded}")).ok()
+        });
+        self.pool.login.set_user(user);
+    }
+
+    /// Returns whether requests have a user.
+    pub(super) fn has_user(&self) -> bool {
+        lock(&self.pool.authorization).is_some()
+    }
+}

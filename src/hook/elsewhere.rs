@@ -1,0 +1,82 @@
+//! The keys that a hook without any may have meant: in the other keyspace, or with the other spelling of the leading slash.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::read_error::{NOT_FOUND, ReadError};
+use super::subject::{Api, Subject};
+use super::v3;
+use crate::client::{Client, Error, Get};
+
+/// The timeout for each place.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the warning for a hook that has no keys while another place has some.
+///
+/// # Errors
+///
+/// No member responds.
+pub(crate) async fn find_if_empty(
+    client: &Client,
+    subject: &Subject,
+) -> Result<Option<String>, ReadError> {
+    match has_keys(client, subject).await? {
+        Some(false) => find(client, subject).await,
+        Some(true) | None => Ok(None),
+    }
+}
+
+/// Does the same for a hook that is known to have no keys.
+pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<String>, ReadError> {
+    let name = subject.key.trim_start_matches('/');
+    let (absolute, relative) = (format!("/{name}"), name.to_owned());
+    for (api, key) in [
+        (Api::V3, absolute.clone()),
+        (Api::V3, relative),
+        (Api::V2, absolute),
+    ] {
+        let other = Subject {
+            api,
+            key,
+            recursive: subject.recursive,
+        };
+        if other != *subject
+            && !other.key.is_empty()
+            && has_keys(client, &other).await? == Some(true)
+        {
+            let (own, api) = (subject.api.name(), api.name());
+            return Ok(Some(format!(
+                "no {own} key is at {:?}, but the {api} keyspace has keys at {:?}; if these are meant, use that key with api: {api}",
+                subject.key, other.key
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether a subject has keys; none if the user may not read it, or the server lacks its API.
+async fn has_keys(client: &Client, subject: &Subject) -> Result<Option<bool>, ReadError> {
+    let reading = async {
+        if subject.api == Api::V3 {
+            return Ok(v3::has_keys(client, subject).await?);
+        }
+        match client
+            .peek(&Get::default().request(&subject.key))
+            .await?
+            .event()
+        {
+            Ok(event) => Ok(!event.node.dir || !event.node.nodes.is_empty()),
+            Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(false),
+            Err(error) => Err(ReadError::from(error)),
+        }
+    };
+    match timeout(TIMEOUT, reading).await {
+        Ok(Err(error)) if error.is_unavailable() => Err(error),
+        Ok(found) => Ok(found.ok()),
+        Err(_) => {
+            let silent = |member| (member, crate::client::Cause::Timeout(TIMEOUT));
+            Err(Error::NoMember(client.members().into_iter().map(silent).collect()).into())
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Reporting the keys that a running hook does not see, in its log and its status.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::PrintLine;
+use super::coverage::Coverage;
+use super::elsewhere::find_if_empty;
+use super::notify::{EXEC_WATCH, Notify};
+use super::status::HookStatus;
+use super::subject::Subject;
+use crate::backoff::Backoff;
+use crate::client::Client;
+
+/// The first and the longest delay between two searches while a hook has no keys.
+const SEARCH_AFTER: Duration = Duration::from_secs(1);
+const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// The warnings of one hook. Its task ends when it is dropped.
+pub(super) struct Lookout {
+    reporter: Reporter,
+    is_empty: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Clone)]
+struct Reporter {
+    /// None for `exec-watch`.
+    name: Option<String>,
+    subject: Subject,
+    notify: Rc<Notify>,
+    print: PrintLine,
+}
+
+impl Lookout {
+    /// Starts without warnings. Must be called in a `LocalSet`.
+    pub(super) fn start(
+        name: Option<&str>,
+        subject: &Subject,
+        client: &Arc<Client>,
+        notify: &Rc<Notify>,
+        print: PrintLine,
+    ) -> Self {
+        let reporter = Reporter {
+            name: name.map(String::from),
+            subject: subject.clone(),
+            notify: Rc::clone(notify),
+            print,
+        };
+        reporter.update(|status| {
+            (status.unreadable, status.elsewhere, status.omitted_keys) = (None, None, 0);
+        });
+        let (is_empty, receiver) = watch::channel(false);
+        let search = reporter.clone().search(Arc::clone(client), receiver);
+        Self {
+            task: tokio::task::spawn_local(search),
+            reporter,
+            is_empty,
+        }
+    }
+
+    /// Sets whether the hook seems to have no keys.
+    pub(super) fn set_empty(&self, is_empty: bool) {
+        self.is_empty
+            .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
+    }
+
+    /// Reports the part of the keys that the user may read.
+    pub(super) fn set_coverage(&self, coverage: Coverage) {
+        let text = coverage.describe(&self.reporter.subject);
+        self.reporter.warn(|status| &mut status.unreadable, text);
+    }
+
+    /// Reports the number of v3 keys whose names the hook cannot use.
+    pub(super) fn set_omitted(&self, count: usize) {
+        self.reporter.update(|status| status.omitted_keys = count);
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Reporter {
+    /// Looks for keys elsewhere for as long as the hook has none.
+    async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
+        while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
+            let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
+            loop {
+                // The hook itself reports an outage.
+                if let Ok(text) = find_if_empty(&client, &self.subject).await {
+                    self.warn(|status| &mut status.elsewhere, text);
+                }
+                if timeout(backoff.next_delay(), is_empty.changed())
+                    .await
+                    .is_ok()
+                {
+                    break;
+                }
+            }
+            self.warn(|status| &mut status.elsewhere, None);
+            // A queue of work is empty again and again.
+            sleep(SEARCH_AFTER).await;
+        }
+    }
+
+    /// Sets a warning of the status, and logs it if it is new.
+    fn warn(&self, field: fn(&mut HookStatus) -> &mut Option<String>, text: Option<String>) {
+        let before = self.update(|status| std::mem::replace(field(status), text.clone()));
+        if let Some(text) = text.filter(|text| before.as_ref() != Some(text)) {
+            (self.print)(self.name.as_deref(), &format!("warning: {text}"));
+        }
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut HookStatus) -> T) -> T {
+        self.notify
+            .update(self.name.as_deref().unwrap_or(EXEC_WATCH), change)
+    }
+}

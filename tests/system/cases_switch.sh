@@ -79,6 +79,10 @@ case_debian() {
   within 20 is_active h1 etcd
   is value print_old_key etcdctl v3
   is "$before" print_files /var/lib/etcd/default
+  succeeds '/usr/libexec/oxetcd/other-etcd steps'
+  has_said "oxetcd has its own data"
+  is "  /usr/libexec/oxetcd/export-etcd /var/lib/etcd/default /root/etcd-keys.json
+  /usr/bin/etcdctl import /root/etcd-keys.json" print_steps on
 
   succeeds "$(print_block docs/install.md "Replacing etcd" 2)"
   is "$options" print_files /etc/default/etcd
@@ -90,7 +94,10 @@ case_debian() {
   within 20 is_active h1 etcd
   is ours host_run h1 etcdctl get /new
   before=$(print_files /var/lib/etcd/default)
-  succeeds 'apt-get purge oxetcd'
+  succeeds "rm /root/etcd-keys.json; $(print_steps on | sed '/export-etcd/s/$/ -u root:secret/')"
+  is ours host_run h1 etcdctl get /new
+  # apt works without the hook.
+  succeeds 'rm /etc/apt/oxetcd-refuse-purge; apt-get purge oxetcd'
   is default host_run h1 ls /var/lib/etcd
   is "$before" print_files /var/lib/etcd/default
   is "$options" print_files /etc/default/etcd
@@ -114,6 +121,10 @@ case_old_script() {
     'apt autoremove --purge etcd-server' "apt-get purge '~c'"; do
     is_refused "$command" "refused to purge etcd-server"
   done
+  succeeds 'dpkg --remove etcd-server'
+  for command in 'dpkg -Pa' 'dpkg -aP' 'dpkg -ra' 'dpkg --remove --pending'; do
+    is_refused "echo etcd-server purge | dpkg --set-selections; $command" "refused to purge etcd-server"
+  done
   succeeds "$(print_advice 'an empty package'); apt-get purge '~c' etcd-server; id etcd; test -f /etc/default/etcd"
   is enabled host_run h1 systemctl is-enabled etcd
   succeeds 'systemctl restart etcd'
@@ -127,7 +138,7 @@ case_old_script() {
 
 # Upstream's programs run as root, from a unit of the operator.
 case_upstream() {
-  local before process files='/var/lib/etcd /etc/etcd/etcd.yml /etc/etcd/etcd.conf /etc/default/etcd /etc/systemd/system/etcd.service'
+  local before change process files='/var/lib/etcd /etc/etcd/etcd.yml /etc/etcd/etcd.conf /etc/default/etcd /etc/systemd/system/etcd.service'
   local install='apt-get install -o Dpkg::Options::=--force-confold ./target/package/oxetcd_*.deb'
   boot_with_debian h1 rpm
   succeeds 'cp /usr/bin/etcd /usr/bin/etcdctl /usr/local/bin; apt-get purge etcd-server etcd-client
@@ -161,7 +172,31 @@ case_upstream() {
   host_reboot h1
   check_stopped /var/lib/etcd
   is "$before" print_files /var/lib/etcd
-  succeeds 'systemctl disable etcd; mv etcd.service /etc/systemd/system; systemctl enable --now etcd'
+
+  # An etcd under another name, with only its log in our directory.
+  succeeds 'mv /var/lib/etcd /var/lib/kept; mkdir -m 700 /var/lib/etcd
+    printf "%s\n" [Service] Type=notify "ExecStart=/usr/local/bin/etcd --data-dir /srv/etcd --wal-dir /var/lib/etcd/wal" \
+      >/etc/systemd/system/etcd3.service
+    systemctl start etcd3; systemctl stop etcd3; ls /var/lib/etcd/wal/*-*.wal'
+  for change in : 'touch ignore-etcd' 'rm ignore-etcd; mv wal log'; do
+    succeeds "cd /var/lib/etcd; $change"
+    before=$(print_files /var/lib/etcd)
+    succeeds 'USER=etcd /usr/libexec/oxetcd/other-etcd prepare'
+    is "$before" print_files /var/lib/etcd
+  done
+  is_refused 'systemctl restart etcd' etcd.service
+  check_stopped /srv/etcd
+  succeeds 'rm -r /etc/systemd/system/etcd3.service /srv/etcd /var/lib/etcd; mv /var/lib/kept /var/lib/etcd'
+
+  # On and back, with a directory that does not belong to root.
+  succeeds 'systemctl disable etcd; mv etcd.service /etc/systemd/system; systemctl enable --now etcd; chown daemon: /var/lib/etcd'
   succeeds "$(print_steps on)"
   is value print_old_key etcdctl v3
+  succeeds '/usr/libexec/oxetcd/other-etcd steps'
+  has_said "are in /var/lib/etcd-of-etcd"
+  succeeds "$(print_block docs/install.md "Replacing etcd" 4)
+    mv /etc/systemd/system/etcd.service.before-oxetcd /etc/systemd/system/etcd.service
+    systemctl daemon-reload; systemctl start etcd; test -f /var/lib/etcd-of-oxetcd/member"
+  is daemon:daemon host_run h1 stat -c %U:%G /var/lib/etcd
+  is value print_old_key /usr/local/bin/etcdctl
 }

@@ -15,6 +15,9 @@ pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// The shortest time between two log lines of one kind.
 const LINE_PERIOD: Duration = Duration::from_secs(1);
 
+/// The time for which a check of the data directory waits for the file system.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The measurements of one member since it started.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -50,6 +53,8 @@ pub struct Metrics {
     unsynced_since: Number,
     /// The location of the log, once it is written.
     log: OnceLock<Arc<Presence>>,
+    /// Held during a lookup, so that a file system that hangs blocks only one thread.
+    lookup: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Metrics {
@@ -58,13 +63,23 @@ impl Metrics {
         self.log.get_or_init(|| presence);
     }
 
-    /// Checks that the log is at its path. It asks the file system.
+    /// Checks that the data directory is at its path. It blocks while the file system does.
     ///
     /// # Errors
     ///
     /// [`Vanished`]: it is not.
     pub(crate) fn check_log(&self) -> Result<(), Vanished> {
-        self.log.get().map_or(Ok(()), |log| log.check())
+        self.log.get().map_or(Ok(()), |log| log.check_directory())
+    }
+
+    /// Runs [`Metrics::check_log`] on another thread. Returns `None` if the file system does not respond.
+    pub(crate) async fn probe_log(self: Arc<Self>) -> Option<Result<(), Vanished>> {
+        let checking = async {
+            let turn = self.lookup.clone().lock_owned().await;
+            let check = move || (self.check_log(), turn).0;
+            tokio::task::spawn_blocking(check).await.ok()
+        };
+        tokio::time::timeout(LOOKUP_TIMEOUT, checking).await.ok()?
     }
 
     /// Note since when a write to the log waits to be on disk.

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::consensus::{Input, Inputs};
+use crate::consensus::{Input, Inputs, Metrics};
 use crate::host::block_device::BlockDevice;
-use crate::wal::Presence;
 
 /// The time between two looks at the kernel's counters.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -20,14 +19,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// Watches the log and the disk with this directory until the driver has stopped.
-pub(super) async fn watch(directory: PathBuf, log: Arc<Presence>, inputs: Inputs) {
+pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: Inputs) {
     let mut device = BlockDevice::of(&directory);
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut was_stuck = false;
     loop {
         ticks.tick().await;
-        if let Err(vanished) = log.check() {
+        if let Some(Err(vanished)) = metrics.clone().probe_log().await {
             // A driver that has ended takes no inputs.
             let _ = inputs.send(Input::DiskFailed(vanished.into()));
             return;

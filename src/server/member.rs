@@ -131,7 +131,7 @@ impl Member {
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
         let path = directory.path().to_path_buf();
-        tasks.spawn(disk_watch::watch(path, wal.presence(), inputs));
+        tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));
         let handlers = handlers(inbox, &disk, &handle, answers);
         let listener = Listener::new(local, known, stats.clone(), handlers);
         let save: SaveSnapshot = Arc::new(move |meta, image| write_snapshot(&disk, meta, image));

@@ -36,6 +36,18 @@ fn the_next_write_is_not_acknowledged() {
 }
 
 #[test]
+fn a_member_stops_when_only_its_log_remains() {
+    for loss in [
+        "find m0.etcd -maxdepth 1 -type f -delete",
+        "rm -r m0.etcd/snap",
+    ] {
+        let mut cluster = Cluster::start(1);
+        succeed(&cluster, loss);
+        assert_stops(&mut cluster.members[0]);
+    }
+}
+
+#[test]
 fn an_idle_member_is_not_healthy_and_continues_once_its_directory_is_back() {
     let mut cluster = Cluster::start(1);
     crate::healing::wait_for_witness(&cluster, 0);

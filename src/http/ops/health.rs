@@ -64,10 +64,12 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
 }
 
 /// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
-pub(crate) fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
     // Without the lock on the store, for which the driver would wait.
     let metrics = api.service.applied().metrics.clone();
-    let vanished = metrics.check_log().err().map(|error| error.to_string());
+    let probed = metrics.clone().probe_log().await;
+    let is_silent = probed.is_none();
+    let vanished = probed.and_then(Result::err).map(|error| error.to_string());
     let view = api.service.applied();
     let status = view.raft_status;
     let unsynced = metrics.unsynced(view.origin.elapsed());
@@ -84,7 +86,8 @@ pub(crate) fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
             "disk",
             vanished
                 .or(stuck)
-                .or_else(|| status.disk.problem().map(String::from)),
+                .or_else(|| status.disk.problem().map(String::from))
+                .or_else(|| is_silent.then(|| "the file system does not respond".to_owned())),
         ),
         Check::new(
             "store",
@@ -147,8 +150,9 @@ struct Health<'a> {
 }
 
 /// The checks of `/readyz` as JSON, with the first reason.
-pub(crate) fn health(api: &ApiState, query: Option<&str>) -> Reply {
+pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
     let reason = ready(api, query)
+        .await
         .into_iter()
         .filter(|check| !is_excluded(query, check.name))
         .find_map(|check| check.failure);

@@ -25,7 +25,8 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
         sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
     }
     let driver = api.service.applied().metrics.clone();
-    sample.set("oxetcd_wal_vanished", driver.check_log().is_err().into());
+    let has_vanished = matches!(driver.probe_log().await, Some(Err(_)));
+    sample.set("oxetcd_wal_vanished", has_vanished.into());
     let (streams, watches) = api.service.count_streams();
     sample.set("oxetcd_v3_watch_streams", streams as u64);
     sample.set("oxetcd_v3_watches", watches as u64);

@@ -40,8 +40,8 @@ pub(crate) async fn member<B>(api: &ApiState, page: MonitoringPage, request: &Re
     match page {
         MonitoringPage::Metrics => metrics::member(api, request.headers()).await,
         MonitoringPage::Live => health::page("livez", &health::live(api).await, query),
-        MonitoringPage::Ready => health::page("readyz", &health::ready(api, query), query),
-        MonitoringPage::Health => health::health(api, query),
+        MonitoringPage::Ready => health::page("readyz", &health::ready(api, query).await, query),
+        MonitoringPage::Health => health::health(api, query).await,
     }
 }
 

@@ -7,6 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY};
+use crate::wal::snapshot;
+
 /// The path and the inode of an open file.
 #[derive(Debug)]
 pub struct Location {
@@ -45,7 +48,7 @@ impl Presence {
     ///
     /// # Errors
     ///
-    /// [`Vanished`]: it leads to another file, or to none that this process can reach.
+    /// [`Vanished`]: it leads to another file, or to none.
     pub(crate) fn check(&self) -> Result<(), Vanished> {
         // Held during the lookup: after a change of segments, the old one may be recycled.
         let location = self.lock();
@@ -56,11 +59,33 @@ impl Presence {
             Ok(found) if (found.dev(), found.ino()) == *inode => return Ok(()),
             Ok(_) => io::Error::other("not the file that this member writes"),
             Err(error) if is_unreachable(&error) => error,
-            // A failing disk is reported by writes and syncs.
+            // A failing disk is reported by writes and syncs, and a changed permission loses no data.
             Err(_) => return Ok(()),
         };
         let path = path.clone();
         Err(Vanished { path, cause })
+    }
+
+    /// Checks the log, and that the directory still has the other parts that a start needs.
+    ///
+    /// # Errors
+    ///
+    /// [`Vanished`]: one of them is missing.
+    pub(crate) fn check_directory(&self) -> Result<(), Vanished> {
+        self.check()?;
+        let log = self.lock().as_ref().map(|location| location.path.clone());
+        let Some(directory) = log.as_ref().and_then(|log| log.ancestors().nth(2)) else {
+            return Ok(());
+        };
+        let find = |name| {
+            let path = directory.join(name);
+            match fs::metadata(&path) {
+                Err(cause) if is_unreachable(&cause) => Err(Vanished { path, cause }),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        };
+        find(snapshot::FOLDER)?;
+        find(MEMBER_FILE_COPY).or_else(|_| find(MEMBER_FILE))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Location>> {
@@ -69,9 +94,9 @@ impl Presence {
 }
 
 fn is_unreachable(error: &io::Error) -> bool {
-    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, StaleNetworkFileHandle};
+    use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
     matches!(
         error.kind(),
-        NotFound | NotADirectory | PermissionDenied | StaleNetworkFileHandle
+        NotFound | NotADirectory | StaleNetworkFileHandle
     )
 }

@@ -14,7 +14,7 @@ use super::driver::submissions::{submit, wake_driver};
 use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
-use super::v3::{QueuedWrite, V3Link, V3Write, V3Written};
+use super::v3::{QueuedWrite, StopDelay, V3Link, V3Write, V3Written};
 use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
@@ -89,6 +89,16 @@ impl Handle {
             answered
         });
         async { answered?.await.unwrap_or(Err(Refused::Stopping)) }
+    }
+
+    /// Returns a guard for which a member that stops waits briefly.
+    pub(crate) fn delay_stop(&self) -> StopDelay {
+        self.v3.stop_delays.subscribe()
+    }
+
+    /// Waits until all those guards are dropped.
+    pub(crate) async fn wait_for_stop_delays(&self) {
+        self.v3.stop_delays.closed().await;
     }
 
     /// Asks once for a leadership transfer to `member`: any voter if this member leads, otherwise this member itself.

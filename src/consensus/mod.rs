@@ -42,5 +42,6 @@ pub use input::{Input, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::command_of;
 pub use settings::Settings;
+pub(crate) use v3::StopDelay;
 #[doc(hidden)]
 pub use v3::{V3Write, V3Written};

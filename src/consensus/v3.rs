@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use super::answer::Refused;
 use crate::store::mvcc::{Error, Reply, Revision, WatchIndex};
@@ -40,10 +40,15 @@ pub struct V3Written {
     pub term: u64,
 }
 
+/// A guard for work that has to commit something before the member stops.
+pub(crate) type StopDelay = watch::Receiver<()>;
+
 /// The handle's side: the queue, and the watches that the driver wakes.
 pub(super) struct V3Link {
     pub(super) writes: mpsc::UnboundedSender<QueuedWrite>,
     pub(super) watches: Arc<WatchIndex>,
     /// The id of the member that a client wants to lead, until the driver takes it; otherwise 0.
     pub(super) transferee: Arc<AtomicU64>,
+    /// Has a receiver for each [`StopDelay`].
+    pub(super) stop_delays: watch::Sender<()>,
 }

@@ -43,6 +43,9 @@ const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
 /// The time for the last messages to be sent after everything else has stopped.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
 
+/// Maximum wait at a stop for the writes that withdraw lock calls.
+const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// Maximum wait for a leadership transfer; below `TimeoutStopSec` of the unit.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -279,6 +282,17 @@ impl Member {
         }
         // Without a server there are no connections.
         let _ = self.stop.send(true);
+    }
+
+    /// Waits briefly until the lock calls that [`Member::end_requests`] has ended have left their queues.
+    pub(super) async fn wait_for_withdrawals(&self) {
+        let waiting = self.handle.wait_for_stop_delays();
+        if tokio::time::timeout(WITHDRAWAL_WAIT_MAX, waiting)
+            .await
+            .is_err()
+        {
+            warn!("lock calls not withdrawn in time: their keys may last as long as their leases");
+        }
     }
 
     /// Stop its part in the cluster, before [`Member::into_remains`].

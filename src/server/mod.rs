@@ -223,6 +223,9 @@ impl Server {
         if let Some(monitoring) = self.monitoring {
             monitoring.close().await;
         }
+        if let Some(member) = &member {
+            member.wait_for_withdrawals().await;
+        }
         self.client.close().await;
         self.peer.close().await;
         let stopped = match member {

@@ -198,6 +198,30 @@ def test_abandoned_calls_leave_no_key(kind, start):
         queue.wait_for(leader, [HOLDER])
 
 
+def test_a_member_that_stops_withdraws_its_calls(start):
+    leader, follower, _ = start()
+    queue = Queue("lock", "stopped")
+    queue.acquire(leader, HOLDER)
+    first, _repeated = queue.enter(leader, RETRIER), queue.enter(follower, RETRIER, version=2)
+    give_up(first)
+    settle(leader, "lock")
+    follower.process.terminate()
+    queue.wait_for(leader, [HOLDER])
+
+
+def test_a_delayed_campaign_keeps_the_proclaimed_value(start):
+    leader, follower, _ = start()
+    queue = Queue("election", "delayed")
+    held = queue.acquire(leader, HOLDER)
+    delayed = queue.enter(follower, RETRIER)
+    settle(follower, "election")
+    with paused(follower):
+        queue.release(leader, held)
+        queue.acquire(leader, RETRIER, "new")
+    get_response(delayed)
+    assert queue.read(leader)[RETRIER]["value"] == encode("new")
+
+
 def test_a_write_that_commits_after_its_timeout_is_undone(start):
     leader, *followers = start(election_ms=1000)
     queue = Queue("lock", "late")

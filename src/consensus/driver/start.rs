@@ -64,6 +64,7 @@ impl Start {
                 writes,
                 watches,
                 transferee: Arc::default(),
+                stop_delays: watch::Sender::default(),
             }),
             v3_writes,
         }

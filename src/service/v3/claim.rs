@@ -1,13 +1,11 @@
 //! One call's place in the queue of a lock or an election. `withdrawal` has the rules that its writes serve.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use super::concurrency::{Queue, branch, first_of, read_firsts};
-use super::{First, Header, V3Error};
+use super::queue::{First, Queue, branch, first_of, read_firsts};
+use super::withdrawal::{Writes, Written};
+use super::{Header, V3Error};
 use crate::access::Caller;
 use crate::store::mvcc::{self, KeyRange, KeyValue, Op, Operand, Operation, Put, Reply, Txn};
 
@@ -18,26 +16,12 @@ pub(super) struct Claim {
     writes: Writes,
 }
 
-/// The writes of one call since its key was created.
-#[derive(Default)]
-pub(super) struct Writes {
-    pub(super) done: Vec<Written>,
-    /// The write whose result has not arrived. It yields none if the key was gone.
-    pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-}
-
-/// A version that a call wrote.
-#[derive(Clone)]
-pub(super) struct Written {
-    pub(super) own: Arc<KeyValue>,
-    /// Whether the key was first in its queue at that revision.
-    pub(super) is_first: bool,
-    header: Header,
-}
-
 impl Claim {
     pub(super) fn new(queue: Queue, put: Put) -> Self {
-        let writes = Writes::default();
+        let writes = Writes {
+            stop_delay: Some(queue.service.handle.delay_stop()),
+            ..Writes::default()
+        };
         Self { queue, put, writes }
     }
 
@@ -60,12 +44,7 @@ impl Claim {
     /// Returns the write that enters the queue. A key that exists keeps its place, and for now its value: this call may be
     /// a late one that its client has given up.
     fn to_entry(&self) -> Op {
-        let keep = Put {
-            value: Bytes::new(),
-            ignore_value: true,
-            ..self.put.clone()
-        };
-        let [create, keep] = [self.put.clone(), keep].map(|put| vec![Op::Put(put)]);
+        let [create, keep] = [self.put.clone(), self.to_touch()].map(|put| vec![Op::Put(put)]);
         let entry = branch(self.put.key.clone(), Operand::Create(0), create, keep);
         Op::Txn(Txn {
             success: self.with_reads(entry),
@@ -80,35 +59,55 @@ impl Claim {
         vec![write, own, first]
     }
 
+    /// Returns the put that keeps the value.
+    fn to_touch(&self) -> Put {
+        Put {
+            value: Bytes::new(),
+            ignore_value: true,
+            ..self.put.clone()
+        }
+    }
+
     async fn wait_for_turn(
         &mut self,
         caller: &Caller,
-        mut last: Written,
+        entered: Written,
     ) -> Result<Option<First>, V3Error> {
-        loop {
-            let has_value = last.own.value == self.put.value;
-            if has_value && last.is_first {
-                return Ok(Some((last.own, last.header)));
+        let key = entered.own.clone();
+        let mut last = Some(entered);
+        if key.value != self.put.value {
+            last = self.rewrite(caller, &key, self.put.clone()).await?;
+        }
+        while let Some(written) = &last {
+            if written.is_first {
+                return Ok(Some((written.own.clone(), written.header)));
             }
-            if has_value {
-                let Some(position) = self.queue.locate(caller, &last.own).await? else {
-                    return Ok(None);
-                };
-                if position.before.is_some() {
-                    self.queue.wait_for_change(caller, position, true).await?;
-                    continue;
-                } else if position.own.version == 1 {
-                    return Ok(Some((position.own, position.header)));
-                }
-            }
-            let created = Operand::Create(last.own.create_revision);
-            let ops = self.with_reads(Op::Put(self.put.clone()));
-            let again = branch(self.put.key.clone(), created, ops, Vec::new());
-            match self.write(caller, again).await? {
-                Some(written) => last = written,
-                None => return Ok(None),
+            let Some(position) = self.queue.locate(caller, &key).await? else {
+                break;
+            };
+            if position.before.is_some() {
+                self.queue.wait_for_change(caller, position, true).await?;
+            } else if position.own.version == 1 {
+                return Ok(Some((position.own, position.header)));
+            } else {
+                // Another call may lead already, and have proclaimed a newer value.
+                last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
+        Ok(None)
+    }
+
+    /// Writes a key again, unless it was removed since that version.
+    async fn rewrite(
+        &mut self,
+        caller: &Caller,
+        key: &KeyValue,
+        put: Put,
+    ) -> Result<Option<Written>, V3Error> {
+        let created = Operand::Create(key.create_revision);
+        let ops = self.with_reads(Op::Put(put));
+        let again = branch(key.key.clone(), created, ops, Vec::new());
+        self.write(caller, again).await
     }
 
     /// Commits a transaction that ends with [`Claim::with_reads`]. If this is dropped or times out, the write stays pending.
@@ -149,18 +148,5 @@ impl Drop for Claim {
         {
             runtime.spawn(self.queue.clone().withdraw(writes));
         }
-    }
-}
-
-impl Writes {
-    /// Waits for the result of the pending write, if there is one. It is safe to cancel.
-    pub(super) async fn finish(&mut self) -> Result<Option<Written>, V3Error> {
-        let Some(pending) = &mut self.pending else {
-            return Ok(None);
-        };
-        let result = pending.await;
-        self.pending = None;
-        self.done.extend(result.iter().flatten().cloned());
-        result
     }
 }

@@ -3,7 +3,7 @@
 //! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
 //! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
 //! - `concurrency`: locks and elections, on top of keys, leases and watches.
-//! - `claim`, `withdrawal`: how one call enters their queue, and leaves it.
+//! - `queue`: their keys. `claim`, `withdrawal`: how one call enters a queue, and leaves it.
 
 mod admin_error;
 mod auth;
@@ -14,6 +14,7 @@ mod error;
 mod kv;
 mod lease;
 mod maintenance;
+mod queue;
 mod token;
 mod watch;
 mod withdrawal;
@@ -21,8 +22,9 @@ mod withdrawal;
 pub(crate) use admin_error::AdminError;
 pub(crate) use auth::Restriction;
 pub(crate) use cluster::client_url;
-pub(crate) use concurrency::{First, Observer};
+pub(crate) use concurrency::Observer;
 pub(crate) use error::V3Error;
+pub(crate) use queue::First;
 pub(super) use token::Tokens;
 pub(crate) use watch::{WatchResponse, Watches};
 

@@ -10,14 +10,17 @@
 //!
 //! Each removal compares the revision of the last write, so it fails if another call came in between.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tracing::warn;
 
-use super::V3Error;
-use super::claim::{Writes, Written};
-use super::concurrency::{Position, Queue, delete, only_if};
+use super::queue::{Position, Queue, delete, only_if};
+use super::{Header, V3Error};
 use crate::access::Caller;
+use crate::consensus::StopDelay;
 use crate::service::Refused;
 use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
@@ -35,12 +38,50 @@ const UNCLAIMED: i64 = 0;
 /// The delay before the next attempt to withdraw while the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// The writes of one call since its key was created.
+#[derive(Default)]
+pub(super) struct Writes {
+    pub(super) done: Vec<Written>,
+    /// The write whose result has not arrived. It yields none if the key was gone.
+    pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
+    /// Held until they are withdrawn, so that a member that stops leaves no key behind.
+    pub(super) stop_delay: Option<StopDelay>,
+}
+
+/// A version that a call wrote.
+#[derive(Clone)]
+pub(super) struct Written {
+    pub(super) own: Arc<KeyValue>,
+    /// Whether the key was first in its queue at that revision.
+    pub(super) is_first: bool,
+    pub(super) header: Header,
+}
+
+impl Writes {
+    /// Waits for the result of the pending write, if there is one. It is safe to cancel.
+    pub(super) async fn finish(&mut self) -> Result<Option<Written>, V3Error> {
+        let Some(pending) = &mut self.pending else {
+            return Ok(None);
+        };
+        let result = pending.await;
+        self.pending = None;
+        self.done.extend(result.iter().flatten().cloned());
+        result
+    }
+}
+
 impl Queue {
     /// Withdraws the versions of a call. It acts as root: the caller was allowed to write them, and may have lost that right.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // A write that failed has no version.
-        let _ = writes.finish().await;
-        while let Err(V3Error::Unavailable(refused)) = self.try_withdraw(&writes.done).await
+        // A snapshot that this member installs meanwhile hides the result, and with it the version.
+        if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
+            let name = String::from_utf8_lossy(&self.range.key);
+            warn!(
+                ?name,
+                "abandoned lock call not withdrawn: its key may last as long as its lease"
+            );
+        }
+        while let Err(V3Error::Unavailable(refused)) = self.try_withdraw(&mut writes).await
             && refused != Refused::Stopping
         {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -52,7 +93,8 @@ impl Queue {
         self.is_recorded(kv, UNCLAIMED)
     }
 
-    async fn try_withdraw(&self, written: &[Written]) -> Result<(), V3Error> {
+    async fn try_withdraw(&self, writes: &mut Writes) -> Result<(), V3Error> {
+        let written = &writes.done;
         let Some(last) = written.last() else {
             return Ok(());
         };
@@ -70,6 +112,7 @@ impl Queue {
         if (1..=own.version).all(|version| self.is_recorded(&own, version)) {
             self.remove(&own).await?;
         } else if !last.is_first {
+            writes.stop_delay = None;
             self.remove_if_unclaimed(&last.own).await?;
         }
         Ok(())

@@ -15,7 +15,7 @@ use crate::store::Store;
 const RETAINED_FOR: Duration = Duration::from_secs(5);
 
 /// The time after which a stream whose client has not taken a response counts as stalled, and gets no such grace.
-const STALLED_AFTER: Duration = Duration::from_millis(150);
+const STALLED_AFTER: Duration = Duration::from_millis(500);
 
 /// The id of a watch within its stream.
 pub type WatchId = i64;

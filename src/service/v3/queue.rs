@@ -1,0 +1,175 @@
+//! Reads, watches and conditional writes on the queue of a lock or an election.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Header, Service, V3Error, Watches};
+use crate::access::Caller;
+use crate::service::Refused;
+use crate::store::mvcc::{
+    Compare, Delete, KeyRange, KeyValue, Op, OpResult, Operand, Range, Relation, SortOrder,
+    SortTarget, Txn, WatchSpec,
+};
+
+/// The first key of a queue, and the state in which it was the first.
+pub(crate) type First = (Arc<KeyValue>, Header);
+
+/// The keys of one lock or election.
+#[derive(Clone)]
+pub(super) struct Queue {
+    pub(super) service: Arc<Service>,
+    pub(super) range: KeyRange,
+}
+
+/// A key, and the one before it in its queue.
+pub(super) struct Position {
+    pub(super) own: Arc<KeyValue>,
+    pub(super) before: Option<Arc<KeyValue>>,
+    pub(super) header: Header,
+}
+
+impl Service {
+    /// Carries out operations as one transaction, and returns the first key of each of its `N` ranges.
+    pub(super) async fn find<const N: usize>(
+        &self,
+        caller: &Caller,
+        success: Vec<Op>,
+    ) -> Result<([Option<Arc<KeyValue>>; N], Header), V3Error> {
+        let txn = Txn {
+            success,
+            ..Txn::default()
+        };
+        let (result, header) = self.execute(caller, Op::Txn(txn)).await?;
+        Ok((read_firsts(result).await?, header))
+    }
+
+    /// Watches ranges from the revision after a header.
+    pub(super) async fn watch_after(
+        self: &Arc<Self>,
+        caller: &Caller,
+        ranges: impl IntoIterator<Item = KeyRange>,
+        header: Header,
+        no_put: bool,
+    ) -> Result<Watches, V3Error> {
+        let mut watches = self.open_stream(caller.clone());
+        for range in ranges {
+            let spec = WatchSpec {
+                range,
+                start: header.revision + 1,
+                no_put,
+                ..WatchSpec::default()
+            };
+            if let (Err(error), _) = watches.create(spec).await? {
+                unreachable!("a key or a prefix is watched from a positive revision: {error}");
+            }
+        }
+        Ok(watches)
+    }
+}
+
+impl Queue {
+    /// Returns the current position of a key; `None` if it was removed since that version.
+    pub(super) async fn locate(
+        &self,
+        caller: &Caller,
+        key: &KeyValue,
+    ) -> Result<Option<Position>, V3Error> {
+        let before = Range {
+            max_create_revision: key.create_revision - 1,
+            ..by_age(self.range.clone(), SortOrder::Descend)
+        };
+        let reads = [first_of(KeyRange::single(key.key.clone())), before];
+        let ([own, before], header) = self
+            .service
+            .find(caller, reads.map(Op::Range).into())
+            .await?;
+        let own = own.filter(|own| own.create_revision == key.create_revision);
+        Ok(own.map(|own| Position {
+            own,
+            before,
+            header,
+        }))
+    }
+
+    /// Waits until the key or the one before it may have changed; with `no_put`, only for a deletion.
+    pub(super) async fn wait_for_change(
+        &self,
+        caller: &Caller,
+        position: Position,
+        no_put: bool,
+    ) -> Result<(), V3Error> {
+        let keys = [Some(position.own), position.before].into_iter().flatten();
+        let ranges: Vec<_> = keys.map(|kv| KeyRange::single(kv.key.clone())).collect();
+        let watches = (self.service).watch_after(caller, ranges, position.header, no_put);
+        // After any response or failure, the next read tells what has happened.
+        let _ = watches.await?.next().await;
+        Ok(())
+    }
+}
+
+/// Returns the first key of each range in the result of a transaction, and `None` for the rest of the `N`.
+pub(super) async fn read_firsts<const N: usize>(
+    result: OpResult,
+) -> Result<[Option<Arc<KeyValue>>; N], Refused> {
+    let OpResult::Txn { results, .. } = result else {
+        unreachable!("an operation has a result of its kind");
+    };
+    let mut found = Vec::new();
+    for result in results {
+        let is_long = result.is_long();
+        let OpResult::Range(view) = result else {
+            continue;
+        };
+        let mut read = if is_long {
+            let reading = tokio::task::spawn_blocking(move || view.read());
+            reading.await.map_err(|_| Refused::Stopping)?
+        } else {
+            view.read()
+        };
+        found.push(read.kvs.pop());
+    }
+    let mut found = found.into_iter();
+    Ok(std::array::from_fn(|_| found.next().flatten()))
+}
+
+/// Returns the read of the oldest key of a range.
+pub(super) fn first_of(range: KeyRange) -> Range {
+    by_age(range, SortOrder::Ascend)
+}
+
+fn by_age(range: KeyRange, sort_order: SortOrder) -> Range {
+    Range {
+        range,
+        limit: 1,
+        sort_order,
+        sort_target: SortTarget::Create,
+        ..Range::default()
+    }
+}
+
+pub(super) fn delete(key: Bytes) -> Op {
+    Op::Delete(Delete {
+        range: KeyRange::single(key),
+        prev_kv: false,
+    })
+}
+
+/// Returns a transaction that carries out `op` if a field of `key` equals `operand`.
+pub(super) fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
+    branch(key, operand, vec![op], Vec::new())
+}
+
+/// Returns a transaction that carries out `success` if a field of `key` equals `operand`, and `failure` otherwise.
+pub(super) fn branch(key: Bytes, operand: Operand, success: Vec<Op>, failure: Vec<Op>) -> Op {
+    let compare = Compare {
+        range: KeyRange::single(key),
+        relation: Relation::Equal,
+        operand,
+    };
+    Op::Txn(Txn {
+        compare: vec![compare],
+        success,
+        failure,
+    })
+}

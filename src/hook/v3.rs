@@ -23,6 +23,8 @@ pub(super) struct Range {
     pub(super) index: u64,
     pub(super) keys: Vec<KeyValue>,
     pub(super) coverage: Coverage,
+    /// Whether it certainly lacks no key.
+    pub(super) is_whole: bool,
 }
 
 /// The warnings of a hook so far, each once. A clone shares them.
@@ -69,6 +71,18 @@ pub(super) fn to_text<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k 
     text
 }
 
+/// Returns whether a key has a NUL, which no environment variable can hold; warns if so.
+pub(super) fn has_nul(key: &str, warnings: &mut Warnings) -> bool {
+    let has_nul = key.contains('\0');
+    if has_nul {
+        let shown = excerpt(&key.escape_debug().to_string());
+        warnings.add(format!(
+            "the key \"{shown}\" has a NUL; left out without `json`"
+        ));
+    }
+    has_nul
+}
+
 /// Returns the text of a key that has a place in a tree; warns if it is not a clean path.
 pub(super) fn to_path<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
     let path = str::from_utf8(key).ok().filter(|key| is_clean(key));
@@ -93,7 +107,16 @@ pub(super) async fn read(
     request.revision = revision.try_into().unwrap_or(i64::MAX);
     let (header, mut keys) = client.range_all(&request).await?;
     keys.retain(|kv| is_within(subject, &kv.key));
+    let [mut own, _] = to_ranges(subject);
+    own.revision = if revision == 0 {
+        header.revision
+    } else {
+        request.revision
+    };
+    let is_whole = coverage == Coverage::Whole
+        || coverage == Coverage::Below && count(client, &own).await? == 0;
     Ok(Range {
+        is_whole,
         index: to_index(header.revision),
         keys,
         coverage,

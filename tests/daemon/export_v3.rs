@@ -319,3 +319,54 @@ fn an_import_takes_no_key_from_a_live_lease() {
         ["new2", "new2", "old", "old3"]
     );
 }
+
+/// Writes the file `leased`, with these keys and their leases of a TTL.
+fn write_leased(cluster: &Cluster, ttl: u64, keys: &[(String, i64)]) {
+    let mut file: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(FIXTURE).expect("read")).expect("JSON");
+    let ids: std::collections::BTreeSet<i64> = keys.iter().map(|(_, id)| *id).collect();
+    let lease =
+        |id| json!({"id": format!("{id:016x}"), "grantedTtl": ttl, "ttl": 6_300_000_000_u64});
+    file["v3"]["leases"] = ids.into_iter().map(lease).collect();
+    let key =
+        |(key, id): &(String, i64)| json!({"key": key, "value": "", "lease": format!("{id:016x}")});
+    let mut keys = keys.to_vec();
+    keys.sort();
+    file["v3"]["keys"] = keys.iter().map(key).collect();
+    std::fs::write(cluster.directory().join("leased"), file.to_string()).expect("written");
+}
+
+#[test]
+fn leased_keys_share_transactions_except_within_a_queue() {
+    let cluster = Cluster::start(1);
+    let keys = Keys::at(cluster.members[0].client);
+    let plain = (0..200).map(|number| (format!("/svc/k{number}"), 1 + number % 2));
+    let waiters = (0..40).map(|number| {
+        (
+            format!("/lock{}/{}", number / 2, 1 + number % 2),
+            1 + number % 2,
+        )
+    });
+    write_leased(&cluster, 900, &plain.chain(waiters).collect::<Vec<_>>());
+    assert!(succeed(&cluster, "ctl import leased").contains("240 of 240"));
+    assert_eq!(keys.put("/next", ""), "5");
+    assert_eq!(queue(&keys, "/lock7").len(), 2);
+}
+
+#[test]
+fn an_import_reports_waiters_with_one_create_revision() {
+    let cluster = Cluster::start(1);
+    let keys = Keys::at(cluster.members[0].client);
+    let puts = [1, 2].map(|id| {
+        keys.grant(id, 900);
+        json!({"request_put": {"key": encode(format!("/job/{id}")), "lease": id}})
+    });
+    keys.call("kv/txn", &json!({ "success": puts }));
+    let output = succeed(
+        &cluster,
+        "ctl export all; ctl import all && exit 1 || test $? = 4",
+    );
+    assert!(output.contains("\"/job/\": keys of this lock"), "{output}");
+    succeed(&cluster, "ctl v3 del /job/ --prefix; ctl import all");
+    assert_eq!(queue(&keys, "/job").len(), 2);
+}

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
 use super::{api_option, read_api};
@@ -62,6 +63,13 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
     let template = templates.join(&resource.src);
     let (hook, remarks) = resource.to_hook(&read(&template)?, read_api(matches));
     output::print(&hook)?;
+    if resource.has_wider_key() && matches.value_source("api") != Some(ValueSource::CommandLine) {
+        stderr::line(format_args!(
+            "{}: warning: the hook reads v2 keys, and any key below its `key` hides that those of the resource are missing; \
+             for confd's backend etcdv3, convert with --api v3, or the file is rendered without keys",
+            file.display()
+        ));
+    }
     let has_errors = remarks.iter().any(|remark| remark.is_error);
     for remark in remarks {
         let kind = if remark.is_error { "error" } else { "note" };

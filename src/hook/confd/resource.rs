@@ -202,6 +202,12 @@ impl Resource {
         unknown.chain(others).collect()
     }
 
+    /// Returns whether the key of the hook is above all keys of the resource.
+    pub(crate) fn has_wider_key(&self) -> bool {
+        let common = self.common_key();
+        self.keys.len() > 1 && self.full_keys().all(|key| key != common)
+    }
+
     fn full_keys(&self) -> impl Iterator<Item = String> {
         self.keys
             .iter()

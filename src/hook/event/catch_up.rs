@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::changes::{Changes, Update};
 use super::ledger::Ledger;
 use super::queue::Item;
 use super::relist::Listing;
@@ -18,7 +19,7 @@ use crate::hook::{listing, v3};
 /// The time without events after which the member is asked whether more are due.
 const PROBE_AFTER: Duration = Duration::from_millis(10);
 
-/// The timeout for reading the v2 history.
+/// The timeout for reading the history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The attempts to read a history whose beginning moves on.
@@ -29,6 +30,8 @@ pub(super) struct CatchUp {
     pub(super) listing: Listing,
     /// The v2 events up to the index of the listing, which exempts their keys.
     pub(super) events: Vec<Item>,
+    /// Whether the listing exempts the keys of the later v3 changes that are handled already.
+    pub(super) exempts_ahead: bool,
 }
 
 /// Lists the keys for a comparison with the ledger. The known keys that may not be read are exempt.
@@ -49,7 +52,7 @@ pub(super) async fn read(
     ledger: &Ledger,
     oldest: Option<u64>,
 ) -> Result<Option<CatchUp>, ReadError> {
-    let mut events = Vec::new();
+    let (mut events, mut exempts_ahead) = (Vec::new(), false);
     let listing = match (
         subject.api,
         oldest.filter(|oldest| *oldest > ledger.taken()),
@@ -58,7 +61,21 @@ pub(super) async fn read(
         (Api::V3, Some(revision)) => match v3::read(client, subject, revision).await {
             Err(error) if error.code() == Some(tonic::Code::OutOfRange) => return Ok(None),
             range => {
-                exempt_unreadable(client, subject, ledger, Listing::from_range(range?)).await?
+                let listing = Listing::from_range(range?);
+                let mut listing = exempt_unreadable(client, subject, ledger, listing).await?;
+                if is_same_store(client, ledger, &listing) {
+                    let reading = read_keys_ahead(client, subject, ledger, listing.index);
+                    match timeout(HISTORY_TIMEOUT, reading).await {
+                        Ok(Err(error)) if error.needs_listing() => return Ok(None),
+                        Ok(keys) => {
+                            listing.exempt.extend(keys?);
+                            exempts_ahead = true;
+                        }
+                        // The user may no longer read the last of these changes.
+                        Err(_) => {}
+                    }
+                }
+                listing
             }
         },
         // The tree cannot be read at a past index.
@@ -74,7 +91,39 @@ pub(super) async fn read(
             listing
         }
     };
-    Ok(Some(CatchUp { listing, events }))
+    Ok(Some(CatchUp {
+        listing,
+        events,
+        exempts_ahead,
+    }))
+}
+
+/// Returns the keys of the v3 changes after a revision that are handled already. The ledger has no trace of a deleted one.
+async fn read_keys_ahead(
+    client: &Arc<Client>,
+    subject: &Subject,
+    ledger: &Ledger,
+    mut reached: u64,
+) -> Result<Vec<String>, ReadError> {
+    let mut changes = Changes::start(
+        Arc::clone(client),
+        subject.clone(),
+        reached.saturating_add(1),
+    );
+    let mut keys = Vec::new();
+    while ledger.last_ahead().is_some_and(|last| last > reached) {
+        match changes.next().await? {
+            Update::Changes { items, index, .. } => {
+                let handled = items.iter().filter(|item| ledger.is_ahead(item));
+                keys.extend(handled.map(|item| item.change.event.node.key.clone()));
+                reached = index;
+            }
+            Update::Progress(index) => reached = index,
+            Update::Established { .. } => {}
+            Update::Lost(_) => return Err(Error::NoMember(Vec::new()).into()),
+        }
+    }
+    Ok(keys)
 }
 
 /// Lists the keys for [`Listing::missed`]: those whose removal the watch may still deliver are exempt.

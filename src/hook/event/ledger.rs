@@ -240,6 +240,18 @@ impl Ledger {
         self.open.clear();
     }
 
+    /// Returns the last position that was handled out of order, whole or in part.
+    pub(super) fn last_ahead(&self) -> Option<u64> {
+        let partial = self.places.last().map(|(position, _)| *position);
+        self.above.last().copied().max(partial)
+    }
+
+    /// Returns whether a change was handled out of order.
+    pub(super) fn is_ahead(&self, item: &Item) -> bool {
+        let is_handled = |place| self.places.contains(&(item.position, place));
+        self.above.contains(&item.position) || item.place.is_some_and(is_handled)
+    }
+
     /// Forgets the positions that were handled out of order, so that they are taken again.
     pub(super) fn forget_ahead(&mut self) {
         self.above.clear();

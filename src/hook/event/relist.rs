@@ -18,7 +18,7 @@ use crate::client::watch::Change;
 use crate::client::{Event, Node};
 use crate::hook::coverage::Coverage;
 use crate::hook::subject::Api;
-use crate::hook::v3::{Range, Warnings, to_index, to_text};
+use crate::hook::v3::{Range, Warnings, has_nul, to_index, to_text};
 use crate::proto::KeyValue;
 
 /// The lowest index of a store that was restored or recovered.
@@ -33,7 +33,7 @@ pub(crate) struct Listing {
     nodes: BTreeMap<String, Listed>,
     /// Warnings about the keys that were left out.
     pub(crate) warnings: Warnings,
-    /// The v3 keys that are not UTF-8.
+    /// The v3 keys that are left out.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
     /// The keys that are no change although they differ from the known ones: they may not be read, or have events.
@@ -127,6 +127,16 @@ impl Listing {
             listing.nodes.insert(key.to_owned(), listed);
         }
         listing
+    }
+
+    /// Leaves out the keys with a NUL, also those that are known.
+    pub(super) fn omit_nul(&mut self, known: &KnownKeys) {
+        let found = self
+            .nodes
+            .extract_if(.., |key, _| has_nul(key, &mut self.warnings));
+        self.omitted.extend(found.map(|(key, _)| Bytes::from(key)));
+        self.exempt
+            .extend(known.keys().filter(|key| key.contains('\0')).cloned());
     }
 
     /// Returns the known keys that it lacks, except the exempt ones.

@@ -235,8 +235,15 @@ impl Follower {
                 v3::WatchEvent::Established { member, .. } => {
                     let range = read(&self.client, subject, 0).await?;
                     let coverage = range.coverage;
+                    let listed = if range.is_whole {
+                        Coverage::Whole
+                    } else {
+                        coverage
+                    };
                     let tree = Tree::from_range(subject, range, warnings);
-                    self.replace_tree(tree, coverage).await?;
+                    self.replace_tree(tree, listed).await?;
+                    // The watch may still cover less than the listing.
+                    self.coverage = coverage;
                     self.member = Some(member);
                     self.publish();
                 }

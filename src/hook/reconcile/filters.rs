@@ -11,7 +11,8 @@ use minijinja::{Environment, Error, State};
 use super::memory::{reserve, reserve_format, reserve_items, reserve_parts};
 use super::quote;
 use super::text::{
-    Layout, as_text, check_complete, check_defined, check_size, find_control, invalid, is_printable,
+    Layout, as_text, check_complete, check_defined, check_size, find_control, invalid,
+    is_printable, measure_text,
 };
 
 /// The prefix of the name of a checked filter.
@@ -212,7 +213,18 @@ fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Err
         .unwrap_or_else(|| Value::from(""));
     options.assert_all_used()?;
     let items = as_texts(state, &items)?;
+    check_joined(state, &items, &separator)?;
     state.apply_filter("join", &[items, separator])
+}
+
+/// Fails if the items, each with a separator, are too long a text.
+fn check_joined(state: &State, items: &Value, separator: &Value) -> Result<(), Error> {
+    let separator = measure_text(state, separator)?;
+    let mut total = 0;
+    items.try_iter()?.try_for_each(|item| {
+        total += measure_text(state, &item)? + separator;
+        check_size(total - separator)
+    })
 }
 
 fn as_texts(state: &mut State, list: &Value) -> Result<Value, Error> {
@@ -243,6 +255,9 @@ fn call_method(
         ("split", Some(text)) => {
             reserve_parts(state, text, arguments.first().and_then(Value::as_str))?
         }
+        ("join", Some(_)) => arguments
+            .iter()
+            .try_for_each(|items| check_joined(state, items, value))?,
         ("splitlines", Some(text)) => reserve_parts(state, text, Some("\n"))?,
         ("format", Some(text)) => reserve_format(state, text, '{', &arguments)?,
         _ => {}

@@ -134,12 +134,7 @@ pub(super) fn check_complete(state: &mut State, value: &Value, depth: usize) -> 
 /// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
 pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
     check_complete(state, value, 0)?;
-    // In a list, a node is printed with its value.
-    let layout = Layout {
-        has_values: value.downcast_object_ref::<TreeNode>().is_none(),
-        indent: 0,
-    };
-    layout.measure(state, value)?;
+    measure_text(state, value)?;
     if value.is_none() {
         return Err(invalid(
             "a value is null; check it first, or use `| default('', true)`",
@@ -149,6 +144,16 @@ pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> 
         return Ok(Value::from(value.is_true().to_string()));
     }
     Ok(value.clone())
+}
+
+/// Returns the size of a value as text; fails if that is too long.
+pub(super) fn measure_text(state: &State, value: &Value) -> Result<usize, Error> {
+    // In a list, a node is printed with its value.
+    let layout = Layout {
+        has_values: value.downcast_object_ref::<TreeNode>().is_none(),
+        indent: 0,
+    };
+    layout.measure(state, value)
 }
 
 /// Prints a value, which may add no line unless it is marked as safe.

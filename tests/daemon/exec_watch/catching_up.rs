@@ -5,7 +5,7 @@ use serde_json::json;
 use super::commands::Scene;
 use super::site::Site;
 use super::v3::start;
-use super::{wait, wait_for_lines};
+use super::{Watcher, wait, wait_for_lines};
 use crate::etcdctl::at;
 
 #[test]
@@ -180,4 +180,56 @@ fn the_backup_is_the_last_file_that_worked() {
     change("/a/port", "82", "82c");
     assert_eq!(backups(), ["81", "a"]);
     assert_eq!(site.read(".etcd-undo-port"), None);
+}
+
+#[test]
+fn a_compaction_repeats_no_change_that_was_handled_early() {
+    let (site, keys) = start();
+    keys.put("/c/gone", "0");
+    let script = "test $ETCD_WATCH_KEY != /c/a -o -e ok && echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE >>log";
+    let flags = "exec-watch --api v3 --recursive --retry 9 --state s /c -- sh -c";
+    let arguments: Vec<&str> = flags.split(' ').chain([script]).collect();
+    let member = site.0.scene.cluster.members[0].client;
+    let watch = || Watcher::start(&site.path(""), &[member], &arguments);
+    let mut watcher = watch();
+    wait(|| site.read("s").is_some(), || watcher.said());
+    keys.put("/c/a", "1");
+    let revision = keys.put("/other", "1");
+    keys.put("/c/b", "1");
+    keys.put("/c/b", "2");
+    let mut expected = vec!["set /c/b 1", "set /c/b 2"];
+    wait_for_lines(&site.path("log"), &expected);
+    keys.delete("/c/gone");
+    expected.push("delete /c/gone");
+    wait_for_lines(&site.path("log"), &expected);
+    watcher.stop(0);
+    keys.call("kv/compaction", &json!({ "revision": revision }));
+    site.write("ok", "");
+    keys.put("/c/b", "3");
+    let _watcher = watch();
+    expected.extend(["set /c/a 1", "set /c/b 3"]);
+    wait_for_lines(&site.path("log"), &expected);
+}
+
+#[test]
+fn a_key_with_a_nul_runs_only_a_command_that_reads_json() {
+    let (site, keys) = start();
+    let head = "api: v3\nkey: /a\nrecursive: true\ninitial: true\n";
+    site.write(
+        "hooks.d/log.yaml",
+        &format!("{head}command: echo ${{ETCD_WATCH_KEY-unset}}\n"),
+    );
+    site.write(
+        "hooks.d/json.yaml",
+        &format!("{head}json: true\ncommand: grep -c u0000 >>json || true\n"),
+    );
+    keys.put("/a/\0listed", "1");
+    let _watcher = site.start();
+    site.wait_for("json", "1\n");
+    site.wait_for_status("1 key");
+    keys.put("/a/\0event", "1");
+    keys.put("/a/last", "1");
+    site.wait_for_log(&["/a/last"]);
+    site.wait_for("json", "1\n1\n0\n");
+    site.wait_for_status("2 keys omitted");
 }

@@ -122,3 +122,45 @@ fn keys_that_may_no_longer_be_read_are_not_deleted() {
         site.wait_for_status("2 up to date");
     }
 }
+
+#[test]
+fn an_own_key_that_does_not_exist_holds_no_file() {
+    let site = Site::new(&[]);
+    site.add_both("v3");
+    site.ctl("v3 put /a/k 1");
+    site.ctl("user add hook:pw && etcdctl role add hook && etcdctl user grant hook --roles hook");
+    site.ctl(
+        "role grant hook --key /a --read && etcdctl role grant hook --key /a/ --prefix --read",
+    );
+    let mut watcher = site.start();
+    site.wait_for_status("2 up to date");
+    watcher.stop(0);
+    lock_down(site.0.scene.cluster.members[0].client);
+    site.ctl("-u root:pw v3 put /a/k 2");
+    let _watcher = site.start_with("-u hook:pw");
+    site.wait_for("all", "k2.");
+}
+
+#[test]
+fn converting_keys_without_a_common_one_warns_of_the_api() {
+    let site = Site::new(&[]);
+    site.write("t", "text");
+    for (keys, flags, warns) in [
+        ("'/a', '/b'", "", true),
+        ("'/a', '/b'", "--api v2", false),
+        ("'/a', '/a/b'", "", false),
+    ] {
+        site.write(
+            "r.toml",
+            &format!("[template]\nsrc = 't'\ndest = '/x'\nkeys = [{keys}]\n"),
+        );
+        let ran = site.shell(&format!(
+            "etcdctl hook convert --templates . {flags} r.toml"
+        ));
+        assert_eq!(
+            (ran.code, ran.err.contains("--api v3")),
+            (Some(0), warns),
+            "{ran:?}"
+        );
+    }
+}

@@ -143,3 +143,24 @@ fn templates_are_checked_and_shown_without_writing() {
     assert_eq!(hooks.run(&["check", "fresh"]).0, Some(0));
     assert_eq!(hooks.run(&["new", "fresh"]).0, Some(1));
 }
+
+#[test]
+fn a_join_is_bounded() {
+    let site = super::site::Site::new(&[]);
+    let joins = [
+        ("items", "([s] * 3000) | join"),
+        ("separator", "range(3000) | join(s)"),
+        ("method", "s.join(['a'] * 3000)"),
+    ];
+    for (name, join) in joins {
+        site.hook(
+            name,
+            &format!("{{% set s = 'x' * 1000000 %}}{{{{ {join} | length }}}}"),
+        );
+    }
+    let _watcher = site.start();
+    for (name, _) in joins {
+        let error = site.outcome(name).expect_err("too long");
+        assert!(error.contains("a text is longer than"), "{error}");
+    }
+}

@@ -7,11 +7,12 @@ use jiff::Timestamp;
 use serde::Serialize;
 use tonic::Code;
 
-use super::order::Sequence;
+use super::order::{Sequence, find_queue};
 use super::put::{Outcome, is_too_large, put};
+use super::renewals::Renewals;
 use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
 use crate::client::Client;
-use crate::client::v3::Error;
+use crate::client::v3::{Error, prefix_end};
 use crate::ctl::Exit;
 use crate::ctl::backup::dump::time_left;
 use crate::ctl::backup::retry::retry;
@@ -77,7 +78,11 @@ pub(crate) async fn write(
         ..Tally::default()
     };
     let mut progress = Progress::new();
-    let stopped = write_all(client, keyspace, sequence, &mut tally, &mut progress).await;
+    let renewals = Renewals::default();
+    let stopped = tokio::select! {
+        stopped = write_all(client, keyspace, sequence, &renewals, &mut tally, &mut progress) => stopped,
+        never = renewals.run(client) => match never {},
+    };
     progress.clear();
     let Tally { written, total, .. } = tally;
     stopped.map(|()| tally).map_err(|error| {
@@ -109,18 +114,21 @@ async fn write_all(
     client: &Client,
     keyspace: &Keyspace,
     mut sequence: Sequence<'_>,
+    renewals: &Renewals,
     tally: &mut Tally,
     progress: &mut Progress,
 ) -> Result<(), Error> {
     let mut grants = stream::iter(&keyspace.leases)
-        .map(async |lease| (lease.id, grant(client, lease, keyspace.exported).await))
+        .map(async |lease| (lease, grant(client, lease, keyspace.exported).await))
         .buffer_unordered(LEASE_CALLS_MAX);
     let [mut new, mut expired, mut refused, mut used, mut displaced] =
         <[BTreeSet<LeaseId>; 5]>::default();
-    while let Some((id, result)) = grants.next().await {
+    while let Some((lease, result)) = grants.next().await {
+        let id = lease.id;
         match result {
             Ok(Grant::New) => {
                 new.insert(id);
+                renewals.add(lease).await;
                 tally.leases += 1;
             }
             Ok(Grant::Existing) => tally.leases += 1,
@@ -137,12 +145,16 @@ async fn write_all(
     }
     let is_in =
         |leases: &BTreeSet<LeaseId>, key: &Key| key.lease.is_some_and(|id| leases.contains(&id));
-    let ordered = &mut sequence.ordered;
-    tally.expired = ordered.extract_if(.., |key| is_in(&expired, key)).count();
-    ordered.retain(|key| !is_in(&refused, key));
+    for round in &mut sequence.rounds {
+        tally.expired += round.extract_if(.., |key| is_in(&expired, key)).count();
+        round.retain(|key| !is_in(&refused, key));
+    }
     // A stack, on which a batch that is not written is halved until the keys at fault are alone.
-    let mut batches = to_batches(&sequence.unordered);
-    batches.extend(ordered.chunks(1));
+    let mut batches: Vec<_> = sequence
+        .rounds
+        .iter()
+        .flat_map(|round| to_batches(round))
+        .collect();
     batches.reverse();
     while let Some(batch) = batches.pop() {
         let mut report = |key: &Key, reason: &dyn std::fmt::Display| {
@@ -155,7 +167,9 @@ async fn write_all(
                 used.extend(batch.iter().filter_map(|key| key.lease));
             }
             (Err(error), _) if !is_refusal(&error) => return Err(error),
-            (Err(error), [_]) if error.code() == Some(Code::NotFound) => tally.expired += 1,
+            (Err(error), [only]) if error.code() == Some(Code::NotFound) && !is_in(&new, only) => {
+                tally.expired += 1
+            }
             (Err(error), [only]) => report(only, &error),
             (Ok(Outcome::Taken), [only]) => {
                 displaced.extend(only.lease);
@@ -175,12 +189,58 @@ async fn write_all(
         }
         progress.count(tally.written + tally.expired, tally.total);
     }
+    report_ties(client, &sequence.contended, tally).await?;
+    for id in renewals.renew_due(client).await.intersection(&used) {
+        tally.leases -= 1;
+        tally.refused.push(format!(
+            "lease {} and its keys: it ended during the import; repeat the import",
+            format_lease(id.0)
+        ));
+    }
     // A former owner whose renewals succeed would act as if it still had its keys.
     for id in displaced.difference(&used).filter(|id| new.contains(id)) {
         let request = LeaseRevokeRequest { id: id.0 };
         match retry(Error::is_transient, || client.call(&request)).await {
             Err(error) if !is_refusal(&error) => return Err(error),
             Ok(_) | Err(_) => tally.leases -= 1,
+        }
+    }
+    Ok(())
+}
+
+/// Reports the queues in which two keys have one create revision. A write keeps that of an existing key.
+async fn report_ties(client: &Client, queues: &[&[u8]], tally: &mut Tally) -> Result<(), Error> {
+    let mut ranges = stream::iter(queues)
+        .map(async |queue| {
+            let request = RangeRequest {
+                key: queue.to_vec().into(),
+                range_end: prefix_end(queue),
+                keys_only: true,
+                ..RangeRequest::default()
+            };
+            (
+                *queue,
+                retry(Error::is_transient, || client.range_all(&request)).await,
+            )
+        })
+        .buffered(LEASE_CALLS_MAX);
+    while let Some((queue, range)) = ranges.next().await {
+        let keys = match range {
+            Ok((_, keys)) => keys,
+            // A user who may not read has written only new keys.
+            Err(error) if is_refusal(&error) => continue,
+            Err(error) => return Err(error),
+        };
+        let mut created = BTreeSet::new();
+        let mut waiters = keys
+            .iter()
+            .filter(|kv| find_queue(&kv.key, kv.lease) == Some(queue));
+        if waiters.any(|kv| !created.insert(kv.create_revision)) {
+            tally.refused.push(format!(
+                "{}: keys of this lock or election share a create revision, so it may have several holders; delete them, \
+                 and repeat the import",
+                quote(queue)
+            ));
         }
     }
     Ok(())

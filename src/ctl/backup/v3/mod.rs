@@ -7,6 +7,7 @@ pub(super) mod export;
 pub(super) mod import;
 pub(super) mod order;
 mod put;
+mod renewals;
 
 use std::collections::BTreeSet;
 

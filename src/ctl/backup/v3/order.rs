@@ -26,10 +26,10 @@ pub(crate) struct Order {
 
 /// The keys of an import.
 pub(crate) struct Sequence<'k> {
-    /// Those whose order does not matter.
-    pub(super) unordered: Vec<&'k Key>,
-    /// Those that each need a revision of their own, in this order.
-    pub(super) ordered: Vec<&'k Key>,
+    /// Groups to write one after the other, each with at most one key of a queue.
+    pub(super) rounds: Vec<Vec<&'k Key>>,
+    /// The queues with several keys.
+    pub(super) contended: Vec<&'k [u8]>,
     /// The queues with several keys whose order is a guess.
     pub(super) guessed: Vec<&'k [u8]>,
 }
@@ -103,17 +103,36 @@ impl<'k> Sequence<'k> {
                 *is_guessed |= place(key).is_none();
             }
         }
-        queues.retain(|_, (length, is_guessed)| *length > 1 && *is_guessed);
+        let mut rounds = vec![unordered, Vec::new()];
+        let mut lengths = BTreeMap::<&[u8], usize>::new();
+        for key in ordered {
+            // A lock also waits for the keys of the locks below it.
+            let name = &key.key.0[..];
+            let above = memchr::memchr_iter(b'/', name).map(|slash| &name[..=slash]);
+            let queue = above
+                .chain([split(name).0])
+                .find(|prefix| queues.contains_key(prefix));
+            let round = queue.map_or(1, |queue| {
+                let length = lengths.entry(queue).or_default();
+                *length += 1;
+                *length
+            });
+            rounds.resize_with(rounds.len().max(round + 1), Vec::new);
+            rounds[round].push(key);
+        }
+        queues.retain(|_, (length, _)| *length > 1);
+        let contended = queues.keys().copied().collect();
+        queues.retain(|_, (_, is_guessed)| *is_guessed);
         Self {
-            unordered,
-            ordered,
+            rounds,
+            contended,
             guessed: queues.into_keys().collect(),
         }
     }
 }
 
 /// Returns the prefix of the queue of a key that is named after its lease. Client libraries write the id in hex or in decimal.
-fn find_queue(key: &[u8], lease: i64) -> Option<&[u8]> {
+pub(super) fn find_queue(key: &[u8], lease: i64) -> Option<&[u8]> {
     let (queue, name) = split(key);
     let name = str::from_utf8(name).ok().filter(|_| lease != 0)?;
     let is_id = |radix| i64::from_str_radix(name, radix) == Ok(lease);

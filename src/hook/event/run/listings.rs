@@ -27,10 +27,11 @@ impl Run {
         }
         let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
         // A hook retries until the keys can be read; `exec-watch` reports the error.
-        let listing = match self.plan.name {
+        let mut listing = match self.plan.name {
             Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
             None => read().await?,
         };
+        self.omit_nul(&mut listing);
         self.note_store(&listing);
         if !resumes {
             let (from, known) = if self.plan.initial {
@@ -81,6 +82,17 @@ impl Run {
         self.has_listed = true;
     }
 
+    /// Returns whether keys with a NUL are left out: only the JSON could name them.
+    pub(super) fn omits_nul(&self) -> bool {
+        self.plan.subject.api == Api::V3 && !self.plan.spec.json
+    }
+
+    fn omit_nul(&self, listing: &mut Listing) {
+        if self.omits_nul() {
+            listing.omit_nul(self.ledger.known());
+        }
+    }
+
     /// Reports the keys that a listing lacks.
     fn report(&mut self, listing: &Listing) {
         self.warn(&listing.warnings);
@@ -94,7 +106,8 @@ impl Run {
         self.needs_audit = false;
         let handled = self.ledger.handled();
         match listing {
-            Ok(listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+            Ok(mut listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+                self.omit_nul(&mut listing);
                 self.report(&listing);
                 if self.ledger.add_digests(listing.known_at(handled)) {
                     self.saver.request_rewrite();
@@ -118,11 +131,17 @@ impl Run {
 
     /// Queues the changes after a gap. Without any, a new watch tells where the gap ends now.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
-        let Some(CatchUp { listing, events }) = read else {
+        let Some(CatchUp {
+            mut listing,
+            events,
+            exempts_ahead,
+        }) = read
+        else {
             return self.resume();
         };
+        self.omit_nul(&mut listing);
         self.note_store(&listing);
-        if self.plan.subject.api == Api::V3 {
+        if self.plan.subject.api == Api::V3 && !exempts_ahead {
             // The listing may undo a later change that was handled early, which must then run again.
             self.ledger.forget_ahead();
         }

@@ -28,7 +28,7 @@ use crate::hook::plan::{OnFailure, Plan};
 use crate::hook::read_error::ReadError;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
-use crate::hook::v3::Warnings;
+use crate::hook::v3::{Warnings, has_nul};
 
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ struct Run {
     needs_audit: bool,
     /// The warnings that were printed.
     warnings: Warnings,
-    /// The existing keys that are not UTF-8.
+    /// The existing keys that are left out.
     omitted: BTreeSet<Bytes>,
     lookout: Lookout,
 }
@@ -283,11 +283,23 @@ impl Run {
         match event {
             None => self.resume(),
             Some(Ok(Update::Changes {
-                items,
+                mut items,
                 index,
-                warnings,
-                omitted,
+                mut warnings,
+                mut omitted,
             })) => {
+                if self.omits_nul() {
+                    let found = items.extract_if(.., |item| {
+                        has_nul(&item.change.event.node.key, &mut warnings)
+                    });
+                    omitted.extend(found.map(|item| {
+                        let event = &item.change.event;
+                        (
+                            Bytes::from(event.node.key.clone()),
+                            event.action != "delete",
+                        )
+                    }));
+                }
                 self.warn(&warnings);
                 for (key, exists) in omitted {
                     if exists {

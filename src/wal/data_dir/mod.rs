@@ -20,6 +20,7 @@ pub(super) mod foreign;
 pub(super) mod lock;
 pub mod notes;
 pub(super) mod owner;
+mod parts;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

@@ -7,9 +7,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY};
-use crate::wal::snapshot;
-
 /// The path and the inode of an open file.
 #[derive(Debug)]
 pub struct Location {
@@ -66,26 +63,17 @@ impl Presence {
         Err(Vanished { path, cause })
     }
 
-    /// Checks the log, and that the directory still has the other parts that a start needs.
-    ///
-    /// # Errors
-    ///
-    /// [`Vanished`]: one of them is missing.
-    pub(crate) fn check_directory(&self) -> Result<(), Vanished> {
-        self.check()?;
-        let log = self.lock().as_ref().map(|location| location.path.clone());
-        let Some(directory) = log.as_ref().and_then(|log| log.ancestors().nth(2)) else {
+    /// Checks that the directory of the log has a file or folder with this name.
+    pub(in crate::wal) fn find(&self, name: &str) -> Result<(), Vanished> {
+        let location = self.lock();
+        let directory = (location.as_ref()).and_then(|log| log.path.ancestors().nth(2));
+        let Some(path) = directory.map(|directory| directory.join(name)) else {
             return Ok(());
         };
-        let find = |name| {
-            let path = directory.join(name);
-            match fs::metadata(&path) {
-                Err(cause) if is_unreachable(&cause) => Err(Vanished { path, cause }),
-                Ok(_) | Err(_) => Ok(()),
-            }
-        };
-        find(snapshot::FOLDER)?;
-        find(MEMBER_FILE_COPY).or_else(|_| find(MEMBER_FILE))
+        match fs::metadata(&path) {
+            Err(cause) if is_unreachable(&cause) => Err(Vanished { path, cause }),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Location>> {

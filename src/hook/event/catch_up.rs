@@ -71,8 +71,12 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The user may no longer read the last of these changes.
-                        Err(_) => {}
+                        // The user may no longer read the last of these changes. They run again, but nothing undoes them.
+                        Err(_) => {
+                            let known = ledger.known().iter();
+                            let later = known.filter(|(_, version)| version.index > revision);
+                            listing.exempt.extend(later.map(|(key, _)| key.clone()));
+                        }
                     }
                 }
                 listing

@@ -61,20 +61,22 @@ async fn a_right_that_was_granted_and_revoked_during_a_stall_ends_its_watch() {
     root.add_user("app", "READ", "app");
     let token = token(&root, "app");
     let mut stalled = Vec::new();
-    // A stream takes a request or checks its rights first by chance.
+    let count_watches = |count| wait_for_metric(&cluster, &format!("oxetcd_v3_watches {count}\n"));
+    // A stream takes a request or checks its rights first by chance. It stalls with two unsent responses.
     for _ in 0..8 {
         let channel = Channel::connect_with_window(member, 1).await;
         let channel = channel.with("token", &token);
-        let call = channel.open("Watch/Watch", frame(create("app/a").to_string()), true);
+        let requests = ["app/a", "app/b"].map(|key| frame(create(key).to_string()));
+        let call = channel.open("Watch/Watch", requests.concat().into(), true);
         stalled.push(call.await.expect("a stream"));
     }
+    count_watches(16);
     let secret = json!({"key": encode("secret")});
     root.call("auth/role/grant", &json!({"name": "app", "perm": secret}));
     for (count, call) in stalled.iter_mut().enumerate() {
         call.send(frame(create("secret").to_string()));
         assert_eq!(call.next().await["created"], true);
-        let line = format!("oxetcd_v3_watches {}\n", 8 + count + 1);
-        wait_for_metric(&cluster, &line);
+        count_watches(16 + count + 1);
     }
     root.call(
         "auth/role/revoke",
@@ -82,7 +84,9 @@ async fn a_right_that_was_granted_and_revoked_during_a_stall_ends_its_watch() {
     );
     root.put("secret", "1");
     for call in &mut stalled {
-        assert_eq!(call.next().await["created"], true);
+        for _ in ["app/b", "secret"] {
+            assert_eq!(call.next().await["created"], true);
+        }
         assert_denied(&call.next().await);
     }
 }

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import random
+import re
 import signal
 import threading
 import time
@@ -238,9 +239,19 @@ def test_a_write_that_commits_after_its_timeout_is_undone(start):
 def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
     """The others cannot tell whether its member has died with it."""
     leader, follower, _ = start()
+    # This waiter takes its turn without a write, as do those at a member of cbf6df6. Its timer would end first.
+    foreign = Queue("lock", "foreign")
+    held = foreign.acquire(leader, HOLDER)
+    leader.gateway.call("kv/put", {"key": encode(f"foreign/{RETRIER:x}"), "lease": RETRIER})
+    give_up(foreign.enter(leader, RETRIER, version=2))
+    settle(leader, "lock")
+    foreign.release(leader, held)
+
     queue = Queue("lock", "silent")
     held = queue.acquire(leader, HOLDER)
     silent = queue.enter(follower, RETRIER)
+    record = re.compile(f"/{queue.read(leader)[RETRIER]['create_revision']}-[0-9a-f]+-1-waiting")
+    wait_for(lambda: record.search(str(leader.request("GET", "/v2/keys/_etcd/withdrawn"))), "the call is recorded")
     # A read that is under way during the pause would time out.
     settle(follower, "lock")
     with paused(follower):
@@ -248,6 +259,7 @@ def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
         behind = queue.enter(leader, NEXT)
         queue.release(leader, held)
         granted = get_response(behind)
+    assert list(foreign.read(leader)) == [RETRIER]
     queue.wait_for(leader, [NEXT, RETRIER])
     assert queue.release(leader, granted) <= get_revision(get_response(silent))
 

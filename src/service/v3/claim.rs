@@ -31,8 +31,12 @@ impl Claim {
             let Some(entered) = self.write(caller, self.to_entry()).await? else {
                 unreachable!("a transaction reads the key that it has written");
             };
-            let key = entered.own.clone();
-            let first = self.wait_for_turn(caller, entered).await?;
+            let (key, queue) = (entered.own.clone(), self.queue.clone());
+            let first = tokio::select! {
+                biased;
+                first = self.wait_for_turn(caller, entered) => first?,
+                never = queue.record_waiting(&key) => match never {},
+            };
             self.writes.done.clear();
             // A call whose member was too slow to take its turn starts again at the end of the queue.
             if first.is_some() || !self.queue.was_unclaimed(&key) {

@@ -6,10 +6,12 @@
 //! - **All its versions are withdrawn.** A call that leaves records its versions in [`WITHDRAWN`], unless it wrote all of
 //!   them. A call that was granted withdraws nothing.
 //! - **It stays unclaimed at the head of the queue**, as when a member died with a call. A call that shares its key writes it
-//!   once more to take its turn. So a key that was last written while it waited has no holder.
+//!   once more to take its turn. So a key that was last written while it waited has no holder. Older members and client
+//!   libraries take their turn without a write, so this needs a record of each other version as that of a waiting call.
 //!
 //! Each removal compares the revision of the last write, so it fails if another call came in between.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,14 +31,25 @@ use crate::store::{Command, Content, Path, codec};
 /// The time for which a shared key may be first in its queue without a call that takes its turn.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of the record of a withdrawn version. Without the record, its key can only be removed as unclaimed.
+/// The TTL of a record. Without its records, a key lasts as long as its lease.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
-/// The version, which no write has, whose record says that the key was removed as unclaimed.
-const UNCLAIMED: i64 = 0;
+/// The wait after which a call records that it waits. Most calls get their turn sooner.
+const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay before the next attempt to withdraw while the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A fact about a key.
+#[derive(Clone, Copy)]
+enum Record {
+    /// The call that wrote this version has left.
+    Withdrawn(i64),
+    /// The call that wrote this version waits, and writes the key again to take its turn.
+    Waiting(i64),
+    /// The key was removed as unclaimed.
+    Unclaimed,
+}
 
 /// The writes of one call since its key was created.
 #[derive(Default)]
@@ -90,7 +103,25 @@ impl Queue {
 
     /// Returns whether a key that is gone was removed as unclaimed.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
-        self.is_recorded(kv, UNCLAIMED)
+        self.is_recorded(kv, Record::Unclaimed)
+    }
+
+    /// Keeps the record that the call which wrote this version waits, until this is dropped.
+    pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
+        tokio::time::sleep(RECORD_WAITING_AFTER).await;
+        loop {
+            // Without the record, the key is only kept longer.
+            let _ = self.record(kv, Record::Waiting(kv.version)).await;
+            tokio::time::sleep(RECORD_TTL / 2).await;
+        }
+    }
+
+    /// Returns whether each call up to this version has left, or writes the key to take its turn.
+    fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
+        (1..=kv.version).all(|version| {
+            self.is_recorded(kv, Record::Withdrawn(version))
+                || self.is_recorded(kv, Record::Waiting(version))
+        })
     }
 
     async fn try_withdraw(&self, writes: &mut Writes) -> Result<(), V3Error> {
@@ -103,13 +134,14 @@ impl Queue {
             return Ok(());
         }
         for one in written {
-            self.record(&one.own, one.own.version).await?;
+            self.record(&one.own, Record::Withdrawn(one.own.version))
+                .await?;
         }
         // Of two calls that leave together, the one whose record is applied later sees both records.
         let Some(Position { own, .. }) = self.locate(&Caller::Root, &last.own).await? else {
             return Ok(());
         };
-        if (1..=own.version).all(|version| self.is_recorded(&own, version)) {
+        if (1..=own.version).all(|version| self.is_recorded(&own, Record::Withdrawn(version))) {
             self.remove(&own).await?;
         } else if !last.is_first {
             writes.stop_delay = None;
@@ -120,15 +152,21 @@ impl Queue {
 
     /// Removes a key that stays first in its queue for [`UNCLAIMED_MAX`], unless a call writes it after `last`.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
+        let mut are_known = false;
         while let Some(position) = self.locate(&Caller::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
+            // The records may expire while the key waits.
+            are_known = are_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
             tokio::select! {
                 biased;
                 changed = self.wait_for_change(&Caller::Root, position, false) => changed?,
                 () = tokio::time::sleep(UNCLAIMED_MAX), if is_first => {
-                    self.record(last, UNCLAIMED).await?;
+                    if !are_known {
+                        break;
+                    }
+                    self.record(last, Record::Unclaimed).await?;
                     self.remove(last).await?;
                 }
             }
@@ -144,24 +182,29 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Records a version of a key as withdrawn. A store that is full refuses that, which only delays the removal.
-    async fn record(&self, kv: &KeyValue, version: i64) -> Result<(), Refused> {
+    /// Writes a record. A store that is full refuses that, which only delays the removal.
+    async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
-            path: to_record(kv, version),
+            path: to_path(kv, record),
             content: Content::Value(Bytes::new()),
             ttl: Some(RECORD_TTL),
         };
         self.service.handle.write(command).await.map(drop)
     }
 
-    fn is_recorded(&self, kv: &KeyValue, version: i64) -> bool {
-        (self.service.applied().store).contains(&to_record(kv, version))
+    fn is_recorded(&self, kv: &KeyValue, record: Record) -> bool {
+        (self.service.applied().store).contains(&to_path(kv, record))
     }
 }
 
-/// Returns the key in the tree for a version of a v3 key.
-fn to_record(kv: &KeyValue, version: i64) -> Path {
+/// Returns the key in the tree for a record of a v3 key.
+fn to_path(kv: &KeyValue, record: Record) -> Path {
     let (created, key) = (kv.create_revision, codec::hash::bytes(&kv.key));
-    let path = Path::parse(&format!("{WITHDRAWN}/{created}-{key:016x}-{version}"));
-    path.unwrap_or_else(|error| unreachable!("a name of digits is valid: {error}"))
+    let fact = match record {
+        Record::Withdrawn(version) => version.to_string(),
+        Record::Waiting(version) => format!("{version}-waiting"),
+        Record::Unclaimed => "unclaimed".to_owned(),
+    };
+    let path = Path::parse(&format!("{WITHDRAWN}/{created}-{key:016x}-{fact}"));
+    path.unwrap_or_else(|error| unreachable!("a name of letters and digits is valid: {error}"))
 }

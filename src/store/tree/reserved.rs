@@ -9,7 +9,7 @@ pub const MACHINES: &str = "/_etcd/machines";
 /// The key of the cluster's settings.
 pub const CONFIG: &str = "/_etcd/config";
 
-/// The directory in which members record the calls that have left the queue of a v3 lock. To the store its keys are like
+/// The directory in which members record the calls that wait in, or have left, the queue of a v3 lock. To the store its keys are like
 /// any others; members refuse the writes of clients before they propose them.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 

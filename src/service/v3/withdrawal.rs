@@ -182,7 +182,7 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Writes a record. A store that is full refuses that, which only delays the removal.
+    /// Writes a record. A store that is full refuses it, and a shared key may then last as long as its lease.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),

@@ -11,7 +11,7 @@ use super::segment::Segment;
 /// The largest unit of damage that a witness survives, in bytes.
 const BLOCK_BYTES: usize = 4096;
 
-/// What is known of the end of the log.
+/// The state of the tail of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogEnd {
     /// It has a witness, or the last segment has no record that needs one.

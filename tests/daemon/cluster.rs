@@ -1,11 +1,12 @@
 //! A cluster of real member processes in a temporary directory.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::Read;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::http::{Answer, request};
@@ -323,15 +324,26 @@ pub fn exited_with(status: ExitStatus, code: i32) -> bool {
     status.signal().is_none() && status.code() == Some(code)
 }
 
-/// Free ports, below the range of ports for outgoing connections: a restarted member needs its port again, which an
-/// outgoing connection could take meanwhile.
+/// Returns free ports that no other test gets, in this process or in another.
+///
+/// They are below the range for outgoing connections, which could take the port of a member while it restarts. A process
+/// takes its ports from blocks, and reserves a block by holding its first port for UDP.
 pub fn free_ports(count: usize) -> Vec<SocketAddr> {
-    let seed = RandomState::new().build_hasher().finish();
-    let candidates =
-        (0..).map(|step: u64| 11_000 + (seed.wrapping_add(step * 7_919) % 20_000) as u16);
-    let addresses = candidates.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    addresses
-        .filter(|address| TcpListener::bind(address).is_ok())
-        .take(count)
-        .collect()
+    const BLOCK: u16 = 50;
+    static RESERVED: Mutex<(Range<u16>, Vec<UdpSocket>)> = Mutex::new((0..0, Vec::new()));
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let (ports, blocks) = &mut *RESERVED.lock().expect("no test failed for lack of ports");
+    let candidates = std::iter::repeat_with(|| {
+        if Range::is_empty(ports) {
+            let (first, block) = (11_000..31_000)
+                .step_by(BLOCK.into())
+                .find_map(|first| Some((first, UdpSocket::bind(address(first)).ok()?)))
+                .expect("a free block of ports");
+            *ports = first..first + BLOCK;
+            blocks.push(block);
+        }
+        address(ports.next().expect("the block has a port left"))
+    });
+    let free = candidates.filter(|address| TcpListener::bind(address).is_ok());
+    free.take(count).collect()
 }

@@ -13,6 +13,7 @@ pub mod bootstrap;
 pub mod client;
 pub mod cloud_config;
 pub mod cluster;
+mod compat;
 pub mod config;
 pub mod consensus;
 pub mod console;

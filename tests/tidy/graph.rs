@@ -37,6 +37,19 @@ fn the_module_graph_has_no_circle() {
     report(&complaints);
 }
 
+#[test]
+fn no_module_uses_a_type_that_is_kept_for_compatibility() {
+    let is_compat = |file: &str| file.starts_with("src/compat/");
+    let mut complaints = Vec::new();
+    for (from, targets) in Modules::read(&sources("src")).arrows() {
+        let uses = targets
+            .iter()
+            .filter(|(to, _)| is_compat(to) && !is_compat(&from));
+        complaints.extend(uses.map(|(_, name)| format!("{from}: use the successor of {name}")));
+    }
+    report(&complaints);
+}
+
 impl Modules {
     fn read(sources: &[Source]) -> Self {
         let mut modules = Self::default();

@@ -1,7 +1,8 @@
 //! An HTTP client of the v2 API: several members, pooled connections, redirects, and no write applied twice.
 //!
 //! [`Client::send`] sends a [`Request`] to the first member that responds and returns its [`Answer`]. A
-//! [`watch::Watch`] delivers every event from an index on. `v3` makes the calls of the v3 API with the same client.
+//! [`watch::Watch`] delivers every event from an index on. [`Client::get`], [`Client::put`] and [`Client::delete`]
+//! cover the usual requests, as in the [example](crate#example). For TLS, pass a [`Connector`] to [`Client::with_tls`].
 
 mod answer;
 mod api_error;
@@ -37,8 +38,16 @@ pub use error::{Cause, Error};
 pub use request::{Body, Delete, Get, Put, Request};
 pub(crate) use request::{clean_key, clean_key_with_slash};
 
-use crate::cluster::Address;
-use crate::net::tls::Connector;
+// What the client's signatures need from the hidden modules.
+#[doc(inline)]
+pub use crate::cluster::{Address, InvalidAddress};
+#[doc(inline)]
+pub use crate::config::TlsFiles;
+#[doc(inline)]
+pub use crate::net::ConnectError;
+#[doc(inline)]
+pub use crate::net::tls::{Connector, Error as TlsError, HANDSHAKE_TIMEOUT, Prepared, Trust};
+
 use connection::Pool;
 use error::Failure;
 use response::Response;

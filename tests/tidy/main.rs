@@ -6,7 +6,6 @@
 mod graph;
 mod layers;
 mod once;
-mod public_paths;
 mod source;
 
 fn report(complaints: &[String]) {

@@ -4,12 +4,12 @@ use tracing::info;
 
 use super::join::join_or_stand_by;
 use super::local::{
-    Contacts, PreparedMember, RecoveredState, Started, get_or_create_id, history_limits, identify,
-    open_log, single_voter,
+    Contacts, PreparedMember, RecoveredState, Started, get_or_create_id, identify, open_log,
+    single_voter,
 };
 use super::survey::{Survey, Verdict};
 use crate::cluster::{Address, ClusterId, Member, MemberSpec, Settings};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::consensus;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
@@ -108,7 +108,7 @@ fn create_store(
 }
 
 /// Returns the address that founds the cluster of a static list: the first in the order of their texts.
-pub(super) fn founder_of_list(config: &Config) -> Option<&Address> {
+pub(super) fn founder_of_list(config: &MemberConfig) -> Option<&Address> {
     let first = config
         .peers
         .iter()
@@ -122,12 +122,12 @@ pub(super) fn founder_of_list(config: &Config) -> Option<&Address> {
 ///
 /// [`Failure`]: the cluster refuses this member, or the data directory cannot be read or written.
 pub(super) async fn found_or_join(
-    config: &Config,
+    config: &MemberConfig,
     mut directory: DataDir,
     spec: MemberSpec,
     mut contacts: Contacts,
 ) -> Result<Started, Failure> {
-    let limits = history_limits(config);
+    let limits = HistoryLimits::from(config);
     get_or_create_id(&mut directory, &spec.name, Founding::Peers)?;
     let survey = Survey {
         config,

@@ -4,7 +4,8 @@ use tracing::{info, warn};
 
 use super::plan::LocalState;
 use crate::cluster::{Address, ClusterId, JoinAnswer, Member, MemberId, MemberList, MemberSpec};
-use crate::config::Config;
+pub use crate::compat::server::history_limits;
+use crate::config::MemberConfig;
 use crate::consensus::core::Recovered;
 use crate::host::Failure;
 use crate::membership::{PeerAccess, api, keep_members};
@@ -248,11 +249,12 @@ pub(super) fn single_voter(id: MemberId) -> Configuration {
     }
 }
 
-/// The limits of the store's history.
-pub fn history_limits(config: &Config) -> HistoryLimits {
-    HistoryLimits {
-        events: config.watch_history,
-        bytes: config.watch_history_bytes,
+impl From<&MemberConfig> for HistoryLimits {
+    fn from(config: &MemberConfig) -> Self {
+        Self {
+            events: config.watch_history,
+            bytes: config.watch_history_bytes,
+        }
     }
 }
 

@@ -31,12 +31,13 @@ use futures_util::future::join_all;
 use tracing::info;
 
 use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
+use crate::store::HistoryLimits;
 use crate::transport::timeouts::scaled;
 use crate::wal::{DataDir, Founding, Identity, Note};
 use discovery::search::Search;
@@ -47,11 +48,12 @@ use join::join_or_stand_by;
 use local::{LogCondition, RecoveredState, describe, read_standby_file, recover};
 use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
+pub use crate::compat::server::{history_limits, start};
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
 pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
-pub use local::{Contacts, PreparedMember, PreparedStandby, Started, history_limits};
+pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
 pub(crate) use survey::{can_authenticate, listen_time};
 
 /// Open the data directory, plan the start, and carry it out: found a cluster, join one, restart, or stand by. `urls`
@@ -61,15 +63,15 @@ pub(crate) use survey::{can_authenticate, listen_time};
 ///
 /// [`Failure`]: the data directory cannot be used, the options do not fit what it holds, the environment is outdated,
 /// or no cluster could be founded or joined.
-pub async fn start(
-    config: &Config,
+pub(crate) async fn start_host(
+    config: &MemberConfig,
     urls: (String, String),
     access: &PeerAccess,
     tokens: Option<&TokenDirectory>,
 ) -> Result<Started, Failure> {
     migration::run(config, &urls.1, access)?;
     let mut directory = open_directory(&config.data_dir)?;
-    let limits = history_limits(config);
+    let limits = HistoryLimits::from(config);
     let (client_url, peer_url) = urls;
     let spec_of = |name| MemberSpec {
         name,
@@ -132,10 +134,13 @@ pub async fn start(
 /// # Errors
 ///
 /// [`Failure::Directory`] if it holds any other member and `-force` is not set.
-pub(crate) fn open_for_proxy(config: &Config, access: &PeerAccess) -> Result<DataDir, Failure> {
+pub(crate) fn open_for_proxy(
+    config: &MemberConfig,
+    access: &PeerAccess,
+) -> Result<DataDir, Failure> {
     migration::run(config, &config.peer.advertised.url(), access)?;
     let mut directory = open_directory(&config.data_dir)?;
-    let is_unused = match recover(&mut directory, history_limits(config), config.force)? {
+    let is_unused = match recover(&mut directory, HistoryLimits::from(config), config.force)? {
         LogCondition::Whole(None) => true,
         LogCondition::Whole(Some(state)) => {
             describe(&directory, Some(&state), false)?.is_untouched()
@@ -189,7 +194,7 @@ fn started_by_force(member: PreparedMember) -> Result<Started, Failure> {
 
 /// Whether `-force-new-cluster` acts in this start: once for a directory, until a start without the option. What it began is
 /// completed in any case.
-fn is_forced(config: &Config, directory: &DataDir) -> Result<bool, Failure> {
+fn is_forced(config: &MemberConfig, directory: &DataDir) -> Result<bool, Failure> {
     let disk = directory.disk();
     let note = Note::Forced.load(&disk)?;
     let is_pending = note.as_deref() == Some(PENDING);
@@ -217,7 +222,7 @@ fn is_forced(config: &Config, directory: &DataDir) -> Result<bool, Failure> {
 
 /// The peers to ask: those in the options, and for a member that was admitted and has no data yet those that it knows.
 fn list_peers(
-    config: &Config,
+    config: &MemberConfig,
     directory: &DataDir,
     local_state: &LocalState,
 ) -> Result<Vec<Address>, Failure> {
@@ -233,13 +238,9 @@ fn list_peers(
 }
 
 /// Check that no option is misspelled: a member without data might found a cluster of its own.
-fn check_spelling(config: &Config) -> Result<(), Failure> {
+fn check_spelling(config: &MemberConfig) -> Result<(), Failure> {
     let advice = "correct or remove it; a first start would otherwise found the wrong cluster";
-    match config
-        .misspelled
-        .iter()
-        .find(|warning| !survey::is_about_state(warning))
-    {
+    match config.misspelled.first() {
         Some(misspelled) => Err(Failure::Options(format!("{misspelled} ({advice})"))),
         None => Ok(()),
     }
@@ -247,7 +248,7 @@ fn check_spelling(config: &Config) -> Result<(), Failure> {
 
 /// The context in which a start is planned and carried out.
 struct Executor<'a> {
-    config: &'a Config,
+    config: &'a MemberConfig,
     access: &'a PeerAccess,
     tokens: Option<&'a TokenDirectory>,
     /// Whether the only known peer is one that dialled this host.
@@ -349,7 +350,7 @@ impl Executor<'_> {
         spec: MemberSpec,
     ) -> Result<Started, Failure> {
         let config = self.config;
-        let limits = history_limits(config);
+        let limits = HistoryLimits::from(config);
         let contacts = |peers| Contacts {
             access: self.access.clone(),
             peers,
@@ -446,7 +447,7 @@ fn prepare(
 
 /// The member's name: the configured one, or the one in its data directory.
 fn choose_name(
-    config: &Config,
+    config: &MemberConfig,
     directory: &DataDir,
     local_state: &LocalState,
 ) -> Result<String, Failure> {
@@ -469,7 +470,7 @@ fn choose_name(
 }
 
 /// The same for a directory whose data is damaged.
-fn choose_damaged_name(config: &Config, directory: &DataDir) -> Result<String, Failure> {
+fn choose_damaged_name(config: &MemberConfig, directory: &DataDir) -> Result<String, Failure> {
     let successor = directory.successor().map(|successor| &successor.name);
     match successor.filter(|_| directory.identity().is_none()) {
         Some(name) => Ok(name.clone()),

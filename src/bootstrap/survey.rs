@@ -13,7 +13,7 @@ use tracing::info;
 
 use crate::backoff::Backoff;
 use crate::cluster::{Address, ClusterId, MemberSpec};
-use crate::config::{Config, Listen};
+use crate::config::{Listen, MemberConfig};
 use crate::host::{Failure, systemd};
 use crate::membership::client::list_reasons;
 use crate::membership::probe::{PeerState, probe};
@@ -41,7 +41,7 @@ pub(super) enum Verdict {
 
 /// The addresses that a host without data asks.
 pub(super) struct Survey<'a> {
-    pub(super) config: &'a Config,
+    pub(super) config: &'a MemberConfig,
     pub(super) access: &'a PeerAccess,
     pub(super) spec: &'a MemberSpec,
     /// Hosts that must respond before a cluster is founded. The others of `-peers` are asked, but may be down.
@@ -61,7 +61,7 @@ impl Survey<'_> {
         let known = [&self.config.peers, self.required].concat();
         let mut addresses = self.spec.list_others(&recorded, &known);
         // A host that has recorded members was admitted before, and stopped before it received any data.
-        if !recorded.is_empty() || is_declared_existing(self.config) && !addresses.is_empty() {
+        if !recorded.is_empty() || self.config.is_declared_existing && !addresses.is_empty() {
             return Ok(Verdict::Join(addresses));
         }
         let local = self.access.identify(directory, self.spec)?;
@@ -122,7 +122,7 @@ impl Survey<'_> {
 ///
 /// [`Failure::Options`] if the caller cannot be authenticated, or nobody calls and the options forbid founding.
 pub(super) async fn listen_for_members(
-    config: &Config,
+    config: &MemberConfig,
     access: &PeerAccess,
     own: Option<ClusterId>,
 ) -> Result<Option<Address>, Failure> {
@@ -147,7 +147,7 @@ pub(super) async fn listen_for_members(
              that cluster to join it, or once with -force to found another",
             caller.address
         ))),
-        None if is_declared_existing(config) => Err(Failure::Options(
+        None if config.is_declared_existing => Err(Failure::Options(
             "ETCD_INITIAL_CLUSTER_STATE is \"existing\", but no member is known: set -peers (ETCD_PEERS) to join the \
              cluster, or remove the option to found one"
                 .to_owned(),
@@ -157,7 +157,7 @@ pub(super) async fn listen_for_members(
 }
 
 /// Returns how long to listen; `None` with `-force`, on a port chosen by the system, and on an unconfigured host.
-pub(crate) fn listen_time(config: &Config) -> Option<Duration> {
+pub(crate) fn listen_time(config: &MemberConfig) -> Option<Duration> {
     let own = &config.peer.advertised;
     if config.force || own.port == 0 {
         None
@@ -170,22 +170,8 @@ pub(crate) fn listen_time(config: &Config) -> Option<Duration> {
 
 /// Returns whether this host may join a cluster that it knows only from a call: the cluster has to prove itself, or the
 /// options trust every host that reaches the peer port.
-pub(crate) fn can_authenticate(config: &Config, access: &PeerAccess) -> bool {
+pub(crate) fn can_authenticate(config: &MemberConfig, access: &PeerAccess) -> bool {
     let is_local =
         matches!(&config.peer.listen, Listen::At(all) if all.iter().all(Address::is_loopback));
     !access.known_secrets().is_empty() || config.peer_open_join || is_local
-}
-
-/// Returns whether etcd 2's `initial-cluster-state=existing` is set.
-fn is_declared_existing(config: &Config) -> bool {
-    config
-        .misspelled
-        .iter()
-        .any(|warning| is_about_state(warning))
-}
-
-/// Returns whether a warning is about `initial-cluster-state`, which forbids founding but not joining.
-pub(super) fn is_about_state(warning: &str) -> bool {
-    let warning = warning.to_ascii_lowercase().replace('-', "_");
-    warning.contains("initial_cluster_state")
 }

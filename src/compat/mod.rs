@@ -5,6 +5,8 @@
 //! keeps its path. Nothing else refers to this module; `tests/tidy/graph.rs` checks that.
 
 // Options and the configuration.
+pub(crate) mod config;
+pub(crate) mod server;
 
 // The driver.
 

@@ -15,8 +15,8 @@ use super::TOKEN_TTL;
 use super::reply::{self, Reply};
 use super::route::REGISTRY;
 use crate::client::{self, Client, Get, Put};
-use crate::config::TokenStore;
-use crate::config::service::REGISTRATION_BYTES_MAX;
+use crate::config::TokenStorage;
+use crate::config::validate::service::REGISTRATION_BYTES_MAX;
 use crate::consensus::{Handle, Refused};
 use crate::host::Failure;
 use crate::http::{Endpoint, Source};
@@ -107,14 +107,14 @@ impl Backend {
     /// # Errors
     ///
     /// The errors of [`Embedded::start`]; [`Failure::Options`]: a TLS file for the cluster cannot be used.
-    pub(super) async fn open(store: &TokenStore) -> Result<Self, Failure> {
+    pub(super) async fn open(store: &TokenStorage) -> Result<Self, Failure> {
         Ok(match store {
-            TokenStore::Embedded(config) => {
+            TokenStorage::Embedded(config) => {
                 let member = Embedded::start(config).await?;
                 let handle = BackendHandle::Embedded(member.handle(), member.endpoint());
                 Self::Embedded(Box::new(EmbeddedBackend { member, handle }))
             }
-            TokenStore::Cluster(cluster) => {
+            TokenStorage::Cluster(cluster) => {
                 let tls = Connector::of_client(cluster.ca.clone(), cluster.identity.clone());
                 let tls = tls.map_err(|why| Failure::Options(format!("TLS for -etcd: {why}")))?;
                 let client = Client::new(cluster.members.clone()).with_tls(tls.clone());

@@ -4,17 +4,17 @@
 //! - `pages`: the response of each page.
 //! - `backend`: where tokens are stored; the keys of a token are read and written as in the keys API.
 //! - `reply`: responses and their status numbers.
-//! - [`run`]: the service as a process.
+//! - `program`: the service as a process.
 //!
 //! A token expires [`TOKEN_TTL`] after it was created or after the last member registered with it. Members renew
 //! their registration every day, so a token that is in use does not expire.
 
 mod backend;
 mod pages;
+mod program;
 mod quota;
 mod reply;
 mod route;
-mod run;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +23,17 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::info;
 
-use crate::config::ServiceConfig;
+use crate::config::DiscoveryConfig;
 use crate::host::Failure;
 use crate::http::{AllowedHosts, ConnectionPolicy, Cors, Endpoint, Limits, PeerNames, Protocols};
 use crate::limits;
 use crate::net::tls::{Acceptor, Connector};
 use crate::server::Port;
 use backend::Backend;
-pub use run::run;
+pub use program::main;
+pub(crate) use program::run_until_signal;
+
+pub use crate::compat::server::run_discovery as run;
 
 /// The lifetime of a token without a registration.
 pub const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -52,7 +55,7 @@ impl Service {
     /// - [`Failure::Options`]: a certificate or key cannot be used.
     /// - [`Failure::Directory`]: the data directory is damaged or not a member's.
     /// - [`Failure::Other`]: the port cannot be bound, or the embedded member cannot be started.
-    pub async fn bind(config: ServiceConfig) -> Result<Self, Failure> {
+    pub(crate) async fn start(config: DiscoveryConfig) -> Result<Self, Failure> {
         let tls = config.tls.map(Acceptor::open).transpose();
         let tls = tls.map_err(|why| Failure::Options(format!("TLS: {why}")))?;
         let mut port = Port::reserve(

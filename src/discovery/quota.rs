@@ -9,7 +9,7 @@ use hyper::body::Body;
 use hyper::{HeaderMap, Request};
 
 use crate::config::TokenLimits;
-use crate::config::service::REGISTRATION_BYTES_MAX;
+use crate::config::validate::service::REGISTRATION_BYTES_MAX;
 use crate::http::Source;
 
 /// The time for which created tokens are counted.

@@ -1,6 +1,9 @@
 //! Fatal errors of a program and their exit statuses, by which a service manager decides whether to restart it.
 
-use crate::config;
+use std::io::Write;
+use std::process::ExitCode;
+
+use crate::config::ConfigError;
 use crate::wal::StorageError;
 
 /// A fatal error: a message, and the kind of failure.
@@ -31,6 +34,14 @@ pub fn abort_on_panic() {
     }));
 }
 
+/// Prints the whole output of a program. Returns its exit code, which tells whether stdout took it.
+pub(crate) fn print(text: &str) -> ExitCode {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
 impl Failure {
     /// The exit status: `EX_CONFIG`, `EX_DATAERR` or `EX_TEMPFAIL` of sysexits.h, or 1.
     pub fn exit_status(&self) -> u8 {
@@ -55,8 +66,8 @@ impl From<&str> for Failure {
     }
 }
 
-impl From<config::Error> for Failure {
-    fn from(error: config::Error) -> Self {
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
         Self::Options(error.to_string())
     }
 }

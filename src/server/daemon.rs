@@ -6,7 +6,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::config::{Config, Error, Invocation, Key, Ready};
+pub use crate::compat::server::run_daemon as run;
+use crate::config::{Action, ConfigError, MemberConfig, OptionId, Ready};
 use crate::consensus::{AppliedState, Role};
 use crate::host::logging::Logging;
 use crate::host::owner::switch_to_owner;
@@ -34,12 +35,12 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 ///
 /// # Errors
 ///
-/// The errors of [`Server::bind`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
+/// The errors of [`Server::start`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
 /// the runtime or the signal handlers cannot be set up.
-pub fn run(
-    config: Config,
+pub(crate) fn run_until_signal(
+    config: MemberConfig,
     logging: Logging,
-    read: impl Fn() -> Result<Invocation, Error> + Send + 'static,
+    read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
     other_etcd::check(&config.data_dir)?;
     match switch_to_owner(&config.data_dir) {
@@ -64,10 +65,10 @@ pub fn run(
 }
 
 async fn serve(
-    config: Config,
+    config: MemberConfig,
     sockets: Sockets,
     logging: Logging,
-    read: impl Fn() -> Result<Invocation, Error> + Send + 'static,
+    read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
     let no_signals = |error| format!("cannot listen for signals: {error}");
     let shutdown = signals::shutdown().map_err(no_signals)?;
@@ -119,11 +120,11 @@ enum Service {
 }
 
 impl Service {
-    async fn bind(config: Config, sockets: Sockets) -> Result<Self, Failure> {
-        Ok(if config.proxy().is_some() {
+    async fn bind(config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
+        Ok(if config.proxy.is_some() {
             Self::Proxy(Box::new(Proxy::bind(config, sockets).await?))
         } else {
-            Self::Server(Box::new(Server::bind(config, sockets).await?))
+            Self::Server(Box::new(Server::start(config, sockets).await?))
         })
     }
 }
@@ -168,7 +169,7 @@ async fn extend_start() {
 async fn supervise(
     condition: Observed,
     mut hangups: signals::Hangups,
-    reload: Reload<impl Fn() -> Result<Invocation, Error>>,
+    reload: Reload<impl Fn() -> Result<Action, ConfigError>>,
 ) {
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition).await;
@@ -319,13 +320,13 @@ fn describe_member(view: &AppliedState) -> String {
 
 /// The current configuration, and how to reload it.
 struct Reload<Read> {
-    current: Config,
+    current: MemberConfig,
     logging: Logging,
     tls: Tls,
     read: Read,
 }
 
-impl<Read: Fn() -> Result<Invocation, Error>> Reload<Read> {
+impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
     /// Reload the certificates and the configuration, as far as possible without a restart.
     fn run(&self) {
         let reloaded = self.tls.reload();
@@ -342,7 +343,7 @@ impl<Read: Fn() -> Result<Invocation, Error>> Reload<Read> {
             }
         }
         match (self.read)() {
-            Ok(Invocation::Run { config, notes }) => {
+            Ok(Action::Run { config, notes }) => {
                 for note in notes {
                     warn!("{note}");
                 }
@@ -351,10 +352,7 @@ impl<Read: Fn() -> Result<Invocation, Error>> Reload<Read> {
             }
             // Only flags request these, and the flags have not changed.
             Ok(
-                Invocation::Help
-                | Invocation::Version
-                | Invocation::Check { .. }
-                | Invocation::PrintConfig { .. },
+                Action::Help | Action::Version | Action::Check { .. } | Action::PrintConfig { .. },
             ) => {}
             Err(error) => {
                 error!("cannot reload the configuration, the old one stays in effect: {error}")
@@ -364,11 +362,15 @@ impl<Read: Fn() -> Result<Invocation, Error>> Reload<Read> {
 
     /// Log which options changed since the start, and whether they need a restart. The configuration counts as reloaded
     /// only if the files that it names were, too.
-    fn report_changes(&self, config: &Config, has_files: bool) {
+    fn report_changes(&self, config: &MemberConfig, has_files: bool) {
         // Only the verbosity changes at run time.
-        let without_verbosity = |config: &Config| {
+        let without_verbosity = |config: &MemberConfig| {
             let mut config = config.clone();
-            for key in [Key::Verbose, Key::VeryVerbose, Key::VeryVeryVerbose] {
+            for key in [
+                OptionId::Verbose,
+                OptionId::VeryVerbose,
+                OptionId::VeryVeryVerbose,
+            ] {
                 config.values.remove(&key);
             }
             config

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::member::{Member, MemberEvent};
 use crate::bootstrap::{self, Started};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::consensus::Handle;
 use crate::host::Failure;
 use crate::http::Endpoint;
@@ -25,8 +25,8 @@ impl Embedded {
     ///
     /// # Errors
     ///
-    /// The errors of [`bootstrap::start`]; [`Failure::Directory`]: the directory is a standby's.
-    pub(crate) async fn start(config: &Config) -> Result<Self, Failure> {
+    /// The errors of [`bootstrap::start_host`]; [`Failure::Directory`]: the directory is a standby's.
+    pub(crate) async fn start(config: &MemberConfig) -> Result<Self, Failure> {
         let thread = RuntimeThread::start("peers")
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         // It has no peer port at which to listen for other members.
@@ -35,7 +35,8 @@ impl Embedded {
         let urls = (URLS.0.to_owned(), URLS.1.to_owned());
         let access = PeerAccess::without_files()
             .map_err(|error| Failure::Other(format!("TLS between members: {error}")))?;
-        let Started::Member(prepared) = bootstrap::start(config, urls, &access, None).await? else {
+        let Started::Member(prepared) = bootstrap::start_host(config, urls, &access, None).await?
+        else {
             return Err(Failure::Directory(format!(
                 "{} belongs to a standby: choose another directory",
                 config.data_dir.display()

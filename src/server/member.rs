@@ -13,9 +13,9 @@ use super::damage::watch_for_damage;
 use super::disk_watch;
 use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
-use crate::bootstrap::{PreparedMember, history_limits};
+use crate::bootstrap::PreparedMember;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
-use crate::config::{Config, Console};
+use crate::config::{Console, MemberConfig};
 use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::{End, Handle, Input, Inputs, Running, Settings, Start};
@@ -91,7 +91,7 @@ impl Member {
     ///
     /// [`Failure::Other`]: Raft refuses the recovered state, or the system has no thread for it.
     pub(super) fn start(
-        config: &Config,
+        config: &MemberConfig,
         metrics: &Arc<ServerMetrics>,
         prepared: PreparedMember,
         thread: &RuntimeThread,
@@ -115,7 +115,7 @@ impl Member {
         let members: Vec<_> = store.members().chain(&named_members).cloned().collect();
         let start = Start::new(store, &recovered);
         let (handle, inputs) = (start.handle(), start.inputs());
-        let inbox = inbox(inputs.clone(), disk.clone(), history_limits(config));
+        let inbox = inbox(inputs.clone(), disk.clone(), HistoryLimits::from(config));
         let known = KnownMembers::new(start.removed_ids());
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
@@ -336,7 +336,11 @@ impl Member {
 
 /// What a host may show this member to join. The token is the one by which this member came to its cluster, whatever the
 /// options name now. It is revoked by a secret in a file and options without a token.
-fn admission_policy(config: &Config, directory: &DataDir, access: &PeerAccess) -> AdmissionPolicy {
+fn admission_policy(
+    config: &MemberConfig,
+    directory: &DataDir,
+    access: &PeerAccess,
+) -> AdmissionPolicy {
     let token = directory
         .credentials()
         .and_then(|credentials| credentials.token.clone());
@@ -414,7 +418,7 @@ fn current_leader(handle: Handle) -> CurrentLeader {
 
 /// The settings of a member's part in the cluster.
 fn settings(
-    config: &Config,
+    config: &MemberConfig,
     cluster: ClusterId,
     id: MemberId,
     boot: u32,
@@ -429,7 +433,7 @@ fn settings(
 
 /// What the pages show of this member.
 fn describe(
-    config: &Config,
+    config: &MemberConfig,
     cluster: ClusterId,
     member: &Identity,
     tls: Connector,

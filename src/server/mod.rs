@@ -14,6 +14,7 @@ mod moved_members;
 mod other_clusters;
 mod other_etcd;
 mod ports;
+mod program;
 mod proxy;
 pub mod standby;
 mod tls;
@@ -28,10 +29,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::bootstrap::{self, Contacts, PreparedStandby, Started, history_limits};
+use crate::bootstrap::{self, Contacts, PreparedStandby, Started};
 use crate::cluster::Member as Identity;
-use crate::config::env::hostname;
-use crate::config::{Config, Console};
+use crate::config::hostname;
+use crate::config::{Console, MemberConfig};
 use crate::consensus;
 use crate::host::Failure;
 use crate::host::systemd::Sockets;
@@ -41,17 +42,19 @@ use crate::http::{
 };
 use crate::limits;
 use crate::net::RuntimeThread;
+use crate::store::HistoryLimits;
 use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;
 use member::{Member, MemberEvent};
 pub(crate) use ports::Port;
 use ports::PortError;
+pub use program::main;
 use standby::Standby;
 pub use tls::Tls;
 
 /// A running member or standby with its ports.
 pub struct Server {
-    config: Config,
+    config: MemberConfig,
     client: Port,
     /// The URL of `-v3-addr`.
     v3_url: Option<String>,
@@ -95,10 +98,10 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start`].
-    pub async fn bind(config: Config, sockets: Sockets) -> Result<Self, Failure> {
+    /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start_host`].
+    pub(crate) async fn start(config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         timeouts::configure(config.election_timeout);
-        if config.proxy().is_some() {
+        if config.proxy.is_some() {
             return Err(Failure::Options(
                 "-proxy is set, and a proxy never becomes a member".to_owned(),
             ));
@@ -122,7 +125,7 @@ impl Server {
         let tokens = tls::token_directory(&config)?;
         let (stop, stopped) = watch::channel(false);
         let started = {
-            let starting = bootstrap::start(&config, urls, &tls.access, tokens.as_ref());
+            let starting = bootstrap::start_host(&config, urls, &tls.access, tokens.as_ref());
             let mut starting = std::pin::pin!(starting);
             tokio::select! {
                 started = &mut starting => started?,
@@ -301,7 +304,7 @@ impl Server {
         };
         let (directory, identity, list) = member.into_remains();
         info!(name = %identity.name, "removed from the cluster: becoming a standby");
-        let limits = history_limits(&self.config);
+        let limits = HistoryLimits::from(&self.config);
         let contacts = Contacts {
             access: self.tls.access.clone(),
             peers: self.config.peers.clone(),
@@ -330,7 +333,7 @@ impl Server {
             access: self.tls.access.clone(),
             peers: self.config.peers.clone(),
         };
-        let limits = history_limits(&self.config);
+        let limits = HistoryLimits::from(&self.config);
         let damage = (damage, Duration::MAX);
         let healed = bootstrap::heal(directory, damage, identity.into(), &contacts, limits);
         match healed.await? {
@@ -374,7 +377,7 @@ impl Server {
 }
 
 /// Log the version, and where the server keeps its data and listens.
-fn log_addresses(config: &Config, (client, peer): &(String, String)) {
+fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
     info!("etcd 0.4.6 (oxetcd {})", env!("CARGO_PKG_VERSION"));
     let (name, data_dir) = (&config.name, config.data_dir.display());
     info!("name {name}, data in {data_dir}");
@@ -386,7 +389,7 @@ fn log_addresses(config: &Config, (client, peer): &(String, String)) {
 }
 
 /// Warn if hosts are to meet by a discovery token that is not a secret, and have no other proof that they may join.
-fn warn_if_closed(config: &Config, tls: &Tls) {
+fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     let has_proof = tls.access.token.is_some()
         || !tls.access.secrets.current().is_empty()
         || !config.peer_allowed_names.is_empty()
@@ -403,7 +406,7 @@ fn warn_if_closed(config: &Config, tls: &Tls) {
 
 /// Bind the client port and the peer port.
 async fn reserve_ports(
-    config: &Config,
+    config: &MemberConfig,
     sockets: Sockets,
     tls: &Tls,
     thread: &RuntimeThread,
@@ -432,7 +435,7 @@ async fn reserve_ports(
 
 /// The policy for connections, which ends them on `stop`.
 fn connection_policy(
-    config: &Config,
+    config: &MemberConfig,
     metrics: &Arc<ServerMetrics>,
     stop: watch::Receiver<bool>,
 ) -> ConnectionPolicy {
@@ -442,7 +445,7 @@ fn connection_policy(
         value_bytes: config.client_limits.value_bytes,
     };
     let own = [&config.client.advertised, &config.peer.advertised].map(|own| own.host.clone());
-    let v3 = config.v3().map(|v3| v3.advertised.host);
+    let v3 = config.v3.as_ref().map(|v3| v3.advertised.host.clone());
     let names = own.into_iter().chain(v3).chain(hostname());
     ConnectionPolicy {
         cors: Cors::new(config.cors.clone()),

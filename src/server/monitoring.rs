@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tracing::info;
 
 use super::{Port, Tls};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::http::{Endpoint, Protocols, ServerMetrics};
 use crate::limits;
@@ -18,7 +18,7 @@ use crate::limits;
 ///
 /// [`Failure::Other`]: it cannot be bound or opened.
 pub(super) async fn open_port(
-    config: &Config,
+    config: &MemberConfig,
     endpoint: Endpoint,
 ) -> Result<Option<Port>, Failure> {
     let Some(listen) = &config.metrics else {
@@ -46,7 +46,7 @@ pub(super) fn show(port: &mut Option<Port>, endpoint: Endpoint) -> Result<(), Fa
 
 /// What a server with these ports measures besides its member.
 pub(super) fn measure(
-    config: &Config,
+    config: &MemberConfig,
     tls: &Tls,
     ports: &[(&'static str, &Port)],
 ) -> Arc<ServerMetrics> {

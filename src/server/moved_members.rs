@@ -10,7 +10,7 @@ use tracing::debug;
 
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::{Address, Member, MemberSpec};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::consensus::Handle;
 use crate::host::Failure;
 use crate::net::staggered_race;
@@ -33,7 +33,11 @@ impl Search {
     /// # Errors
     ///
     /// [`Failure::Options`]: a CA file for the discovery service cannot be read.
-    pub(super) fn new(config: &Config, local: &Local, spec: MemberSpec) -> Result<Self, Failure> {
+    pub(super) fn new(
+        config: &MemberConfig,
+        local: &Local,
+        spec: MemberSpec,
+    ) -> Result<Self, Failure> {
         Ok(Self {
             local: local.clone(),
             spec,

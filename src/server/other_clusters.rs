@@ -10,7 +10,7 @@ use tracing::warn;
 
 use crate::bootstrap::{can_authenticate, listen_time};
 use crate::cluster::{Address, Member, MemberSpec};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::consensus::Handle;
 use crate::host::Failure;
 use crate::membership::PeerAccess;
@@ -27,7 +27,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The checks of one member.
 pub(super) struct OtherClusters {
-    config: Config,
+    config: MemberConfig,
     access: PeerAccess,
     handle: Handle,
     known: Arc<KnownMembers>,
@@ -39,7 +39,7 @@ pub(super) struct OtherClusters {
 impl OtherClusters {
     /// Starts the checks. The task ends only if this member must stop in favour of another cluster.
     pub(super) fn start(
-        config: &Config,
+        config: &MemberConfig,
         access: &PeerAccess,
         handle: &Handle,
         known: &Arc<KnownMembers>,

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::config::{Config, Listen, PortAddress};
+use crate::config::{Listen, MemberConfig, PortAddress};
 use crate::host::Failure;
 use crate::http::proxy::ProxyApi;
 use crate::http::{self, Endpoint, Protocols, V3Options};
@@ -190,17 +190,17 @@ impl Port {
     /// As for [`Port::reserve`], unless the address is only the default of the installation.
     pub(super) async fn reserve_v3(
         &mut self,
-        config: &Config,
+        config: &MemberConfig,
     ) -> Result<Option<String>, PortError> {
-        let Some(address) = config.v3() else {
+        let Some(address) = &config.v3 else {
             return Ok(None);
         };
-        match self.add_v3(&address).await {
+        match self.add_v3(address).await {
             Ok(url) => {
                 info!("v3 clients at {url} ({})", address.listen);
                 Ok(Some(url))
             }
-            Err(error) if config.is_v3_default() => {
+            Err(error) if config.is_v3_default => {
                 warn!(%error, "default v3 address skipped: set -v3-addr to another one, or to off");
                 Ok(None)
             }

@@ -3,8 +3,8 @@
 use tracing::warn;
 
 use crate::bootstrap::TokenDirectory;
-use crate::config::credentials::PEER_SECRET;
-use crate::config::{Config, DiscoveryUrl, TlsFiles};
+use crate::config::sources::credentials::PEER_SECRET;
+use crate::config::{DiscoveryUrl, MemberConfig, TlsFiles};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::{PeerAccess, Secrets};
@@ -32,7 +32,7 @@ impl Tls {
     /// # Errors
     ///
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
-    pub(super) fn open(config: &Config) -> Result<Self, Failure> {
+    pub(super) fn open(config: &MemberConfig) -> Result<Self, Failure> {
         let tls = Self::read(config)?;
         let [client, peer] = try_roles(config);
         if config.discovery.is_some() || !config.peers.is_empty() {
@@ -47,7 +47,7 @@ impl Tls {
         Ok(tls)
     }
 
-    fn read(config: &Config) -> Result<Self, Failure> {
+    fn read(config: &MemberConfig) -> Result<Self, Failure> {
         let invalid = |what: &'static str| {
             move |error: Error| {
                 let hidden = error.path().filter(|_| sandbox::is_service());
@@ -85,7 +85,7 @@ impl Tls {
     /// # Errors
     ///
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
-    pub fn check(config: &Config) -> Result<Vec<String>, Failure> {
+    pub(crate) fn check_files(config: &MemberConfig) -> Result<Vec<String>, Failure> {
         let tls = Self::read(config)?;
         tls.prepare()?;
         let mut warnings = tls.expiry_warnings();
@@ -134,12 +134,13 @@ impl Tls {
 }
 
 /// Tries the certificates of the client port and of the peer port. A success may carry a warning.
-fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
+fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
     let client = config.client_tls.as_ref().map(|files| {
         let warning = roles::check_server(files, &config.client.advertised.host)?;
         match config
-            .v3()
-            .filter(|_| warning.is_none() && !config.is_v3_default())
+            .v3
+            .as_ref()
+            .filter(|_| warning.is_none() && !config.is_v3_default)
         {
             Some(v3) => roles::check_server(files, &v3.advertised.host),
             None => Ok(warning),
@@ -149,7 +150,7 @@ fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
         .peer_tls
         .as_ref()
         // A proxy has no peer port; its certificate is only that of a client.
-        .filter(|_| config.proxy().is_none())
+        .filter(|_| config.proxy.is_none())
         .map(|files| roles::check_peer(files, &config.peer.advertised.host));
     [("clients", client), ("peers", peer)].map(|(port, outcome)| {
         match outcome.unwrap_or(Ok(None)) {
@@ -165,7 +166,7 @@ fn try_roles(config: &Config) -> [Result<Option<String>, Failure>; 2] {
 /// # Errors
 ///
 /// [`Failure::Options`]: a CA file cannot be read or is not valid.
-pub(super) fn token_directory(config: &Config) -> Result<Option<TokenDirectory>, Failure> {
+pub(super) fn token_directory(config: &MemberConfig) -> Result<Option<TokenDirectory>, Failure> {
     let Some(url) = config.discovery.clone() else {
         return Ok(None);
     };
@@ -179,7 +180,8 @@ pub(super) fn token_directory(config: &Config) -> Result<Option<TokenDirectory>,
     };
     let tls = tls.map_err(|error| Failure::Options(format!("TLS to {url}: {error}")))?;
     let proxy = config
-        .discovery_proxy()
+        .discovery_proxy
+        .clone()
         .map_or(ProxyRule::Environment, ProxyRule::Always);
     Ok(Some(TokenDirectory::new(url, tls).with_proxy(proxy)))
 }

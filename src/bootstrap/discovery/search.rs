@@ -12,13 +12,14 @@ use super::token::{Claim, STARTING_MAX, ServiceRetry, TokenDirectory, TokenError
 use crate::backoff::Backoff;
 use crate::bootstrap::found::{InitialCluster, found_cluster};
 use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
-use crate::bootstrap::local::{Contacts, Started, get_or_create_id, history_limits, keep_token};
+use crate::bootstrap::local::{Contacts, Started, get_or_create_id, keep_token};
 use crate::bootstrap::survey::{Survey, Verdict};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::membership::PeerAccess;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
+use crate::store::HistoryLimits;
 use crate::wal::{DataDir, Founding};
 
 /// The first pause between two attempts to join; each is twice as long as the last, up to `-retry-interval`.
@@ -27,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The search of one member for its cluster.
 pub(in crate::bootstrap) struct Search<'a> {
     pub(in crate::bootstrap) tokens: &'a TokenDirectory,
-    pub(in crate::bootstrap) config: &'a Config,
+    pub(in crate::bootstrap) config: &'a MemberConfig,
     pub(in crate::bootstrap) spec: MemberSpec,
     /// The TLS settings and proofs for the members.
     pub(in crate::bootstrap) access: PeerAccess,
@@ -144,7 +145,7 @@ impl Search<'_> {
             settings: size.map_or(settings, |size| settings.with_active_size(size)),
         };
         info!(name = %self.spec.name, "first member with its discovery token");
-        let limits = history_limits(self.config);
+        let limits = HistoryLimits::from(self.config);
         let member = found_cluster(directory, self.spec, initial, limits)?;
         Ok(Started::Member(Box::new(member)))
     }
@@ -162,7 +163,7 @@ impl Search<'_> {
         loop {
             let (peers, may_be_starting) = self.find_peers(before.as_deref()).await?;
             let peers = self.spec.list_others([], &[known, &peers].concat());
-            let (contacts, limits) = (self.contacts(peers), history_limits(self.config));
+            let (contacts, limits) = (self.contacts(peers), HistoryLimits::from(self.config));
             let attempt = try_to_join(
                 directory,
                 self.spec.clone(),
@@ -227,7 +228,7 @@ impl Search<'_> {
 
     /// Returns the time limit for joining.
     fn timeout(&self, may_be_starting: bool) -> Duration {
-        let Config {
+        let MemberConfig {
             retry_attempts_max,
             retry_interval,
             ..
@@ -266,7 +267,7 @@ impl Search<'_> {
             attempts: self.config.retry_attempts_max,
             interval: self.config.retry_interval,
         };
-        let (contacts, limits) = (self.contacts(others), history_limits(self.config));
+        let (contacts, limits) = (self.contacts(others), HistoryLimits::from(self.config));
         join_or_stand_by(directory, self.spec, contacts, retry, limits).await
     }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use crate::cluster::{Member, MemberId};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::membership::{PeerAccess, api, keep_members};
 use crate::store::{HistoryLimits, Store, image};
@@ -42,7 +42,7 @@ struct MemberData {
 
 /// The options of the start that migrates.
 struct Migration<'a> {
-    config: &'a Config,
+    config: &'a MemberConfig,
     peer_url: &'a str,
     access: &'a PeerAccess,
     disk: RealDisk,
@@ -54,7 +54,11 @@ struct Migration<'a> {
 ///
 /// [`Failure::Options`]: the peer secret is needed. [`Failure::Directory`]: the data is damaged. [`Failure::Other`]: the
 /// directory is in use, or the disk is full or failed.
-pub(super) fn run(config: &Config, peer_url: &str, access: &PeerAccess) -> Result<(), Failure> {
+pub(super) fn run(
+    config: &MemberConfig,
+    peer_url: &str,
+    access: &PeerAccess,
+) -> Result<(), Failure> {
     let path = config.data_dir.as_path();
     if !swap::is_committed(path) && !may_be_old(path) {
         return Ok(());

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
-use crate::config::options::{Form, OPTIONS, Opt, Section};
-use crate::config::{etcd2, protection};
+use crate::config::etcd2;
+use crate::config::sources::protection;
+use crate::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
 
 /// An environment variable of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -260,7 +261,7 @@ impl Variables {
 
 /// All keys of `coreos.etcd`: the variables of the daemon without `ETCD_`, in lower case.
 fn etcd_options() -> Vec<EtcdOption> {
-    let of_option = |option: &'static Opt| {
+    let of_option = |option: &'static OptionSpec| {
         option.variables.iter().map(|variable| EtcdOption {
             key: variable.trim_start_matches("ETCD_").to_ascii_lowercase(),
             // etcd 0.4.6 knows only this spelling; this daemon knows both.
@@ -272,10 +273,10 @@ fn etcd_options() -> Vec<EtcdOption> {
             ignored: option.section == Section::Ignored,
         })
     };
-    OPTIONS.iter().flat_map(of_option).collect()
+    ETCD_OPTIONS.iter().flat_map(of_option).collect()
 }
 
-fn kind(option: &Opt) -> Kind {
+fn kind(option: &OptionSpec) -> Kind {
     match option.form {
         Form::Switch => Kind::Bool,
         Form::Value("SECONDS") => Kind::Number,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use crate::backup::{Backup, Summary, V3Summary};
 use crate::client::{Answer, Request};
-use crate::config::env::hostname;
+use crate::config::hostname;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::terminal::table;

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
 use crate::client::{self, Client, Delete, Error, Get, Node, Put};
-use crate::config::env::hostname;
+use crate::config::hostname;
 use crate::ctl::Exit;
 use crate::host::stderr;
 

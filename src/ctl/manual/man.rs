@@ -13,7 +13,7 @@ use clap_mangen::roff::{Roff, roman};
 
 use super::man_files;
 use crate::cloud_config;
-use crate::config::options::{DISCOVERY_OPTIONS, Form, OPTIONS, Opt};
+use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use crate::config::{API_VERSION, VERSION};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, Global, hook};
@@ -153,7 +153,7 @@ fn write_after_help(page: &mut Roff, text: &str) {
 
 /// The command line of the daemon, from its table of options.
 fn daemon() -> Command {
-    from_table("etcd", OPTIONS)
+    from_table("etcd", ETCD_OPTIONS)
         .version(format!("version {API_VERSION}"))
         .about("A replicated, durable key-value store.")
         .long_about(
@@ -182,7 +182,7 @@ fn discovery() -> Command {
         .after_help("Flags take one dash or two. A flag overrides its variable.")
 }
 
-fn from_table(name: &'static str, options: &'static [Opt]) -> Command {
+fn from_table(name: &'static str, options: &'static [OptionSpec]) -> Command {
     let flags = options.iter().map(|option| {
         let flag = Arg::new(option.name())
             .long(option.name())

@@ -3,7 +3,7 @@
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
 use crate::config::VERSION;
-use crate::config::options::{FileKey, Form, OPTIONS, Opt, Section};
+use crate::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 use crate::ctl::hook::{DIRECTORY, STATE_DIRECTORY};
 use crate::hook::{ALL_KEYS, HookKind, KeyDoc, TEMPLATE_KEYS};
 
@@ -138,7 +138,7 @@ fn conf() -> String {
     );
     for (section, heading) in CONF_SECTIONS {
         page.control("SH", [heading]);
-        let options = OPTIONS
+        let options = ETCD_OPTIONS
             .iter()
             .filter(|option| option.section != Section::Ignored);
         for option in options {
@@ -152,7 +152,7 @@ fn conf() -> String {
     see_also(&mut page, "etcd(1), etcdctl(1), etcd-cloudinit(1)")
 }
 
-fn write_option(page: &mut Roff, option: &Opt, key: &FileKey) {
+fn write_option(page: &mut Roff, option: &OptionSpec, key: &FileKey) {
     let value = match option.form {
         Form::Switch => "true|false",
         Form::Value(placeholder) => placeholder,
@@ -317,7 +317,7 @@ mod tests {
     #[test]
     fn the_pages_have_every_option_and_key() {
         let [(_, conf), (_, hooks)] = pages();
-        let options = OPTIONS
+        let options = ETCD_OPTIONS
             .iter()
             .filter(|option| option.section != Section::Ignored);
         for option in options {
@@ -335,6 +335,6 @@ mod tests {
     #[test]
     fn the_examples_are_valid() {
         assert!(hook::parse(HOOK_EXAMPLE).is_ok());
-        assert!(crate::config::file::parse("etcd.conf", CONF_EXAMPLE).is_ok());
+        assert!(crate::config::sources::file::parse("etcd.conf", CONF_EXAMPLE).is_ok());
     }
 }

@@ -38,7 +38,7 @@ fn the_daemon_knows_all_variables() {
     // etcdctl reads it, and etcd has no variables with this prefix.
     names.retain(|name| *name != "ETCDCTL_PEERS");
     names.sort_unstable();
-    assert_eq!(names, crate::config::env::CHANGE_VARIABLES);
+    assert_eq!(names, crate::config::sources::env::CHANGE_VARIABLES);
 }
 
 #[test]

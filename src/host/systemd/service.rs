@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::{drop_ins, environment};
-use crate::config::env::Variables;
-use crate::config::{Invocation, V3_DEFAULT_VARIABLE, read_with};
+use crate::config::sources::env::Variables;
+use crate::config::{Action, V3_DEFAULT_VARIABLE, read_action};
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
@@ -32,7 +32,7 @@ pub fn inspected_environment(own: &Variables) -> Option<(Variables, String)> {
 /// Returns the member name of the service, if `data_dir` is its data directory.
 pub(crate) fn member_name(data_dir: &Path) -> Option<String> {
     let (variables, _) = service_environment()?;
-    let Ok(Invocation::Check { config, .. }) = read_with(["-check".into()], &variables) else {
+    let Ok(Action::Check { config, .. }) = read_action(["-check".into()], &variables) else {
         return None;
     };
     (config.data_dir == std::path::absolute(data_dir).ok()?).then_some(config.name)

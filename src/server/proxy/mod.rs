@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::{Port, Tls, connection_policy, monitoring, unix_socket};
 use crate::cluster::Address;
-use crate::config::{Config, Listen, ProxyMode};
+use crate::config::{Listen, MemberConfig, ProxyMode};
 use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
 use crate::http::proxy::{ProxyApi, Route};
@@ -35,7 +35,7 @@ impl Proxy {
     /// # Errors
     ///
     /// [`Failure`]: a TLS file or a port cannot be used, or the data directory is a member's.
-    pub(super) async fn bind(mut config: Config, sockets: Sockets) -> Result<Self, Failure> {
+    pub(super) async fn bind(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         config.peer_tls = config.peer_tls.or_else(|| config.client_tls.clone());
         timeouts::configure(config.election_timeout);
         let tls = Tls::open(&config)?;
@@ -72,7 +72,7 @@ impl Proxy {
         let api = Arc::new(ProxyApi {
             name: config.name.clone(),
             url: client.url(&config.client)?,
-            is_read_only: config.proxy() == Some(ProxyMode::ReadOnly),
+            is_read_only: config.proxy == Some(ProxyMode::ReadOnly),
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),
         });
@@ -127,8 +127,8 @@ pub(super) fn describe(route: &Route) -> String {
     }
 }
 
-fn warn_if_exposed(config: &Config) {
-    let is_local = config.v3().iter().chain([&config.client]).all(
+fn warn_if_exposed(config: &MemberConfig) {
+    let is_local = config.v3.iter().chain([&config.client]).all(
         |port| matches!(&port.listen, Listen::At(all) if all.iter().all(Address::is_loopback)),
     );
     let verifies_clients = config

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::{Address, MemberSpec};
-use crate::config::Config;
+use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::http::proxy::{Route, Upstream};
 use crate::membership::api::{decode_member_list, member_list_path};
@@ -58,7 +58,7 @@ pub(super) struct Tracker {
 impl Tracker {
     /// Creates the tracker with the recorded route, if there is one.
     pub(super) fn new(
-        config: &Config,
+        config: &MemberConfig,
         directory: DataDir,
         tls: Connector,
     ) -> Result<Self, Failure> {

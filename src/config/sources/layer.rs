@@ -1,0 +1,140 @@
+//! A layer: the values that one source sets, as text and not validated. Any option may be missing.
+
+use std::collections::BTreeMap;
+
+use super::unknown::Unknown;
+use crate::config::errors::ConfigError;
+use crate::config::origin::Source;
+use crate::config::table::{OptionId, OptionSpec};
+use crate::config::values::InvalidValue;
+
+/// The values that one source sets.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Layer {
+    values: BTreeMap<OptionId, (Source, String)>,
+    /// The options of etcd 2 that are read, by name.
+    etcd2: BTreeMap<&'static str, (Source, String)>,
+    notes: Vec<String>,
+    misspelled: Vec<String>,
+    is_declared_existing: bool,
+}
+
+impl Layer {
+    /// The defaults of a table of options.
+    pub(crate) fn from_defaults(options: &[OptionSpec]) -> Self {
+        let mut layer = Self::default();
+        for option in options {
+            if let Some(default) = option.default {
+                let source = Source::Default(option.id);
+                layer.set(option.id, source, String::from(default));
+            }
+        }
+        layer
+    }
+
+    /// Set an option, replacing an earlier value.
+    pub(crate) fn set(&mut self, key: OptionId, source: Source, text: String) {
+        self.values.insert(key, (source, text));
+    }
+
+    /// Sets an option of etcd 2, unless the value is blank.
+    pub(crate) fn set_etcd2(&mut self, name: &'static str, source: Source, text: &str) {
+        if !text.trim().is_empty() {
+            self.etcd2.insert(name, (source, text.trim().to_owned()));
+        }
+    }
+
+    /// Returns the source and the value of an option of etcd 2.
+    pub(crate) fn find_etcd2(&self, name: &str) -> Option<&(Source, String)> {
+        self.etcd2.get(name)
+    }
+
+    /// Unsets the option of etcd 2 that came from `source`. Returns whether there was one.
+    pub(crate) fn remove_etcd2(&mut self, source: &Source) -> bool {
+        let count = self.etcd2.len();
+        self.etcd2.retain(|_, (origin, _)| origin != source);
+        self.etcd2.len() < count
+    }
+
+    /// Tells whether an option is set and not empty.
+    pub(crate) fn has_value(&self, key: OptionId) -> bool {
+        self.find(key).is_some_and(|(_, text)| !text.is_empty())
+    }
+
+    /// Unset an option.
+    pub(crate) fn remove(&mut self, key: OptionId) {
+        self.values.remove(&key);
+    }
+
+    /// The options that are set.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = OptionId> {
+        self.values.keys().copied()
+    }
+
+    /// Add a warning, one line, for the operator.
+    pub(crate) fn note(&mut self, note: String) {
+        self.notes.push(note);
+    }
+
+    /// Adds the warning about an unknown option, which was given with this name and value.
+    pub(crate) fn add_unknown(&mut self, unknown: Unknown, name: &str, value: &str) {
+        let name = name.to_ascii_lowercase().replace('-', "_");
+        if name.ends_with("initial_cluster_state") {
+            self.is_declared_existing |= value.trim() == "existing";
+        } else if unknown.is_misspelled {
+            self.misspelled.push(unknown.message.clone());
+        }
+        self.notes.push(unknown.message);
+    }
+
+    /// Returns whether etcd 2's `initial-cluster-state` is `existing`.
+    pub(crate) fn is_declared_existing(&self) -> bool {
+        self.is_declared_existing
+    }
+
+    /// The warnings about keys that were probably meant to be another.
+    pub(crate) fn misspelled(&self) -> &[String] {
+        &self.misspelled
+    }
+
+    /// The warnings, one line each.
+    pub(crate) fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// The source and the text of a value; none if the option is not set.
+    pub(crate) fn find(&self, key: OptionId) -> Option<(&Source, &str)> {
+        let (source, text) = self.values.get(&key)?;
+        Some((source, text))
+    }
+
+    /// Set what `below` sets and this layer does not, and append its warnings.
+    pub(crate) fn extend_below(&mut self, below: Self) {
+        self.notes.extend(below.notes);
+        self.misspelled.extend(below.misspelled);
+        self.is_declared_existing |= below.is_declared_existing;
+        for (name, value) in below.etcd2 {
+            self.etcd2.entry(name).or_insert(value);
+        }
+        for (key, value) in below.values {
+            self.values.entry(key).or_insert(value);
+        }
+    }
+
+    /// The value of an option, converted by `parse`; none if the option is not set.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError::Invalid`], with the source, if `parse` fails.
+    pub(crate) fn get<T>(
+        &self,
+        key: OptionId,
+        parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some((source, text)) = self.find(key) else {
+            return Ok(None);
+        };
+        let invalid = |error| ConfigError::invalid(source.clone(), String::from(text), error);
+        parse(text).map(Some).map_err(invalid)
+    }
+}

@@ -1,0 +1,386 @@
+//! The validated configuration of a member.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Merged;
+use super::limits::ClientLimits;
+use super::proxy::ProxyMode;
+use crate::cluster::{Address, Settings};
+use crate::config::errors::ConfigError;
+use crate::config::table::OptionId;
+use crate::config::values::TlsFiles;
+use crate::config::values::address::{Listen, PortAddress, parse_listen};
+use crate::config::values::discovery::{self, DiscoveryUrl};
+use crate::config::values::{self, Console, InvalidValue, Ready, invalid};
+
+/// The configuration of a member, validated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MemberConfig {
+    /// The member's name: no `/`, no control characters, never empty.
+    pub(crate) name: String,
+    /// Whether the name was configured. If not it is the host name, and the name recorded in the data
+    /// directory overrides it.
+    pub(crate) name_chosen: bool,
+    /// The data directory, as given.
+    pub(crate) data_dir: PathBuf,
+    /// The client port.
+    pub(crate) client: PortAddress,
+    /// The address for v3 clients; none if it is off.
+    pub(crate) v3: Option<PortAddress>,
+    /// Whether `v3` is only the default of the installation, so that a start does not depend on it.
+    pub(crate) is_v3_default: bool,
+    /// The peer port.
+    pub(crate) peer: PortAddress,
+    /// TLS files of the client port; none for plain HTTP.
+    pub(crate) client_tls: Option<TlsFiles>,
+    /// TLS files of the peer port and of connections to peers; none for plain HTTP.
+    pub(crate) peer_tls: Option<TlsFiles>,
+    /// The file with the secrets that hosts show to join; none without secrets.
+    pub(crate) peer_secret_file: Option<PathBuf>,
+    /// Names in certificates of the peer CA whose holders may join.
+    pub(crate) peer_allowed_names: Vec<String>,
+    /// Whether any host may join.
+    pub(crate) peer_open_join: bool,
+    /// The discovery token of the cluster; none without discovery.
+    pub(crate) discovery: Option<DiscoveryUrl>,
+    /// The URL of the HTTP proxy for discovery; none for that of the environment.
+    pub(crate) discovery_proxy: Option<String>,
+    /// The requests that a worker forwards; none for a member.
+    pub(crate) proxy: Option<ProxyMode>,
+    /// Peer addresses of the cluster to join, including those of the peers file; empty to found one.
+    pub(crate) peers: Vec<Address>,
+    /// Number of members of a cluster that hosts with the same `peers` form.
+    pub(crate) cluster_size: Option<u64>,
+    /// Whether etcd 2's `initial-cluster-state=existing` is set, which forbids founding a cluster.
+    pub(crate) is_declared_existing: bool,
+    /// Whether the contents of the data directory may be discarded to join a cluster.
+    pub(crate) force: bool,
+    /// Whether to found a new cluster with the contents of the data directory; never with `force`.
+    pub(crate) force_new_cluster: bool,
+    /// When readiness is reported to the service manager.
+    pub(crate) ready: Ready,
+    /// The listen address for metrics; none for the client port only.
+    pub(crate) metrics: Option<Listen>,
+    /// Number of attempts to join while no peer can be reached; 0 for no limit.
+    pub(crate) retry_attempts_max: u32,
+    /// Time between two attempts.
+    pub(crate) retry_interval: Duration,
+    /// The settings of a cluster that this member founds.
+    pub(crate) settings: Settings,
+    /// Time between two heartbeats of the leader.
+    pub(crate) heartbeat_interval: Duration,
+    /// Time without a heartbeat before an election; at least two heartbeats.
+    pub(crate) election_timeout: Duration,
+    /// Entries between two snapshots, above zero; none without snapshots.
+    pub(crate) snapshot_count: Option<u64>,
+    /// Allowed CORS origins; `*` allows any.
+    pub(crate) cors: Vec<String>,
+    /// The unix socket for clients; none without one.
+    pub(crate) unix_socket: Option<UnixSocket>,
+    /// Host names that local clients may use besides those of this host; `*` for any.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// The mode of the console.
+    pub(crate) console: Console,
+    /// Maximum number of events in the history, above zero.
+    pub(crate) watch_history: usize,
+    /// Maximum size of the history in bytes, above zero.
+    pub(crate) watch_history_bytes: usize,
+    /// Maximum length of all keys and values in bytes, above zero; none for no limit.
+    pub(crate) quota_bytes: Option<u64>,
+    /// Timeout for reading a request; none for no limit.
+    pub(crate) http_read_timeout: Option<Duration>,
+    /// Timeout for writing a response; none for no limit.
+    pub(crate) http_write_timeout: Option<Duration>,
+    /// The resource limits of clients.
+    pub(crate) client_limits: ClientLimits,
+    /// The lowest level that is logged.
+    pub(crate) verbosity: Verbosity,
+    /// The values as text, to describe changes.
+    pub(crate) values: BTreeMap<OptionId, String>,
+    /// Warnings about names that were probably meant to be those of options: a member without data does not start with
+    /// them, since it might found a cluster of its own.
+    pub(crate) misspelled: Vec<String>,
+}
+
+impl MemberConfig {
+    /// The options whose values differ in `new`, one description each.
+    pub(crate) fn describe_changes(&self, new: &Self) -> Vec<String> {
+        let keys: BTreeSet<&OptionId> = self.values.keys().chain(new.values.keys()).collect();
+        let show = |value: Option<&String>| value.map_or("unset", String::as_str).to_owned();
+        let changed = keys.into_iter().filter_map(|key| {
+            let (old, new) = (self.values.get(key), new.values.get(key));
+            let flag = key.spec().flag();
+            if *key == OptionId::DiscoveryProxy {
+                // Its value may have a password.
+                return (old != new).then_some(flag);
+            }
+            (old != new).then(|| format!("{flag} ({} to {})", show(old), show(new)))
+        });
+        changed.collect()
+    }
+
+    /// A warning if members of other hosts are to connect to this one, and clients of other hosts cannot.
+    pub(crate) fn client_address_warning(&self) -> Option<String> {
+        let (client, peer) = (&self.client.advertised, &self.peer.advertised);
+        (client.is_loopback() && !peer.is_loopback() && self.proxy.is_none()).then(|| {
+            format!(
+                "the address advertised to clients is {client}, which other hosts cannot use: set -addr to an address of \
+                 this host"
+            )
+        })
+    }
+}
+
+/// A unix socket for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixSocket {
+    /// Its path.
+    pub path: PathBuf,
+    /// Its permissions.
+    pub mode: u32,
+    /// The name of its group; none for that of the process.
+    pub group: Option<String>,
+}
+
+/// The lowest level that is logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    /// Errors, warnings and information.
+    Normal,
+    /// Debug messages too (`-v`).
+    Verbose,
+    /// Trace messages too (`-vv`).
+    VeryVerbose,
+}
+
+impl Merged {
+    /// Validate every value. `hostname` is the default of the name.
+    ///
+    /// # Errors
+    ///
+    /// - [`ConfigError::Invalid`]: the first value that cannot be parsed, is out of range, or conflicts with another.
+    /// - [`ConfigError::NameMissing`]: no name is configured and there is no usable host name.
+    pub(crate) fn validate(&self, hostname: Option<&str>) -> Result<MemberConfig, ConfigError> {
+        self.check_placeholders()?;
+        let proxy = self.proxy()?;
+        let configured = self.get(OptionId::Name, values::parse_name)?;
+        let name_chosen = configured.is_some();
+        let name = match configured {
+            Some(name) => name,
+            None => hostname
+                .and_then(|name| values::parse_name(name).ok())
+                .ok_or(ConfigError::NameMissing)?,
+        };
+        let data_dir = self
+            .get(OptionId::DataDir, values::parse_path)?
+            .unwrap_or_else(|| PathBuf::from(format!("{name}.etcd")));
+        let (heartbeat_interval, election_timeout) = self.timing()?;
+        let snapshot_count = self.require(OptionId::SnapshotCount, values::parse_positive)?;
+        self.check_client_auth()?;
+        let discovery_proxy = self.discovery_proxy()?;
+        let client_tls = self.tls(OptionId::CertFile, OptionId::KeyFile, OptionId::CaFile)?;
+        let peer_tls = self.tls(
+            OptionId::PeerCertFile,
+            OptionId::PeerKeyFile,
+            OptionId::PeerCaFile,
+        )?;
+        let mut config = MemberConfig {
+            name,
+            name_chosen,
+            data_dir,
+            client: self.port_address(OptionId::Addr, OptionId::BindAddr, client_tls.is_some())?,
+            peer: self.port_address(
+                OptionId::PeerAddr,
+                OptionId::PeerBindAddr,
+                peer_tls.is_some(),
+            )?,
+            // Depends on the other addresses.
+            v3: None,
+            is_v3_default: false,
+            discovery_proxy,
+            proxy,
+            is_declared_existing: self.0.is_declared_existing(),
+            peers: self.peers(peer_tls.is_some())?,
+            client_tls,
+            peer_secret_file: self.get(OptionId::PeerSecretFile, values::parse_path)?,
+            peer_allowed_names: self.allowed_names(peer_tls.as_ref())?,
+            peer_open_join: self.require(OptionId::PeerOpenJoin, values::parse_bool)?,
+            peer_tls,
+            discovery: self
+                .get(OptionId::Discovery, discovery::parse_url)?
+                .flatten(),
+            cluster_size: self.get(OptionId::ClusterSize, values::parse_positive)?,
+            force: self.require(OptionId::Force, values::parse_bool)?,
+            force_new_cluster: self.force_new_cluster()?,
+            ready: self.require(OptionId::Ready, values::parse_ready)?,
+            metrics: self.get(OptionId::MetricsAddr, parse_listen)?.flatten(),
+            retry_attempts_max: self.require(OptionId::MaxRetryAttempts, values::parse_attempts)?,
+            retry_interval: self.require(OptionId::RetryInterval, values::parse_seconds)?,
+            settings: Settings::new(
+                self.require(OptionId::ClusterActiveSize, values::parse_positive)?,
+                self.require(OptionId::ClusterRemoveDelay, values::parse_seconds)?,
+                self.require(OptionId::ClusterSyncInterval, values::parse_seconds)?,
+            ),
+            heartbeat_interval,
+            election_timeout,
+            snapshot_count: self
+                .require(OptionId::Snapshot, values::parse_bool)?
+                .then_some(snapshot_count),
+            cors: self
+                .get(OptionId::Cors, values::parse_origins)?
+                .unwrap_or_default(),
+            unix_socket: self.unix_socket()?,
+            allowed_hosts: self
+                .get(OptionId::AllowedHosts, values::parse_hosts)?
+                .unwrap_or_default(),
+            console: self.require(OptionId::Console, values::parse_console)?,
+            watch_history: self.require(OptionId::WatchHistory, values::parse_size)?,
+            watch_history_bytes: self.require(OptionId::WatchHistoryBytes, values::parse_size)?,
+            quota_bytes: self.require(OptionId::QuotaBackendBytes, values::parse_quota)?,
+            http_read_timeout: self.require(OptionId::HttpReadTimeout, values::parse_timeout)?,
+            http_write_timeout: self.require(OptionId::HttpWriteTimeout, values::parse_timeout)?,
+            client_limits: self.client_limits()?,
+            verbosity: self.verbosity(
+                OptionId::Verbose,
+                &[OptionId::VeryVerbose, OptionId::VeryVeryVerbose],
+            )?,
+            values: self.values(),
+            misspelled: self.0.misspelled().to_vec(),
+        };
+        config.v3 = self.v3(&config)?;
+        Ok(config)
+    }
+
+    pub(crate) fn port_address(
+        &self,
+        addr: OptionId,
+        bind_addr: OptionId,
+        tls: bool,
+    ) -> Result<PortAddress, ConfigError> {
+        let advertised = self.require(addr, |text| parse_advertised(text, tls))?;
+        match self.get(bind_addr, |text| {
+            if !tls && text.to_ascii_lowercase().contains("https://") {
+                return invalid(
+                    "uses https, but no certificate is configured",
+                    "http, or a certificate and its key",
+                );
+            }
+            PortAddress::new(advertised.clone(), Some(text))
+        })? {
+            Some(endpoint) => Ok(endpoint),
+            None => self.require(addr, |_| PortAddress::new(advertised.clone(), None)),
+        }
+    }
+
+    /// The addresses of `-peers`, then those of `-peers-file`. An address without a scheme uses TLS if this
+    /// member does.
+    fn peers(&self, tls: bool) -> Result<Vec<Address>, ConfigError> {
+        let listed = self.get(OptionId::Peers, values::parse_addresses)?;
+        let in_file = self.get(OptionId::PeersFile, values::read_addresses)?;
+        let peers = listed.into_iter().chain(in_file);
+        let with_scheme = |peer: Address| {
+            let tls = tls || peer.tls;
+            peer.with_tls(tls)
+        };
+        Ok(peers.flatten().map(with_scheme).collect())
+    }
+
+    /// Names are of use only where the certificates of peers are verified.
+    fn allowed_names(&self, peer_tls: Option<&TlsFiles>) -> Result<Vec<String>, ConfigError> {
+        let names = self.get(OptionId::PeerAllowedNames, |text| {
+            if peer_tls.is_none_or(|files| files.ca.is_none()) {
+                return invalid("is set without -peer-ca-file", "both or neither");
+            }
+            values::parse_names(text)
+        })?;
+        Ok(names.unwrap_or_default())
+    }
+
+    /// Validates the URL of the proxy; the error omits its password.
+    fn discovery_proxy(&self) -> Result<Option<String>, ConfigError> {
+        let Some((source, url)) = self
+            .find(OptionId::DiscoveryProxy)
+            .filter(|(_, url)| !url.is_empty())
+        else {
+            return Ok(None);
+        };
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let value = format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or(rest));
+        if Address::parse_with_port(&value, 80).is_ok_and(|proxy| !proxy.tls) {
+            return Ok(Some(url.to_owned()));
+        }
+        invalid("is not an HTTP proxy", "http://[USER:PASSWORD@]HOST:PORT")
+            .map_err(|error| ConfigError::invalid(source.clone(), value, error))
+    }
+
+    fn timing(&self) -> Result<(Duration, Duration), ConfigError> {
+        let heartbeat =
+            self.require(OptionId::PeerHeartbeatInterval, values::parse_milliseconds)?;
+        let election = self.require(OptionId::PeerElectionTimeout, |text| {
+            let election = values::parse_milliseconds(text)?;
+            if election < heartbeat * 2 {
+                let what = format!(
+                    "is less than twice the heartbeat interval of {} ms",
+                    heartbeat.as_millis()
+                );
+                return invalid(what, "a longer timeout or a shorter heartbeat interval");
+            }
+            Ok(election)
+        })?;
+        Ok((heartbeat, election))
+    }
+
+    fn unix_socket(&self) -> Result<Option<UnixSocket>, ConfigError> {
+        let path = self.get(OptionId::UnixSocket, values::parse_path)?;
+        let mode = self.require(OptionId::UnixSocketMode, values::parse_mode)?;
+        let group = self.get(OptionId::UnixSocketGroup, |text| Ok(text.trim().to_owned()))?;
+        let group = group.filter(|group| !group.is_empty());
+        let socket = |path: PathBuf| UnixSocket { path, mode, group };
+        Ok(path.filter(|path| !path.as_os_str().is_empty()).map(socket))
+    }
+
+    /// `-force` discards what `-force-new-cluster` keeps.
+    fn force_new_cluster(&self) -> Result<bool, ConfigError> {
+        let force = self.require(OptionId::Force, values::parse_bool)?;
+        self.require(OptionId::ForceNewCluster, |text| {
+            if values::parse_bool(text)? && force {
+                return invalid("cannot be combined with -force", "one of the two");
+            }
+            values::parse_bool(text)
+        })
+    }
+
+    pub(crate) fn verbosity(
+        &self,
+        debug: OptionId,
+        trace: &[OptionId],
+    ) -> Result<Verbosity, ConfigError> {
+        let verbose = self.require(debug, values::parse_bool)?;
+        let mut very = false;
+        for id in trace {
+            very = very || self.require(*id, values::parse_bool)?;
+        }
+        Ok(match (very, verbose) {
+            (true, _) => Verbosity::VeryVerbose,
+            (false, true) => Verbosity::Verbose,
+            (false, false) => Verbosity::Normal,
+        })
+    }
+}
+
+/// Parses the advertised address of a port, which has `tls` or not.
+pub(crate) fn parse_advertised(text: &str, tls: bool) -> Result<Address, InvalidValue> {
+    match Address::parse(text)? {
+        address if address.is_unspecified() => invalid(
+            "is not an address that others can connect to",
+            "an address of this host; the option with -bind- sets where to listen",
+        ),
+        address if address.tls && !tls => invalid(
+            "uses https, but no certificate is configured",
+            "http, or a certificate and its key",
+        ),
+        address => Ok(address.with_tls(tls)),
+    }
+}

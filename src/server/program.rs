@@ -1,0 +1,65 @@
+//! The program `etcd`: reads its configuration, acts on it, and reports the outcome.
+
+use std::process::ExitCode;
+
+use super::{Tls, daemon};
+use crate::config::sources::env;
+use crate::config::{Action, help, read_action};
+use crate::host::logging::Logging;
+use crate::host::{Failure, exit, memory, stderr, systemd};
+
+/// Runs `etcd`.
+pub fn main() -> ExitCode {
+    exit::abort_on_panic();
+    let mut variables = env::current();
+    if let Some((of_service, note)) = systemd::inspected_environment(&variables) {
+        print_notes(&[note]);
+        variables = of_service;
+    }
+    let read = move || read_action(std::env::args_os().skip(1), &variables);
+    match read() {
+        Ok(Action::Help) => exit::print(&help::help()),
+        Ok(Action::Version) => exit::print(&format!("{}\n", help::version("etcd"))),
+        Ok(Action::PrintConfig { text, notes }) => {
+            print_notes(&notes);
+            exit::print(&text)
+        }
+        Ok(Action::Check { config, notes }) => match Tls::check_files(&config) {
+            Ok(expiring) => {
+                print_notes(&notes);
+                print_notes(&expiring);
+                ExitCode::SUCCESS
+            }
+            Err(failure) => {
+                stderr::line(format_args!("etcd: {failure}"));
+                ExitCode::from(failure.exit_status())
+            }
+        },
+        Ok(Action::Run { config, notes }) => {
+            let logging = Logging::start(config.verbosity);
+            memory::spawn_purge_thread();
+            for note in notes {
+                tracing::warn!("{note}");
+            }
+            match daemon::run_until_signal(*config, logging, read) {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(failure) => {
+                    tracing::error!("{failure}");
+                    systemd::status(&failure.to_string());
+                    ExitCode::from(failure.exit_status())
+                }
+            }
+        }
+        Err(error) => {
+            stderr::line(format_args!("etcd: {error}"));
+            systemd::status(&error.to_string());
+            ExitCode::from(Failure::from(error).exit_status())
+        }
+    }
+}
+
+fn print_notes(notes: &[String]) {
+    for note in notes {
+        stderr::line(format_args!("etcd: {note}"));
+    }
+}

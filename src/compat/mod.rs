@@ -11,3 +11,4 @@ pub(crate) mod server;
 // The driver.
 
 // The command line and hooks.
+pub(crate) mod ctl;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::lock::{Signals, parse_ttl};
 use super::session::{self, Session};
-use super::{Exit, Global, args};
+use super::{Exit, GlobalOptions, args};
 use crate::client::{Answer, Client, Delete, Put, Request};
 use crate::host::{stderr, systemd};
 
@@ -82,7 +82,7 @@ enum Failure {
 
 /// The owner of the key.
 struct Announcer<'a> {
-    global: &'a Global,
+    global: &'a GlobalOptions,
     key: &'a str,
     value: &'a str,
     ttl: Duration,
@@ -93,7 +93,7 @@ struct Announcer<'a> {
 }
 
 /// Announces a key until a signal arrives.
-pub(super) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let seconds = |name| matches.get_one(name).copied().map(Duration::from_secs);
     let (key, ttl) = (args::read_key(matches)?, seconds("ttl").unwrap_or_default());
     let value = args::text(matches, "value").ok_or_else(|| {

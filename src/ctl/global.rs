@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use jiff::SignedDuration;
 
-use super::client_config::{CREDENTIAL_FILES, ClientConfig, CredentialFiles};
+use super::client_config::{ClientConfig, CredentialFiles};
 use super::{Exit, Output, args};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
@@ -15,26 +15,29 @@ use crate::net::tls::Connector;
 /// The longest `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
-/// The flags of every command.
+/// The settings that every command takes, from flags, variables and the client configuration.
 #[derive(Clone)]
-pub struct Global {
-    /// The members to try, in this order; never empty.
-    pub members: Vec<Address>,
-    /// The output format.
-    pub output: Output,
-    /// Print each request and failure.
-    pub debug: bool,
-    /// Fetch the list of members first.
-    pub sync: bool,
+pub(crate) struct GlobalOptions {
+    /// The members to try, in this order; never empty when a command runs.
+    pub(crate) members: Vec<Address>,
+    pub(crate) output: Output,
+    /// Whether each request and failure is printed.
+    pub(crate) debug: bool,
+    /// Whether the list of members is fetched first.
+    pub(crate) sync: bool,
     /// The timeout for a response; none for the client's defaults.
-    pub timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
+    /// The timeout for the whole command; none for a command that runs until it is stopped.
+    pub(crate) total_timeout: Option<Duration>,
     /// TLS for members whose URL is `https`.
-    pub tls: Connector,
+    pub(crate) tls: Connector,
     /// The name and the password of a user.
-    pub credentials: Option<(String, String)>,
+    pub(crate) credentials: Option<(String, String)>,
+    /// The files that `tls` and `credentials` came from; only for hooks, which read them again.
+    pub(crate) credential_files: Option<CredentialFiles>,
 }
 
-/// The flags.
+/// Returns the flags that every command takes.
 pub(super) fn flags() -> [Arg; 15] {
     [
         peers(),
@@ -124,7 +127,22 @@ fn file(name: &'static str, variable: &'static str, help: &'static str) -> Arg {
         .value_hint(ValueHint::FilePath)
 }
 
-impl Global {
+impl GlobalOptions {
+    /// Creates the options of a command line without flags.
+    pub(crate) fn new(members: Vec<Address>, tls: Connector) -> Self {
+        Self {
+            members,
+            output: Output::Simple,
+            debug: false,
+            sync: true,
+            timeout: None,
+            total_timeout: None,
+            tls,
+            credentials: None,
+            credential_files: None,
+        }
+    }
+
     /// Reads the flags, the variables and the configuration file, given the matches of the whole command line.
     ///
     /// # Errors
@@ -133,13 +151,15 @@ impl Global {
     pub(super) fn read(matches: &ArgMatches) -> Result<Self, Exit> {
         let verb = matches.subcommand_name().unwrap_or_default();
         let uses_cluster = uses_cluster(matches);
+        let is_endless = is_endless(matches);
         let matches = innermost(matches);
         let mut config = ClientConfig::from_flags(matches, uses_cluster)?;
+        let mut credential_files = None;
         if uses_cluster {
             let flags = config.clone();
             config = config.or_file()?;
             if matches!(verb, "hook" | "exec-watch") {
-                CREDENTIAL_FILES.set(Some(CredentialFiles::new(flags, config.clone())));
+                credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
         }
         Ok(Self {
@@ -148,16 +168,18 @@ impl Global {
             debug: matches.get_flag("debug"),
             sync: !config.no_sync,
             timeout: timeout(matches, "timeout")?,
+            total_timeout: timeout(matches, "total-timeout")?.filter(|_| !is_endless),
             tls: config.connector()?,
             credentials: config.credentials()?,
+            credential_files,
         })
     }
 }
 
-/// Returns `--total-timeout`, unless the command runs until it is stopped.
-pub(super) fn total_timeout(matches: &ArgMatches) -> Result<Option<Duration>, Exit> {
+/// Returns whether a command runs until it is stopped.
+fn is_endless(matches: &ArgMatches) -> bool {
     let inner = innermost(matches);
-    let is_endless = match matches.subcommand() {
+    match matches.subcommand() {
         Some(("watch" | "lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
         Some(("v3", v3)) => match v3.subcommand() {
@@ -167,8 +189,7 @@ pub(super) fn total_timeout(matches: &ArgMatches) -> Result<Option<Duration>, Ex
             command => matches!(command, Some(("watch", _))),
         },
         _ => false,
-    };
-    Ok(timeout(inner, "total-timeout")?.filter(|_| !is_endless))
+    }
 }
 
 /// Returns whether a command sends requests to the cluster. The others work with a broken client configuration too.

@@ -1,7 +1,7 @@
 //! `etcdctl`: one file or folder per command.
 //!
 //! `VERBS` is the table of commands; help, man pages and completions come from it too. The arguments are
-//! normalized by `config::argv` and parsed by clap, and the flags of every command are read into [`Global`]. A
+//! normalized by `config::argv` and parsed by clap, and the flags of every command are read into `GlobalOptions`. A
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 
 mod aliases;
@@ -34,9 +34,10 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
+pub use crate::compat::ctl::Global;
 pub use client_config::PORT;
 pub use exit_code::Exit;
-pub use global::Global;
+pub(crate) use global::GlobalOptions;
 pub use terminal::output::Output;
 
 use crate::config::{API_VERSION, argv, help};
@@ -45,11 +46,14 @@ use crate::host::stderr;
 /// One command: its command line, and the function that executes it.
 struct Verb {
     command: fn() -> Command,
-    run: fn(&Global, &ArgMatches) -> Result<(), Exit>,
+    run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
 }
 
 /// Short for the rows below.
-const fn verb(command: fn() -> Command, run: fn(&Global, &ArgMatches) -> Result<(), Exit>) -> Verb {
+const fn verb(
+    command: fn() -> Command,
+    run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
+) -> Verb {
     Verb { command, run }
 }
 
@@ -90,7 +94,7 @@ const VERBS: &[Verb] = &[
     verb(cluster::discovery::command, cluster::discovery::run),
     verb(security::secret::command, security::secret::run),
     verb(security::tls::command, security::tls::run),
-    verb(bench::command, bench::run),
+    verb(bench::command, bench::measure),
     verb(manual::completion::command, manual::completion::run),
     verb(manual::man::command, manual::man::run),
 ];
@@ -134,8 +138,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
         terminal::output::print(&command.render_help().to_string())?;
         return Ok(());
     };
-    let global = Global::read(&matches)?;
-    session::TOTAL_TIMEOUT.set(global::total_timeout(&matches)?);
+    let global = GlobalOptions::read(&matches)?;
     v3::hints::explain_api_variable(name, global.output);
     match VERBS
         .iter()

@@ -1,21 +1,15 @@
 //! A command's session with the cluster: the list of members, requests, and the output of `--debug`.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
-use super::{Exit, Global, Output};
+use super::{Exit, GlobalOptions, Output};
 use crate::client::{Answer, Body, Cause, Client, Error, Event, Request, Step};
 use crate::cluster::Address;
 use crate::host::stderr;
-
-thread_local! {
-    /// The `--total-timeout` of the command on this thread. [`Global`] is public, and cannot gain a field.
-    pub(super) static TOTAL_TIMEOUT: Cell<Option<Duration>> = const { Cell::new(None) };
-}
 
 /// A session with the cluster.
 pub(crate) struct Session {
@@ -23,7 +17,7 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     /// The output format.
     pub(crate) output: Output,
-    global: Global,
+    global: GlobalOptions,
 }
 
 /// Open a session and do `work` in it.
@@ -31,11 +25,13 @@ pub(crate) struct Session {
 /// # Errors
 ///
 /// No runtime; no member returns the list of members; the error of `work`.
-pub(crate) fn run<W>(global: &Global, work: W) -> Result<(), Exit>
+pub(crate) fn run<W>(global: &GlobalOptions, work: W) -> Result<(), Exit>
 where
     W: AsyncFnOnce(&Session) -> Result<(), Exit>,
 {
-    block_on(async { work(&Session::open(global).await?).await })
+    block_on(global.total_timeout, async {
+        work(&Session::open(global).await?).await
+    })
 }
 
 /// Does the same as [`run`], and also accepts etcd 3 without the v2 API, of which only the given endpoints are used.
@@ -43,11 +39,11 @@ where
 /// # Errors
 ///
 /// As for [`run`].
-pub(crate) fn run_v3<W>(global: &Global, work: W) -> Result<(), Exit>
+pub(crate) fn run_v3<W>(global: &GlobalOptions, work: W) -> Result<(), Exit>
 where
     W: AsyncFnOnce(&Session) -> Result<(), Exit>,
 {
-    block_on(async {
+    block_on(global.total_timeout, async {
         let session = Session::new(global);
         session
             .sync_unless(async |error| session.lacks_v2(error).await)
@@ -56,10 +52,13 @@ where
     })
 }
 
-fn block_on(work: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
+fn block_on(
+    limit: Option<Duration>,
+    work: impl Future<Output = Result<(), Exit>>,
+) -> Result<(), Exit> {
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
-        let Some(limit) = TOTAL_TIMEOUT.get() else {
+        let Some(limit) = limit else {
             return work.await;
         };
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
@@ -91,14 +90,14 @@ impl Session {
     /// # Errors
     ///
     /// No member returns the list of members.
-    pub(crate) async fn open(global: &Global) -> Result<Self, Exit> {
+    pub(crate) async fn open(global: &GlobalOptions) -> Result<Self, Exit> {
         let session = Self::new(global);
         session.sync().await?;
         Ok(session)
     }
 
     /// Creates a session without sending a request.
-    pub(crate) fn new(global: &Global) -> Self {
+    pub(crate) fn new(global: &GlobalOptions) -> Self {
         Self {
             client: Arc::new(client(global, global.members.clone())),
             output: global.output,
@@ -159,7 +158,7 @@ impl Session {
     }
 
     /// Returns the flags for addresses from a response. Those named by a server outside the cluster get no password.
-    fn derived_flags(&self) -> Global {
+    fn derived_flags(&self) -> GlobalOptions {
         let mut global = self.global.clone();
         global
             .credentials
@@ -169,7 +168,7 @@ impl Session {
 
     /// A client of the same members whose requests `--debug` does not show.
     pub(crate) fn silent_client(&self) -> Client {
-        let global = Global {
+        let global = GlobalOptions {
             debug: false,
             ..self.derived_flags()
         };
@@ -217,7 +216,7 @@ pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
 }
 
 /// A client of `members`, configured by the flags.
-pub(crate) fn client(global: &Global, members: Vec<Address>) -> Client {
+pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     let mut client = Client::new(members)
         .with_tls(global.tls.clone())
         .with_idempotency_keys();

@@ -133,7 +133,7 @@ fn flags_are_read_at_any_position() {
         let words = words.split(' ').map(OsString::from);
         let words = argv::normalize(&command, words).expect("words");
         let matches = command.try_get_matches_from_mut(words).expect("good");
-        Global::read(&matches).expect("flags")
+        GlobalOptions::read(&matches).expect("flags")
     };
     for words in [
         "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",
@@ -147,4 +147,14 @@ fn flags_are_read_at_any_position() {
         assert_eq!(global.timeout, Some(Duration::from_millis(1500)));
     }
     assert!(!read("etcdctl --no-sync -C a get x").sync);
+    for (words, limit, follows_files) in [
+        ("get x", Some(Duration::from_secs(2)), false),
+        ("watch x", None, false),
+        ("status --watch", None, false),
+        ("hook check", Some(Duration::from_secs(2)), true),
+    ] {
+        let global = read(&format!("etcdctl --total-timeout 2 -C a {words}"));
+        assert_eq!(global.total_timeout, limit, "{words}");
+        assert_eq!(global.credential_files.is_some(), follows_files, "{words}");
+    }
 }

@@ -19,7 +19,7 @@ use crate::client::{Answer, Error, Get, Request, clean_key};
 use crate::ctl::health::metrics::Metrics;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
 
@@ -90,7 +90,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Export a tree.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let prefix = args::text(matches, "prefix").unwrap_or("/");
     let file = args::text(matches, "file").filter(|file| *file != "-");
     if let Some(directory) = matches.get_one::<PathBuf>("data-dir") {

@@ -19,7 +19,7 @@ use crate::backup::Backup;
 use crate::client::{Client, Error, Get, Put, Request, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 use crate::user_file;
 
@@ -77,7 +77,7 @@ struct Tally {
 }
 
 /// Imports a tree.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let mut source = read(args::text(matches, "file"))?;
     let (apis, prefix) = (Apis::read(matches), args::text(matches, "prefix"));
     if !apis.v2 {

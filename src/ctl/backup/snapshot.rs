@@ -17,7 +17,7 @@ use crate::config::hostname;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::terminal::table;
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::host::atomic_file::{self, AtomicFile, PRIVATE};
 use crate::host::{stderr, systemd};
 
@@ -94,7 +94,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Save, check or restore a backup.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage("snapshot: expected save, status or restore"));
     };

@@ -19,6 +19,7 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::ctl::run;
 pub use plan::{Limit, Plan, Workload, command};
 
 use std::time::Duration;
@@ -26,16 +27,16 @@ use std::time::Duration;
 use clap::ArgMatches;
 use tokio::runtime::Builder;
 
-use super::{Exit, Global, Output};
+use super::{Exit, GlobalOptions, Output};
 use crate::client::{Client, Delete, Request};
 use crate::host::stderr;
 
-/// Measure, and print the report.
+/// Measures, and prints the report.
 ///
 /// # Errors
 ///
 /// Invalid arguments; no member reachable; not a single successful response.
-pub fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn measure(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let plan = Plan::read(global, matches)?;
     let runtime = Builder::new_current_thread()
         .enable_all()

@@ -6,7 +6,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use crate::cluster::Address;
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, GlobalOptions};
 
 /// The largest number of clients.
 const CLIENTS_MAX: u64 = 20_000;
@@ -148,7 +148,7 @@ impl Plan {
     /// # Errors
     ///
     /// A rate or duration out of range.
-    pub(super) fn read(global: &Global, matches: &ArgMatches) -> Result<Self, Exit> {
+    pub(super) fn read(global: &GlobalOptions, matches: &ArgMatches) -> Result<Self, Exit> {
         let number = |name: &str| matches.get_one::<u64>(name).copied();
         // The parser checks the bounds, so every number fits.
         let size = |name: &str| number(name).map_or(1, |n| usize::try_from(n).unwrap_or(1));

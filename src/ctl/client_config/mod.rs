@@ -11,7 +11,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde::Deserialize;
 
-pub(super) use reload::{CREDENTIAL_FILES, CredentialFiles};
+pub(super) use reload::CredentialFiles;
 
 use super::terminal::password;
 use super::{Exit, args};

@@ -1,6 +1,5 @@
 //! Reading the user, the password and the certificates again while hooks run.
 
-use std::cell::Cell;
 use std::path::Path;
 
 use super::{ClientConfig, FILE};
@@ -8,13 +7,9 @@ use crate::client::Credentials;
 use crate::ctl::Exit;
 use crate::user_file;
 
-thread_local! {
-    /// The files of the command on this thread. [`crate::ctl::Global`] is public, and cannot gain a field.
-    pub(in crate::ctl) static CREDENTIAL_FILES: Cell<Option<CredentialFiles>> = const { Cell::new(None) };
-}
-
 /// The files that credentials come from, as they were last read.
-pub(in crate::ctl) struct CredentialFiles {
+#[derive(Clone)]
+pub(crate) struct CredentialFiles {
     /// The settings of flags and variables.
     flags: ClientConfig,
     /// Those with the settings of the file.

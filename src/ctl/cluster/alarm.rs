@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::client::Request;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, Output, session};
+use crate::ctl::{Exit, GlobalOptions, Output, session};
 
 /// The endpoint of the alarms.
 const PAGE: &str = "/v2/alarms";
@@ -46,7 +46,7 @@ struct Active {
 }
 
 /// List the alarms, or end them and list those that were active.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let method = match matches.subcommand_name() {
         Some("disarm") => Method::DELETE,
         _ => Method::GET,

@@ -10,7 +10,7 @@ use crate::client::{Body, Request};
 use crate::ctl::health::survey;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::membership::api::PeerPage;
 
 /// The settings, with their meaning.
@@ -72,7 +72,7 @@ fn parse_number(text: &str) -> Result<Number, String> {
 }
 
 /// Print or change settings.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let Some((verb, matches)) = matches.subcommand() else {
             return Err(Exit::usage("config: expected get or set"));

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::client::Request;
 use crate::cluster::Address;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::net::ProxyRule;
 
 /// The command line.
@@ -30,7 +30,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Create a token.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((_, matches)) = matches.subcommand() else {
         return Err(Exit::usage("discovery: expected new"));
     };

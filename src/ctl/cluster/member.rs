@@ -11,7 +11,7 @@ use crate::client::{Answer, Request};
 use crate::ctl::health::survey::{self, Answered, Survey};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::host::stderr;
 use crate::membership::api::PeerPage;
 
@@ -40,7 +40,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// List members, or remove one.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| match matches.subcommand() {
         Some(("remove", matches)) => {
             let name = args::text(matches, "name").unwrap_or_default();

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Command};
 use crate::client::{Client, Request};
 use crate::cluster::Address;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, args};
+use crate::ctl::{Exit, GlobalOptions, args};
 use crate::host::stderr;
 
 const EXAMPLE: &str = "\
@@ -62,7 +62,7 @@ enum Action {
 }
 
 /// Recover.
-pub(crate) fn run(_: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let join = args::text(matches, "join").map(|text| {
         Address::parse(text).map_err(|problem| Exit::usage(format!("--join: {text:?} {problem}")))
     });

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::client::Request;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, Output, session};
+use crate::ctl::{Exit, GlobalOptions, Output, session};
 
 const ENDPOINT: &str = "/v2/cluster-version";
 
@@ -29,7 +29,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Prints the cluster version, after raising it if asked to.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let method = match matches.subcommand() {
         Some(_) => Method::PUT,
         None => Method::GET,

@@ -8,7 +8,7 @@ use super::survey::{self, Answered, Route, Survey};
 use crate::client::Get;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, session};
+use crate::ctl::{Exit, GlobalOptions, Output, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -36,7 +36,7 @@ struct Page {
 }
 
 /// Check the health of each member.
-pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let survey = Survey::take(session).await?;
         let all = join_all(survey.members.iter().map(|one| check(session, one))).await;

@@ -14,7 +14,7 @@ use crate::config::VERSION;
 use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
-use crate::ctl::{Exit, Global, session};
+use crate::ctl::{Exit, GlobalOptions, session};
 
 /// The endpoints requested from each member.
 const PAGES: [&str; 7] = [
@@ -60,7 +60,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Collect and write.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Err(Exit::usage("debug: expected a file"));
     };

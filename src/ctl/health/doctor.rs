@@ -10,7 +10,7 @@ use super::host;
 use super::survey::{SPLIT_ADVICE, Survey};
 use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -37,7 +37,7 @@ struct FindingJson<'a> {
 }
 
 /// Check everything.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let hooks = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
         let findings = examine(&Survey::take(session).await?, Path::new(hooks));

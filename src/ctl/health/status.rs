@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::metrics::Metrics;
 use super::survey::{self, Answered, Route, Survey};
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::host::stderr;
 
 /// The time between two updates of `--watch`.
@@ -74,7 +74,7 @@ struct State {
 }
 
 /// Print the state of each member.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let is_repeated = matches.get_flag("watch");
     session::run(global, async |session| {
         loop {

@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
 use super::{api_option, read_api};
-use crate::ctl::{Exit, Global, args};
+use crate::ctl::{Exit, GlobalOptions, args};
 use crate::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 
 /// The flags that 0.4 did not have.
@@ -90,9 +90,9 @@ pub(crate) fn command() -> Command {
 }
 
 /// Watch a key and run the command for each change.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     // Here --timeout is the timeout of the command, not of a response.
-    let global = Global {
+    let global = GlobalOptions {
         timeout: None,
         ..global.clone()
     };

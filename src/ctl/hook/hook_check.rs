@@ -7,7 +7,7 @@ use super::hook_service::print_line;
 use crate::client::Request;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, GlobalOptions};
 use crate::hook::{
     Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
     find_if_empty,
@@ -18,7 +18,11 @@ use crate::hook::{
 /// # Errors
 ///
 /// The errors of all hooks.
-pub(crate) fn check(global: &Global, hooks: &HookDirectory, names: &[String]) -> Result<(), Exit> {
+pub(crate) fn check(
+    global: &GlobalOptions,
+    hooks: &HookDirectory,
+    names: &[String],
+) -> Result<(), Exit> {
     let mut errors = Vec::new();
     let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
@@ -111,7 +115,7 @@ fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
 ///
 /// A file of a hook was refused, a template cannot be rendered, or no member can be reached.
 pub(crate) fn print_differences(
-    global: &Global,
+    global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
 ) -> Result<(), Exit> {
@@ -153,7 +157,10 @@ pub(crate) fn print_differences(
 }
 
 /// Warns of each hook that has no keys while the other keyspace or spelling has some. An outage is not reported.
-fn warn_of_keys_elsewhere(global: &Global, subjects: &[(&String, Subject)]) -> Result<(), Exit> {
+fn warn_of_keys_elsewhere(
+    global: &GlobalOptions,
+    subjects: &[(&String, Subject)],
+) -> Result<(), Exit> {
     run(async || {
         let client = Session::new(global).client;
         // This selects a member that responds.
@@ -172,7 +179,7 @@ fn warn_of_keys_elsewhere(global: &Global, subjects: &[(&String, Subject)]) -> R
 }
 
 /// Opens a session. Only v2 hooks need the list of members, which etcd may not serve.
-async fn open(global: &Global, plans: &[StatePlan]) -> Result<Session, Exit> {
+async fn open(global: &GlobalOptions, plans: &[StatePlan]) -> Result<Session, Exit> {
     if plans.iter().any(|plan| plan.subject.api == Api::V2) {
         return Session::open(global).await;
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{api_option, read_api};
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, args};
+use crate::ctl::{Exit, GlobalOptions, args};
 use crate::hook::Api;
 
 /// The text of a new file; `NAME` stands for the name of the hook.
@@ -67,7 +67,11 @@ pub(crate) fn command() -> Command {
 }
 
 /// Write the file of a new hook in this directory.
-pub(crate) fn run(global: &Global, matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
+pub(crate) fn run(
+    global: &GlobalOptions,
+    matches: &ArgMatches,
+    directory: &Path,
+) -> Result<(), Exit> {
     let name = args::text(matches, "name").unwrap_or_default();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if !name.starts_with(|first: char| first.is_ascii_alphanumeric())

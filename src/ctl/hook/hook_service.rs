@@ -8,9 +8,8 @@ use tokio::task::LocalSet;
 
 use crate::client::{Client, Credentials};
 use crate::cluster::Address;
-use crate::ctl::client_config::CREDENTIAL_FILES;
 use crate::ctl::session::{self, Session};
-use crate::ctl::{Exit, Global, exit_code};
+use crate::ctl::{Exit, GlobalOptions, exit_code};
 use crate::hook::{ReadError, RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
@@ -29,7 +28,7 @@ pub(crate) enum ConnectRetry {
 ///
 /// No runtime or signal handlers; no member reachable with [`ConnectRetry::Never`]; the error of `work`.
 pub(crate) fn serve<W>(
-    global: &Global,
+    global: &GlobalOptions,
     uses_v2: bool,
     retry: ConnectRetry,
     work: W,
@@ -55,7 +54,7 @@ where
 
 /// A client of the cluster; none if a signal came first.
 async fn connect(
-    global: &Global,
+    global: &GlobalOptions,
     uses_v2: bool,
     retry: ConnectRetry,
     shutdown: &Shutdown,
@@ -87,8 +86,8 @@ async fn connect(
 }
 
 /// Lets the client read its credentials again.
-fn follow_credential_files(global: &Global, client: &Client) {
-    let Some(mut files) = CREDENTIAL_FILES.take() else {
+fn follow_credential_files(global: &GlobalOptions, client: &Client) {
+    let Some(mut files) = global.credential_files.clone() else {
         return;
     };
     let mut current = Credentials {

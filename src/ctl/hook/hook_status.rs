@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::ctl::health::backups::BackupStatus;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, Global, Output};
+use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::hook::status::{self, HookStatus, Statuses};
 
 /// The command line.
@@ -23,7 +23,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Print the statuses in a state directory.
-pub(crate) fn run(global: &Global, directory: &Path) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> {
     let (hooks, backup) = read(directory)?;
     let now = status::now();
     let text = match global.output {

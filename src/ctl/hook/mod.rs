@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
 
 use super::terminal::table;
-use super::{Exit, Global, args};
+use super::{Exit, GlobalOptions, args};
 use crate::hook::{
     ALL_KEYS, Api, HookDirectory, HookKind, HookSet, KeyDoc, TEMPLATE_KEYS, run_hooks,
 };
@@ -168,7 +168,7 @@ fn state_option() -> Arg {
 }
 
 /// Execute one of the subcommands.
-pub(super) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("check", matches)) => {
             let hooks = open_directory(matches)?;
@@ -221,7 +221,7 @@ fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<Strin
     Ok(names.into_iter().cloned().collect())
 }
 
-fn list(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let hooks = open_directory(matches)?;
     let rows: Vec<[String; 3]> = hooks
         .names()
@@ -246,7 +246,7 @@ fn list(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     Ok(global.output.print_result(&text, &json.collect())?)
 }
 
-fn run_until_stopped(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let hooks = open_directory(matches)?;
     let names = given_names(&hooks, matches)?;
     let all = matches.get_flag("all");

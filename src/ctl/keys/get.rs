@@ -4,7 +4,7 @@ use clap::{ArgMatches, Command};
 
 use crate::client::Get;
 use crate::ctl::v3::hints;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -26,7 +26,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Print a value.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let key = args::read_key(matches)?;
         let get = Get {

@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use crate::client::{Get, Node};
 use crate::ctl::terminal::output;
 use crate::ctl::v3::hints;
-use crate::ctl::{Exit, Global, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -45,7 +45,7 @@ struct Style {
 }
 
 /// List a directory.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let key = args::text(matches, "key").unwrap_or("/");
         let get = Get {

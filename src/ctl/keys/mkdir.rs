@@ -3,7 +3,7 @@
 use clap::{ArgMatches, Command};
 
 use crate::client::Put;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -19,7 +19,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Create a directory.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let key = args::read_key(matches)?;
         let put = Put {

@@ -4,7 +4,7 @@ use clap::{ArgMatches, Command};
 
 use super::directory;
 use crate::client::{Error, Put};
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 
 /// The API's error code "Key already exists".
 const EXISTS: u64 = 105;
@@ -27,7 +27,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Create a directory, or set its TTL.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let key = args::read_key(matches)?;
         let ttl = args::read_number(matches, "ttl");

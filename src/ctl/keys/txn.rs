@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::client::{Answer, Body, Event, Request};
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, Output, session};
+use crate::ctl::{Exit, GlobalOptions, Output, session};
 use crate::user_file;
 
 /// The size limit of a transaction, in bytes; no member accepts a larger request.
@@ -50,7 +50,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Send a transaction, and print its results.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let file = matches.get_one::<PathBuf>("file");
     let file = file.filter(|file| file.as_path() != Path::new("-"));
     let json = match file {

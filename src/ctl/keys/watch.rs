@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Error};
 use crate::ctl::session::Session;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::hook::{self, Subject};
 use crate::host::stderr;
 
@@ -41,7 +41,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Watch a key.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let key = args::read_key(matches)?;
         let recursive = matches.get_flag("recursive");

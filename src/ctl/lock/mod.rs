@@ -17,7 +17,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
-use super::{Exit, Global, args, number, session};
+use super::{Exit, GlobalOptions, args, number, session};
 use crate::client::Client;
 use crate::host::systemd;
 use holder::Holder;
@@ -68,7 +68,7 @@ pub(super) fn command() -> Command {
 }
 
 /// Run a command while holding a lock.
-pub(super) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let words = args::read_command(matches);
         let key = args::read_key(matches)?;

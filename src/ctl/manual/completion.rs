@@ -4,7 +4,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -26,7 +26,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Print the completion script.
-pub(crate) fn run(_: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(shell) = matches.get_one::<Shell>("shell") else {
         return Err(Exit::usage("completion: expected the name of a shell"));
     };

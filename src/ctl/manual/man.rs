@@ -16,7 +16,7 @@ use crate::cloud_config;
 use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use crate::config::{API_VERSION, VERSION};
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, hook};
+use crate::ctl::{Exit, GlobalOptions, hook};
 
 /// The pages that every page of a program refers to.
 const SEE_ALSO: &str =
@@ -39,7 +39,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Write the pages.
-pub(crate) fn run(_: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(directory) = matches.get_one::<PathBuf>("directory") else {
         return Err(Exit::usage("man: expected a directory"));
     };

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Answer, Body, Request};
 use crate::ctl::session::Session;
-use crate::ctl::{Exit, Global, session};
+use crate::ctl::{Exit, GlobalOptions, session};
 
 /// The exit status of these commands for any error.
 const FAILED: u8 = 1;
@@ -39,7 +39,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Enable or disable access control.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (method, done) = match matches.subcommand_name() {
         Some("disable") => (Method::DELETE, "Authentication Disabled"),
         _ => (Method::PUT, "Authentication Enabled"),

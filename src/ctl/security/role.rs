@@ -9,7 +9,7 @@ use super::auth::{expect, fail, name, parse, path, print_answer, print_done, rea
 use super::role_ranges;
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 
 #[derive(Deserialize)]
@@ -84,7 +84,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Manage roles.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let Some((verb, matches)) = matches.subcommand() else {
             return Err(Exit::usage("role: expected a command"));

@@ -5,7 +5,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 
 use crate::cluster::secret::Secret;
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, GlobalOptions};
 
 const EXAMPLE: &str = "\
 Example: (umask 077; etcdctl secret new > peer-secret)
@@ -28,7 +28,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Print a new secret.
-pub(crate) fn run(global: &Global, _: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
     let secret = generate()?;
     let json = json!({ "secret": secret });
     Ok(global.output.print_result(&format!("{secret}\n"), &json)?)

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::browser;
 use super::certificates::{Authority, Outcome, Subject};
-use crate::ctl::{Exit, Global};
+use crate::ctl::{Exit, GlobalOptions};
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -76,7 +76,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Create the certificates.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((_, matches)) = matches.subcommand() else {
         return Err(Exit::usage("tls: expected init"));
     };

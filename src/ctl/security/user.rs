@@ -9,7 +9,7 @@ use super::auth::{expect, fail, name, parse, path, print_answer, print_done, rea
 use super::secret;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::password;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 
 #[derive(Deserialize)]
 struct User {
@@ -83,7 +83,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Manage users.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage("user: expected a command"));
     };
@@ -105,7 +105,7 @@ pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
     }
 }
 
-fn manage(global: &Global, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
+fn manage(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let name = read_name(matches);
         let path = path("users", name);
@@ -134,7 +134,7 @@ fn manage(global: &Global, verb: &str, matches: &ArgMatches) -> Result<(), Exit>
     })
 }
 
-fn add(global: &Global, name: &str, password: Option<String>) -> Result<(), Exit> {
+fn add(global: &GlobalOptions, name: &str, password: Option<String>) -> Result<(), Exit> {
     if name.is_empty() {
         return Err(fail("No user name before the colon"));
     }
@@ -152,7 +152,7 @@ fn add(global: &Global, name: &str, password: Option<String>) -> Result<(), Exit
 
 /// Sets a password. Asks for a missing one before the session, since the prompt needs a process without other threads.
 fn set_password(
-    global: &Global,
+    global: &GlobalOptions,
     name: &str,
     password: Option<String>,
     done: &str,

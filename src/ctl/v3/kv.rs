@@ -7,7 +7,7 @@ use super::print::{Format, Printer};
 use super::{
     bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes, read_number, read_range,
 };
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
 };
@@ -48,7 +48,11 @@ pub(super) fn put_command() -> Command {
         ])
 }
 
-pub(super) fn put(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn put(
+    global: &GlobalOptions,
+    printer: Printer,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     let ignore_value = matches.get_flag("ignore-value");
     let request = PutRequest {
         key: read_bytes(matches, "key").unwrap_or_default(),
@@ -94,7 +98,11 @@ pub(super) fn get_command() -> Command {
         ])
 }
 
-pub(super) fn get(global: &Global, mut printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn get(
+    global: &GlobalOptions,
+    mut printer: Printer,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     let chosen = |flag, choices: &[(&str, i32)]| {
         let given = args::text(matches, flag).unwrap_or_default();
         let found = choices
@@ -143,7 +151,11 @@ pub(super) fn del_command() -> Command {
         ])
 }
 
-pub(super) fn del(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn del(
+    global: &GlobalOptions,
+    printer: Printer,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     let (key, range_end) = read_range(matches);
     let request = DeleteRangeRequest {
         key,
@@ -170,7 +182,7 @@ pub(super) fn compact_command() -> Command {
         ])
 }
 
-pub(super) fn compact(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn compact(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let request = CompactionRequest {
         revision: read_number(matches, "revision"),
         physical: matches.get_flag("physical"),

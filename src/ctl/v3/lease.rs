@@ -9,7 +9,7 @@ use super::print::{Format, Printer, Revoked, TimeToLive};
 use super::{format_lease, parse_lease, read_number};
 use crate::client::Client;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 use crate::proto::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -65,7 +65,11 @@ pub(super) fn command() -> Command {
         ])
 }
 
-pub(super) fn run(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn run(
+    global: &GlobalOptions,
+    printer: Printer,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage("v3 lease: expected a command"));
     };

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use clap::builder::{PossibleValuesParser, ValueParser};
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use super::{Exit, Global, args};
+use super::{Exit, GlobalOptions, args};
 use crate::client::v3::prefix_end;
 use print::Printer;
 pub(super) use print::quote;
@@ -58,7 +58,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// Runs one of the commands.
-pub(crate) fn run(global: &Global, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let printer = Printer::new(global.output, matches)?;
     match matches.subcommand() {
         Some(("put", matches)) => kv::put(global, printer, matches),

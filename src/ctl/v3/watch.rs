@@ -7,7 +7,7 @@ use clap::{ArgMatches, Command};
 use super::print::{Printer, event_type, quote};
 use super::{number_arg, range_args, read_number, read_range};
 use crate::client::v3::{Watch, WatchEvent};
-use crate::ctl::{Exit, Global, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 use crate::proto::{WatchCreateRequest, WatchResponse};
 
@@ -32,7 +32,11 @@ pub(super) fn command() -> Command {
         ])
 }
 
-pub(super) fn run(global: &Global, printer: Printer, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn run(
+    global: &GlobalOptions,
+    printer: Printer,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     if matches.contains_id("rest") {
         return Err(Exit::usage(
             "v3 watch: too many arguments; a command follows --",

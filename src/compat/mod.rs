@@ -12,3 +12,4 @@ pub(crate) mod server;
 
 // The command line and hooks.
 pub(crate) mod ctl;
+pub(crate) mod hook_keys;

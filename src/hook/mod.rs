@@ -36,8 +36,9 @@ mod v3;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
-pub use schema::keys::{HookKind, KEYS, KeyDoc, TEMPLATE_KEYS};
+pub use schema::keys::HookKind;
 
 pub(crate) use command::CommandSpec;
 pub(crate) use elsewhere::find_if_empty;
@@ -48,9 +49,8 @@ pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::{ClaimError, Previewer, StatePlan, check_templates};
 pub(crate) use schema::directory::HookDirectory;
-pub(crate) use schema::field::WAIT_KEYS;
 pub(crate) use schema::file::from_node;
-pub(crate) use schema::keys::ALL_KEYS;
+pub(crate) use schema::keys::{HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 pub(crate) use service::{HookSet, run_hooks, run_watch};
 pub(crate) use shutdown::Shutdown;
 pub(crate) use subject::{Api, Subject};

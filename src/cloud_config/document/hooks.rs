@@ -3,7 +3,7 @@
 //! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
 //! ignored), so each hook is first normalized to the nodes of its file.
 
-use crate::hook::{self, ALL_KEYS, TEMPLATE_KEYS, WAIT_KEYS};
+use crate::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report};
 
@@ -49,11 +49,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     let name = names
         .filter_map(|entry| entry.text("the name of a hook", report))
         .last();
-    let known: Vec<_> = ALL_KEYS
-        .iter()
-        .map(|key| key.name)
-        .chain(["name"])
-        .collect();
+    let known: Vec<_> = shapes(HOOK_KEYS).chain([("name", Shape::Text)]).collect();
     let (mapping, settings) = settings(node, &entries, "a hook", &known, report);
     let position = node.position.without_column();
     let problems = hook::from_node(&mapping).err().unwrap_or_default();
@@ -69,43 +65,55 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     })
 }
 
+fn shapes(keys: &[HookKey]) -> impl Iterator<Item = (&'static str, Shape)> {
+    keys.iter().map(|key| (key.name, key.shape))
+}
+
 fn settings(
     node: &Node,
     entries: &[Entry<'_>],
     what: &str,
-    known: &[&'static str],
+    known: &[(&'static str, Shape)],
     report: &mut Report,
 ) -> Normalized<Vec<(&'static str, Setting)>> {
+    let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
     let pairs = entries.iter().filter_map(|entry| {
-        let Some(&key) = known.iter().find(|key| key.replace('-', "_") == entry.name) else {
-            entry.report_unknown(what, known, report);
+        let Some(&(key, shape)) = known
+            .iter()
+            .find(|(key, _)| key.replace('-', "_") == entry.name)
+        else {
+            entry.report_unknown(what, &names, report);
             return None;
         };
-        let (value, setting) =
-            setting(key, entry, &format!("the {} of {what}", entry.name), report)?;
+        let (value, setting) = setting(
+            shape,
+            entry,
+            &format!("the {} of {what}", entry.name),
+            report,
+        )?;
         Some(((scalar(entry.position, key, false), value), (key, setting)))
     });
     let (pairs, settings) = pairs.unzip();
     (with_value(node, Value::Map(pairs)), settings)
 }
 
-fn group(node: &Node, what: &str, known: &[&'static str], report: &mut Report) -> Normalized {
+fn group(
+    node: &Node,
+    what: &str,
+    known: &[(&'static str, Shape)],
+    report: &mut Report,
+) -> Normalized {
     let (mapping, settings) = settings(node, &node.entries(what, report), what, known, report);
     (mapping, Setting::Group(settings))
 }
 
-fn setting(key: &str, entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Normalized> {
+fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Normalized> {
     let (node, position) = (entry.value, entry.position);
-    // The default of a key shows its type.
-    let default = ALL_KEYS
-        .iter()
-        .find(|known| known.name == key)
-        .map_or("", |known| known.value);
-    Some(match key {
-        "environment" => variables(node, what, report),
-        "wait" => group(node, what, &WAIT_KEYS, report),
-        "templates" => {
-            let known = TEMPLATE_KEYS.map(|key| key.name);
+    Some(match shape {
+        Shape::Variables => variables(node, what, report),
+        Shape::Group(known) => group(node, what, known, report),
+        Shape::Templates => {
+            let known: Vec<_> = shapes(TEMPLATE_ITEM_KEYS).collect();
             let items = node.items(what, report).iter();
             let (items, groups) = items
                 .map(|item| group(item, "a template of a hook", &known, report))
@@ -115,27 +123,26 @@ fn setting(key: &str, entry: &Entry<'_>, what: &str, report: &mut Report) -> Opt
                 Setting::Groups(groups),
             )
         }
-        "command" | "check" if matches!(node.value, Value::List(_)) => {
+        Shape::Command if matches!(node.value, Value::List(_)) => {
             let words = entry.texts(what, report).into_iter();
             let (items, words) = words
                 .map(|word| (scalar(word.position, &word.value, false), word.value))
                 .unzip();
             (with_value(node, Value::List(items)), Setting::List(words))
         }
-        _ if default.parse::<bool>().is_ok() => {
+        Shape::Switch => {
             let value = node.bool(what, report)?;
             (
                 scalar(position, &value.to_string(), true),
                 Setting::Bool(value),
             )
         }
-        _ => {
+        Shape::Text | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
             // A plain mode without a leading zero is a decimal number, which the schema refuses.
-            let is_decimal =
-                key == "mode" && node.plain().is_some_and(|mode| !mode.starts_with('0'));
-            let is_numeric =
-                is_decimal || WAIT_KEYS.contains(&key) || default.parse::<u64>().is_ok();
+            let is_decimal = matches!(shape, Shape::Mode)
+                && node.plain().is_some_and(|mode| !mode.starts_with('0'));
+            let is_numeric = is_decimal || matches!(shape, Shape::Number);
             match text.value.parse::<f64>() {
                 Ok(number) if is_numeric => (
                     scalar(position, &number.to_string(), true),

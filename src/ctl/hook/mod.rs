@@ -16,7 +16,7 @@ use serde_json::json;
 use super::terminal::table;
 use super::{Exit, GlobalOptions, args};
 use crate::hook::{
-    ALL_KEYS, Api, HookDirectory, HookKind, HookSet, KeyDoc, TEMPLATE_KEYS, run_hooks,
+    Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, TEMPLATE_ITEM_KEYS, run_hooks,
 };
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
 
@@ -34,7 +34,7 @@ const HELP_WIDTH: usize = 50;
 
 /// The description of a hook's file, from the schema.
 pub(super) fn describe_file() -> String {
-    let describe = |keys: &[KeyDoc], kind: HookKind| -> String {
+    let describe = |keys: &[HookKey], kind: HookKind| -> String {
         keys.iter()
             .filter(|key| key.of == kind)
             .map(describe_key)
@@ -46,14 +46,14 @@ pub(super) fn describe_file() -> String {
          exec-watch:\n\n{}\nOr the hook renders files from the keys, and runs its command once if one has \
          changed:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
          writable by root only.",
-        describe(&ALL_KEYS, HookKind::Any),
-        describe(&ALL_KEYS, HookKind::Events),
-        describe(&ALL_KEYS, HookKind::State),
-        describe(&TEMPLATE_KEYS, HookKind::State),
+        describe(HOOK_KEYS, HookKind::Any),
+        describe(HOOK_KEYS, HookKind::Events),
+        describe(HOOK_KEYS, HookKind::State),
+        describe(TEMPLATE_ITEM_KEYS, HookKind::State),
     )
 }
 
-fn describe_key(key: &KeyDoc) -> String {
+fn describe_key(key: &HookKey) -> String {
     let mut lines = String::new();
     let mut first = format!("{}: {}", key.name, key.value);
     if first.len() > NAME_WIDTH {
@@ -303,8 +303,8 @@ mod tests {
     use crate::hook::parse;
 
     /// A file with these keys and the values that the help shows.
-    fn file(wanted: impl Fn(&KeyDoc) -> bool) -> String {
-        let keys = ALL_KEYS.iter().filter(|key| wanted(key));
+    fn file(wanted: impl Fn(&HookKey) -> bool) -> String {
+        let keys = HOOK_KEYS.iter().filter(|key| wanted(key));
         keys.map(|key| format!("{}: {}\n", key.name, key.value))
             .collect()
     }
@@ -312,12 +312,12 @@ mod tests {
     #[test]
     fn the_help_shows_every_key_with_a_valid_value_and_the_real_default() {
         for kind in [HookKind::Events, HookKind::State] {
-            let is_of = |key: &KeyDoc| [HookKind::Any, kind].contains(&key.of);
+            let is_of = |key: &HookKey| [HookKind::Any, kind].contains(&key.of);
             assert!(parse(&file(is_of)).is_ok(), "{kind:?}");
             // Without another key of its own kind the hook would not be one by state.
-            let is_needed = |key: &KeyDoc| matches!(key.name, "key" | "command" | "templates");
+            let is_needed = |key: &HookKey| matches!(key.name, "key" | "command" | "templates");
             let required = file(|key| is_of(key) && is_needed(key));
-            let with_defaults = |key: &KeyDoc| {
+            let with_defaults = |key: &HookKey| {
                 is_of(key) && (key.is_default && key.name != "recursive" || is_needed(key))
             };
             let (with_defaults, required) = (parse(&file(with_defaults)), parse(&required));
@@ -327,7 +327,7 @@ mod tests {
                 format!("{required:?}")
             );
         }
-        let keys = || ALL_KEYS.iter().chain(&TEMPLATE_KEYS);
+        let keys = || HOOK_KEYS.iter().chain(TEMPLATE_ITEM_KEYS);
         let help = describe_file();
         let words: Vec<&str> = help.split_whitespace().collect();
         let words = words.join(" ");

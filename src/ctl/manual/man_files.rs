@@ -5,7 +5,7 @@ use clap_mangen::roff::{Roff, bold, italic, roman};
 use crate::config::VERSION;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 use crate::ctl::hook::{DIRECTORY, STATE_DIRECTORY};
-use crate::hook::{ALL_KEYS, HookKind, KeyDoc, TEMPLATE_KEYS};
+use crate::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 
 /// The sections of the configuration file, with the headings of their options.
 const CONF_SECTIONS: [(Option<&str>, &str); 3] = [
@@ -59,19 +59,19 @@ templates:
 command: [systemctl, reload, proxy]";
 
 /// The sections of the keys of a hook's file, by what takes them.
-const HOOK_SECTIONS: [(&str, &[KeyDoc], HookKind); 4] = [
-    ("KEYS", &ALL_KEYS, HookKind::Any),
+const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
+    ("KEYS", HOOK_KEYS, HookKind::Any),
     (
         "KEYS OF HOOKS THAT RUN FOR EACH CHANGE",
-        &ALL_KEYS,
+        HOOK_KEYS,
         HookKind::Events,
     ),
     (
         "KEYS OF HOOKS THAT KEEP FILES UP TO DATE",
-        &ALL_KEYS,
+        HOOK_KEYS,
         HookKind::State,
     ),
-    ("KEYS OF A TEMPLATE", &TEMPLATE_KEYS, HookKind::State),
+    ("KEYS OF A TEMPLATE", TEMPLATE_ITEM_KEYS, HookKind::State),
 ];
 
 /// The templates' additions to Jinja.
@@ -326,7 +326,7 @@ mod tests {
                 assert!(conf.contains(&line), "{line}");
             }
         }
-        for key in ALL_KEYS.iter().chain(&TEMPLATE_KEYS) {
+        for key in HOOK_KEYS.iter().chain(TEMPLATE_ITEM_KEYS) {
             let line = format!("\\fB{}\\fR", key.name.replace('-', "\\-"));
             assert!(hooks.contains(&line), "{line}");
         }

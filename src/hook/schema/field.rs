@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_yaml::Number;
 
+use super::keys::WAIT_KEYS;
 use crate::hook::reconcile::Wait;
 use crate::hook::subject::Api;
 use crate::user_file::excerpt;
@@ -15,9 +16,6 @@ const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Without `max`, a hook by state waits at most this many quiet periods.
 const WAITS_MAX: u32 = 10;
-
-/// The keys of `wait`.
-pub(crate) const WAIT_KEYS: [&str; 2] = ["min", "max"];
 
 /// A refused value.
 #[derive(Debug, PartialEq, Eq)]
@@ -216,7 +214,8 @@ pub(super) fn stops(node: &Node) -> Result<bool, Expected> {
 /// Reads the quiet period and the longest wait.
 pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
     const WHAT: &str = "{min: SECONDS, max: SECONDS}, with max at least min";
-    if node.pairs().is_empty() || node.other_keys(&WAIT_KEYS).next().is_some() {
+    let known: Vec<_> = WAIT_KEYS.iter().map(|(name, _)| *name).collect();
+    if node.pairs().is_empty() || node.other_keys(&known).next().is_some() {
         return expected(WHAT, node);
     }
     let read = |name: &str| node.get(name).map(duration).transpose();

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::field::{self, Expected, Reader};
-use super::keys::ALL_KEYS;
 use super::keys::HookKind::{self, Any, Events, State};
+use super::keys::{HOOK_KEYS, names};
 use super::template::{self, Template};
 use crate::config::nearest::nearest;
 use crate::hook::reconcile::Wait;
@@ -128,7 +128,7 @@ impl fmt::Display for Problem {
                 name,
                 nearest: None,
             } => {
-                let mut names = ALL_KEYS.map(|key| key.name);
+                let mut names = names(HOOK_KEYS);
                 names.sort_unstable();
                 write!(
                     f,
@@ -254,7 +254,9 @@ impl Fields<'_> {
 
     /// Report the keys that only the other kind of hook takes.
     fn check_kind(&mut self, kind: HookKind) {
-        let others = ALL_KEYS.iter().filter(|key| ![Any, kind].contains(&key.of));
+        let others = HOOK_KEYS
+            .iter()
+            .filter(|key| ![Any, kind].contains(&key.of));
         for key in others.filter(|key| !["templates", "once"].contains(&key.name)) {
             if let Some(value) = self.mapping.get(key.name) {
                 self.problems.push(Problem {
@@ -266,13 +268,13 @@ impl Fields<'_> {
     }
 
     fn check_names(&mut self) {
-        let known = ALL_KEYS.map(|key| key.name);
+        let known = names(HOOK_KEYS);
         for key in self.mapping.other_keys(&known).take(UNKNOWN_KEYS_MAX) {
             let name = field::name_of(key);
             self.problems.push(Problem {
                 line: Some(key.position.line),
                 kind: ProblemKind::UnknownKey {
-                    nearest: nearest(&name.to_ascii_lowercase(), known),
+                    nearest: nearest(&name.to_ascii_lowercase(), known.iter().copied()),
                     name,
                 },
             });

@@ -1,20 +1,41 @@
 //! The keys of a hook, for hook files, cloud-configs, the help and the man page.
+//!
+//! A key is one row here, and one field of `Hook` or `Template`.
 
 use HookKind::{Any, Events, State};
+use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Variables};
 
-/// One key of the schema, as help and man page show it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyDoc {
-    /// The key.
-    pub name: &'static str,
+/// One key of the schema.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HookKey {
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
     /// Its default, or an example if it has none.
-    pub value: &'static str,
+    pub(crate) value: &'static str,
     /// Whether `value` is the default.
-    pub is_default: bool,
+    pub(crate) is_default: bool,
     /// Its description, with its unit.
-    pub help: &'static str,
+    pub(crate) help: &'static str,
     /// The hooks that take it.
-    pub of: HookKind,
+    pub(crate) of: HookKind,
+}
+
+/// The type of a value, by which the YAML 1.1 of a cloud-config is converted to a hook file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shape {
+    Text,
+    Switch,
+    Number,
+    /// Permissions of a file, in octal.
+    Mode,
+    /// A list of words, or one line for a shell.
+    Command,
+    /// Texts by any name.
+    Variables,
+    /// A mapping with these keys.
+    Group(&'static [(&'static str, Shape)]),
+    /// A list of mappings with [`TEMPLATE_ITEM_KEYS`].
+    Templates,
 }
 
 /// The kind of a hook.
@@ -28,15 +49,65 @@ pub enum HookKind {
     State,
 }
 
-/// A key whose value is an example.
+/// The keys of a hook, in the order they are shown. `key` is required, and `command` without `templates`.
+#[rustfmt::skip]
+pub(crate) const HOOK_KEYS: &[HookKey] = &[
+    example(Any, "key", Text, "/services", "Key to watch (required)."),
+    default(Any, "api", Text, "v2", "Keyspace of the key: v2 or v3. A v3 key need not begin with a slash."),
+    example(Any, "command", Command, "[reload, --now]", "Command to run: a list of words, or one line for /bin/sh -c (required \
+        without templates)."),
+    default(Any, "recursive", Switch, "false", "Also watch all keys below the key (default with templates or once: true)."),
+    example(Any, "user", Text, "www-data", "User to run the command as, with all its groups (default: the user who runs the \
+        hooks)."),
+    example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
+    default(Any, "timeout", Number, "300", "Timeout for the command, in seconds."),
+    default(Any, "on-failure", Text, "continue", "Action after the last failed attempt: continue, or stop the hook until its \
+        file changes or the service restarts."),
+    default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
+        milliseconds (0 = handle every change)."),
+    default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),
+    default(Events, "json", Switch, "false", "Write the event to the command's stdin, as JSON."),
+    default(Events, "retry", Number, "0", "Number of retries of a failed command."),
+    default(Events, "concurrency", Number, "1", "Number of commands that may run at once; changes of one key stay in order."),
+    example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
+        command runs once if any file has changed."),
+    default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
+    default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
+        the longest delay after a change (max), in seconds."),
+];
+
+/// The keys of `wait`.
+pub(super) const WAIT_KEYS: &[(&str, Shape)] = &[("min", Number), ("max", Number)];
+
+/// The keys of an item of `templates`. `dest` is required, and one of `source` and `inline`.
+#[rustfmt::skip]
+pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
+    example(State, "source", Text, "app.conf", "Path of the template, absolute or relative to the directory of the hooks."),
+    example(State, "inline", Text, "\"{{ get('/motd') }}\"", "Text of the template, instead of source."),
+    example(State, "dest", Text, "/etc/app.conf", "Path of the file to write (required)."),
+    example(State, "mode", Mode, "\"0644\"", "Permissions of the file (default: unchanged, or 0644 for a new file)."),
+    example(State, "owner", Text, "root:adm", "Owner and group of the file (default: unchanged, or the user who runs the hooks \
+        for a new file)."),
+    example(State, "check", Command, "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \
+        replaces the old one."),
+];
+
+/// Returns the names of keys.
+pub(super) fn names(keys: &[HookKey]) -> Vec<&'static str> {
+    keys.iter().map(|key| key.name).collect()
+}
+
+/// Creates a key whose value is an example.
 const fn example(
     of: HookKind,
     name: &'static str,
+    shape: Shape,
     value: &'static str,
     help: &'static str,
-) -> KeyDoc {
-    KeyDoc {
+) -> HookKey {
+    HookKey {
         name,
+        shape,
         value,
         is_default: false,
         help,
@@ -44,60 +115,16 @@ const fn example(
     }
 }
 
-/// A key with its default.
+/// Creates a key with its default.
 const fn default(
     of: HookKind,
     name: &'static str,
+    shape: Shape,
     value: &'static str,
     help: &'static str,
-) -> KeyDoc {
-    KeyDoc {
+) -> HookKey {
+    HookKey {
         is_default: true,
-        ..example(of, name, value, help)
+        ..example(of, name, shape, value, help)
     }
 }
-
-/// All keys, in the order they are shown. The length of [`KEYS`] is a part of its public type, so later keys are only here.
-pub(crate) const ALL_KEYS: [KeyDoc; KEYS.len() + 1] = {
-    let help = "Keyspace of the key: v2, or v3, where a key need not begin with a slash.";
-    let mut all = [default(Any, "api", "v2", help); KEYS.len() + 1];
-    all.split_at_mut(KEYS.len()).0.copy_from_slice(&KEYS);
-    all
-};
-
-/// The keys other than `api`, in the order they are shown. `key` is required, and `command` without `templates`.
-#[rustfmt::skip]
-pub const KEYS: [KeyDoc; 15] = [
-    example(Any, "key", "/services", "Key to watch (required)."),
-    example(Any, "command", "[reload, --now]", "Command to run: a list of words, or one line for /bin/sh -c (required without \
-        templates)."),
-    default(Any, "recursive", "false", "Also watch all keys below the key (default with templates or once: true)."),
-    example(Any, "user", "www-data", "User to run the command as, with all its groups (default: the user who runs the hooks)."),
-    example(Any, "environment", "{SITE: a}", "Additional environment variables."),
-    default(Any, "timeout", "300", "Timeout for the command, in seconds."),
-    default(Any, "on-failure", "continue", "Action after the last failed attempt: continue, or stop the hook until its file \
-        changes or the service restarts."),
-    default(Events, "debounce", "0", "Time without further changes of a key before its latest change is handled, in \
-        milliseconds (0 = handle every change)."),
-    default(Events, "initial", "false", "At start, run the command for every existing key (action get)."),
-    default(Events, "json", "false", "Write the event to the command's stdin, as JSON."),
-    default(Events, "retry", "0", "Number of times a failed command is run again."),
-    default(Events, "concurrency", "1", "Number of commands that may run at once; changes of one key stay in order."),
-    example(State, "templates", "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the command \
-        runs once if one has changed."),
-    default(State, "once", "false", "Run the command once for all changes together, without variables for each."),
-    default(State, "wait", "{min: 1, max: 10}", "Time without further changes before the hook acts, and the longest time it \
-        waits, in seconds."),
-];
-
-/// The keys of an item of `templates`. `dest` is required, and one of `source` and `inline`.
-#[rustfmt::skip]
-pub const TEMPLATE_KEYS: [KeyDoc; 6] = [
-    example(State, "source", "app.conf", "Path of the template; a relative one is below the directory of the hooks."),
-    example(State, "inline", "\"{{ get('/motd') }}\"", "Text of the template, instead of source."),
-    example(State, "dest", "/etc/app.conf", "Path of the file to write (required)."),
-    example(State, "mode", "\"0644\"", "Permissions of the file (default: those it has, or 0644)."),
-    example(State, "owner", "root:adm", "Owner and group of the file (default: those it has, or the user who runs the hooks)."),
-    example(State, "check", "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \
-        replaces the old one."),
-];

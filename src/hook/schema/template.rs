@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use super::field::{self, Expected, Reader, as_str, expected, require};
-use super::keys::TEMPLATE_KEYS;
+use super::keys::{TEMPLATE_ITEM_KEYS, names};
 use crate::yaml::node::{Node, Value};
 
 /// In a check, stands for the path of the new file.
@@ -102,7 +102,7 @@ fn template(node: &Node) -> Result<Template, Expected> {
     if !node.is_map() {
         return expected(KEYS, node);
     }
-    if let Some(key) = node.other_keys(&TEMPLATE_KEYS.map(|key| key.name)).next() {
+    if let Some(key) = node.other_keys(&names(TEMPLATE_ITEM_KEYS)).next() {
         let name = field::name_of(key);
         return Err(Expected::inside(
             &name,

@@ -9,9 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Crc;
 use jiff::Timestamp;
+use prost::Message as _;
 use serde::Deserialize;
 
-use super::message::{self, take};
+use super::message::GoraftEntry;
 use super::tree::{Change, Condition, Tree, Write, expiry};
 use super::{Found, files, read_file};
 
@@ -65,14 +66,14 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
             ));
             break;
         };
-        let Some(fields) = message::fields(entry) else {
+        let Ok(entry) = GoraftEntry::decode(entry) else {
             notes.push(format!(
                 "{}: the entry at byte {at} is damaged; later changes were not read",
                 path.display()
             ));
             break;
         };
-        let index = message::number(&fields, 1);
+        let index = entry.index;
         if index <= snapshot_index {
             continue;
         }
@@ -84,8 +85,8 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
             break;
         }
         last = index;
-        let name = String::from_utf8_lossy(message::bytes(&fields, 3)).into_owned();
-        match parse_command(&name, message::bytes(&fields, 4)) {
+        let name = String::from_utf8_lossy(&entry.command_name);
+        match parse_command(&name, &entry.command) {
             Some(changes) => changes.into_iter().for_each(|change| tree.apply(change)),
             None => unknown += 1,
         }
@@ -160,9 +161,9 @@ fn parse_snapshot(file: &[u8]) -> Result<Snapshot, String> {
 
 /// The bytes of the next entry; none if it is incomplete.
 fn take_entry<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let head = std::str::from_utf8(take(rest, HEAD_BYTES)?).ok()?;
+    let head = std::str::from_utf8(rest.split_off(..HEAD_BYTES)?).ok()?;
     let length = usize::from_str_radix(head.trim(), 16).ok()?;
-    take(rest, length)
+    rest.split_off(..length)
 }
 
 /// The changes of a command; none if it is not known.

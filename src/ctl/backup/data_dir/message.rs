@@ -1,110 +1,127 @@
-//! The fields of a protobuf message.
+//! The protobuf messages in the logs and snapshots of etcd, with the fields that an export needs.
+//!
+//! Strings are declared as bytes: Go does not require them to be UTF-8.
 
-/// The value of a field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Value<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
+use bytes::Bytes;
+use prost::Message;
+
+/// An entry of the log of etcd 0.4 (`LogEntry` of goraft).
+#[derive(Message)]
+pub(super) struct GoraftEntry {
+    #[prost(uint64, tag = "1")]
+    pub(super) index: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) command_name: Vec<u8>,
+    /// JSON.
+    #[prost(bytes = "vec", tag = "4")]
+    pub(super) command: Vec<u8>,
 }
 
-/// A field with its number.
-pub(super) type Field<'a> = (u64, Value<'a>);
-
-impl Value<'_> {
-    /// The number; 0 for bytes.
-    pub(super) fn number(self) -> u64 {
-        match self {
-            Self::Number(number) => number,
-            Self::Bytes(_) => 0,
-        }
-    }
-
-    /// The bytes as text; empty for a number.
-    pub(super) fn text(self) -> String {
-        match self {
-            Self::Number(_) => String::new(),
-            Self::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        }
-    }
+/// A snapshot file (`snappb.Snapshot`).
+#[derive(Message)]
+pub(super) struct SnapshotFile {
+    #[prost(uint64, tag = "1")]
+    pub(super) crc: u64,
+    /// A [`Snapshot`].
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) data: Bytes,
 }
 
-/// All fields of a message; none if it is not valid.
-pub(super) fn fields(mut message: &[u8]) -> Option<Vec<Field<'_>>> {
-    let mut fields = Vec::new();
-    while !message.is_empty() {
-        let tag = take_number(&mut message)?;
-        let value = match tag & 7 {
-            0 => Value::Number(take_number(&mut message)?),
-            1 => Value::Number(take(&mut message, 8).map(little_endian)?),
-            2 => {
-                let length = usize::try_from(take_number(&mut message)?).ok()?;
-                Value::Bytes(take(&mut message, length)?)
-            }
-            5 => Value::Number(take(&mut message, 4).map(little_endian)?),
-            _ => return None,
-        };
-        fields.push((tag >> 3, value));
-    }
-    Some(fields)
+/// The content of a snapshot file (`raftpb.Snapshot`).
+#[derive(Message)]
+pub(super) struct Snapshot {
+    /// The tree, in JSON.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) data: Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub(super) metadata: Option<SnapshotMetadata>,
 }
 
-/// The bytes of the last field with this number; empty if there is none.
-pub(super) fn bytes<'a>(fields: &[Field<'a>], number: u64) -> &'a [u8] {
-    let mut found = fields.iter().rev().filter(|(other, _)| *other == number);
-    match found.next() {
-        Some((_, Value::Bytes(bytes))) => bytes,
-        Some((_, Value::Number(_))) | None => &[],
-    }
+/// The position of a snapshot in the log (`raftpb.SnapshotMetadata`).
+#[derive(Message)]
+pub(super) struct SnapshotMetadata {
+    #[prost(uint64, tag = "2")]
+    pub(super) index: u64,
 }
 
-/// The last field with this number; 0 if there is none.
-pub(super) fn number(fields: &[Field<'_>], number: u64) -> u64 {
-    let mut found = fields.iter().rev().filter(|(other, _)| *other == number);
-    found.next().map_or(0, |(_, value)| value.number())
+/// A record of a segment (`walpb.Record`).
+#[derive(Message)]
+pub(super) struct Record {
+    #[prost(uint64, tag = "1")]
+    pub(super) kind: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) crc: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) data: Vec<u8>,
 }
 
-/// Remove `length` bytes from the beginning.
-pub(super) fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, after) = rest.split_at_checked(length)?;
-    *rest = after;
-    Some(taken)
+/// The identity of a log (`etcdserverpb.Metadata`).
+#[derive(Message)]
+pub(super) struct Metadata {
+    #[prost(uint64, tag = "2")]
+    pub(super) cluster_id: u64,
 }
 
-/// The number in at most eight bytes, the lowest first.
-pub(super) fn little_endian(bytes: &[u8]) -> u64 {
-    let add = |number, byte: &u8| number << 8 | u64::from(*byte);
-    bytes.iter().rev().fold(0, add)
+/// The persistent state of Raft (`raftpb.HardState`).
+#[derive(Message)]
+pub(super) struct HardState {
+    #[prost(uint64, tag = "3")]
+    pub(super) commit: u64,
 }
 
-fn take_number(rest: &mut &[u8]) -> Option<u64> {
-    let mut number = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *take(rest, 1)?.first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
+/// An entry of the log (`raftpb.Entry`).
+#[derive(Message)]
+pub(super) struct Entry {
+    #[prost(uint64, tag = "1")]
+    pub(super) kind: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) index: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    pub(super) data: Vec<u8>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// A change of the members (`raftpb.ConfChange`).
+#[derive(Message)]
+pub(super) struct ConfChange {
+    #[prost(uint64, tag = "2")]
+    pub(super) kind: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) node_id: u64,
+    /// JSON.
+    #[prost(bytes = "vec", tag = "4")]
+    pub(super) context: Vec<u8>,
+}
 
-    #[test]
-    fn fields_are_read_and_damage_is_refused() {
-        let message = b"\x08\xac\x02\x12\x02hi\x19\x01\0\0\0\0\0\0\0";
-        let read = fields(message).expect("valid");
-        assert_eq!((number(&read, 1), number(&read, 3)), (300, 1));
-        assert_eq!((bytes(&read, 2), bytes(&read, 9)), (&b"hi"[..], &b""[..]));
-        for cut in [1, 2, 4, 6, 10] {
-            assert_eq!(fields(&message[..cut]), None, "{cut}");
-        }
-        assert_eq!(fields(&[0x80; 20]), None);
-        assert_eq!(
-            fields(b"\x12\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
-            None
-        );
-    }
+/// A request in the log of etcd 3 (`etcdserverpb.InternalRaftRequest`).
+#[derive(Message)]
+pub(super) struct InternalRequest {
+    #[prost(message, optional, tag = "2")]
+    pub(super) v2: Option<Request>,
+}
+
+/// A request of the v2 API (`etcdserverpb.Request`). Times are in nanoseconds since 1970.
+#[derive(Message)]
+pub(super) struct Request {
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) method: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) path: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    pub(super) value: Vec<u8>,
+    #[prost(bool, tag = "5")]
+    pub(super) dir: bool,
+    #[prost(bytes = "vec", tag = "6")]
+    pub(super) prev_value: Vec<u8>,
+    #[prost(uint64, tag = "7")]
+    pub(super) prev_index: u64,
+    #[prost(bool, optional, tag = "8")]
+    pub(super) prev_exist: Option<bool>,
+    #[prost(int64, tag = "9")]
+    pub(super) expiration: i64,
+    #[prost(bool, tag = "12")]
+    pub(super) recursive: bool,
+    #[prost(int64, tag = "15")]
+    pub(super) time: i64,
+    #[prost(bool, tag = "17")]
+    pub(super) refresh: bool,
 }

@@ -155,6 +155,49 @@ fn a_directory_of_2_and_3_is_read() {
     assert!(notes[0].contains("damaged"), "{notes:?}");
 }
 
+/// Protobuf that is cut, has an endless number, announces 2^63 bytes, has a wrong type, or nests without end.
+fn damaged_messages() -> [Vec<u8>; 5] {
+    [
+        b"\x08\xac".to_vec(),
+        vec![0x80; 20],
+        b"\x22\xff\xff\xff\xff\xff\xff\xff\xff\x7f".to_vec(),
+        bytes(1, b"text"),
+        vec![0x7b; 100_000],
+    ]
+}
+
+#[test]
+fn a_damaged_message_is_named_with_its_file() {
+    for message in damaged_messages() {
+        let old = tempfile::tempdir().expect("a directory");
+        let log = [format!("{:8x}\n", message.len()).as_bytes(), &message].concat();
+        fs::write(old.path().join("log"), log).expect("written");
+        fs::write(old.path().join("conf"), "{}").expect("written");
+        let (_, notes) = read_at(old.path());
+        assert!(
+            notes[0].contains("log: the entry at byte 0 is damaged"),
+            "{notes:?}"
+        );
+
+        let new = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, content: &[u8]| {
+            let path = new.path().join(name);
+            fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            fs::write(path, content).expect("written");
+        };
+        let length = (message.len() as u64).to_le_bytes();
+        write("member/wal/0-0.wal", &[&length[..], &message].concat());
+        let (_, notes) = read_at(new.path());
+        assert!(
+            notes[0].contains("0-0.wal: the record at byte 0 is incomplete or damaged"),
+            "{notes:?}"
+        );
+        write("member/snap/1-1.snap", &message);
+        let error = read(new.path(), Timestamp::now()).expect_err("its snapshot is damaged");
+        assert!(error.contains("1-1.snap: the file is damaged"), "{error}");
+    }
+}
+
 #[test]
 fn another_directory_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -7,10 +7,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use bytes::Bytes;
 use jiff::Timestamp;
+use prost::Message as _;
 use serde_json::Value as Json;
 
-use super::message::{self, Field, Value, little_endian, take};
+use super::message::{
+    ConfChange, Entry, HardState, InternalRequest, Metadata, Record, Request, Snapshot,
+    SnapshotFile,
+};
 use super::tree::{Change, Condition, Tree, Write};
 use super::{Found, files, read_file};
 
@@ -28,9 +33,6 @@ const METHODS: [&str; 5] = ["DELETE", "POST", "PUT", "QGET", "SYNC"];
 
 /// The key of the cluster's version.
 const VERSION_KEY: &str = "/0/version";
-
-/// An entry of the log: its type and its data.
-type Entry = (u64, Vec<u8>);
 
 /// The content of all segments.
 #[derive(Default)]
@@ -58,7 +60,7 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
     let (mut last, mut skipped) = (snapshot_index, 0_usize);
     let committed = log.committed.max(snapshot_index);
     let new = log.entries.range(snapshot_index.saturating_add(1)..);
-    for (index, (kind, data)) in new.take_while(|(index, _)| **index <= committed) {
+    for (index, Entry { kind, data, .. }) in new.take_while(|(index, _)| **index <= committed) {
         if last.checked_add(1) != Some(*index) {
             notes.push(format!(
                 "entry {last} of the log is followed by entry {index}; later changes were not read"
@@ -70,8 +72,8 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
         if *kind != REQUEST {
             change_members(&mut tree, data);
         } else if let Some(request) = find_request(data) {
-            if message::bytes(&request, 3) == VERSION_KEY.as_bytes() {
-                version = Some(String::from_utf8_lossy(message::bytes(&request, 4)).into_owned());
+            if request.path == VERSION_KEY.as_bytes() {
+                version = Some(String::from_utf8_lossy(&request.value).into_owned());
             }
             if let Some(change) = to_change(&request) {
                 tree.apply(change);
@@ -113,7 +115,7 @@ fn pads_names(version: &str) -> bool {
 fn read_snapshots(directory: &Path, notes: &mut Vec<String>) -> Result<(Tree, u64), String> {
     let paths = files(directory, "snap")?;
     for path in paths.iter().rev() {
-        match read_file(path).and_then(|bytes| parse_snapshot(&bytes)) {
+        match read_file(path).and_then(|bytes| parse_snapshot(bytes.into())) {
             Ok(found) => return Ok(found),
             Err(error) => notes.push(format!("{}: {error}", path.display())),
         }
@@ -125,17 +127,17 @@ fn read_snapshots(directory: &Path, notes: &mut Vec<String>) -> Result<(Tree, u6
     }
 }
 
-fn parse_snapshot(file: &[u8]) -> Result<(Tree, u64), String> {
+fn parse_snapshot(file: Bytes) -> Result<(Tree, u64), String> {
     const DAMAGED: &str = "the file is damaged";
-    let outer = message::fields(file).ok_or(DAMAGED)?;
-    let content = message::bytes(&outer, 2);
-    if u64::from(crc32c::crc32c(content)) != message::number(&outer, 1) {
+    let file = SnapshotFile::decode(file).map_err(|_| DAMAGED)?;
+    if u64::from(crc32c::crc32c(&file.data)) != file.crc {
         return Err(String::from("the checksum does not match"));
     }
-    let snapshot = message::fields(content).ok_or(DAMAGED)?;
-    let metadata = message::fields(message::bytes(&snapshot, 2)).ok_or(DAMAGED)?;
-    let tree = Tree::from_snapshot(message::bytes(&snapshot, 1))?;
-    Ok((tree, message::number(&metadata, 2)))
+    let Snapshot { data, metadata } = Snapshot::decode(file.data).map_err(|_| DAMAGED)?;
+    Ok((
+        Tree::from_snapshot(&data)?,
+        metadata.unwrap_or_default().index,
+    ))
 }
 
 fn read_log(directory: &Path, notes: &mut Vec<String>) -> Result<Log, String> {
@@ -168,14 +170,12 @@ fn read_log(directory: &Path, notes: &mut Vec<String>) -> Result<Log, String> {
 impl Log {
     /// Read the next record; none if it is damaged. The first one of the first segment sets the checksum.
     fn read_record(&mut self, rest: &mut &[u8], is_first: bool) -> Option<()> {
-        let head = little_endian(take(rest, 8)?);
+        let head = u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?);
         let padding = if head >> 63 == 1 { (head >> 56) & 7 } else { 0 };
         let length = usize::try_from(head & (u64::MAX >> 8)).ok()?;
-        let record = message::fields(take(rest, length)?)?;
-        take(rest, usize::try_from(padding).ok()?)?;
-        let data = message::bytes(&record, 3);
-        let sum = u32::try_from(message::number(&record, 2)).ok()?;
-        let kind = message::number(&record, 1);
+        let Record { kind, crc, data } = Record::decode(rest.split_off(..length)?).ok()?;
+        rest.split_off(..usize::try_from(padding).ok()?)?;
+        let (sum, data) = (u32::try_from(crc).ok()?, data.as_slice());
         if kind == CRC {
             // Older segments may have been removed.
             let follows = is_first || self.crc == sum;
@@ -186,68 +186,54 @@ impl Log {
         if self.crc != sum {
             return None;
         }
-        let fields = message::fields(data);
         match kind {
             METADATA => {
-                let id = message::number(&fields?, 2);
+                let id = Metadata::decode(data).ok()?.cluster_id;
                 self.cluster_id = (id != 0).then(|| format!("{id:x}"));
             }
             ENTRY => {
-                let fields = fields?;
-                let index = message::number(&fields, 3);
+                let entry = Entry::decode(data).ok()?;
                 // An entry replaces those from its index on.
-                drop(self.entries.split_off(&index));
-                let entry = (
-                    message::number(&fields, 1),
-                    message::bytes(&fields, 4).to_vec(),
-                );
-                self.entries.insert(index, entry);
+                drop(self.entries.split_off(&entry.index));
+                self.entries.insert(entry.index, entry);
             }
-            STATE => self.committed = message::number(&fields?, 3),
+            STATE => self.committed = HardState::decode(data).ok()?.commit,
             _ => {}
         }
         Some(())
     }
 }
 
-/// The request of the v2 API in an entry: in etcd 2 the whole entry, in etcd 3 its second field.
-fn find_request(data: &[u8]) -> Option<Vec<Field<'_>>> {
-    let is_request = |fields: &Vec<Field<'_>>| {
-        let method = message::bytes(fields, 2);
-        METHODS.iter().any(|known| known.as_bytes() == method)
+/// Returns the request of the v2 API in an entry: in etcd 2 the whole entry, in etcd 3 a field of it.
+fn find_request(data: &[u8]) -> Option<Request> {
+    let is_known = |request: &Request| {
+        METHODS
+            .iter()
+            .any(|known| known.as_bytes() == request.method)
     };
-    let outer = message::fields(data)?;
-    if is_request(&outer) {
-        return Some(outer);
-    }
-    message::fields(message::bytes(&outer, 2)).filter(is_request)
+    let whole = Request::decode(data).ok().filter(is_known);
+    whole.or_else(|| InternalRequest::decode(data).ok()?.v2.filter(is_known))
 }
 
-/// The change that a request makes; none if it only reads.
-fn to_change(request: &[Field<'_>]) -> Option<Change> {
-    let number = |field| message::number(request, field);
-    let text = |field| Value::Bytes(message::bytes(request, field)).text();
-    let time = |field| {
-        let nanoseconds = number(field).cast_signed();
-        Timestamp::from_nanosecond(nanoseconds.into()).ok()
-    };
+/// Returns the change that a request makes; none if it only reads.
+fn to_change(request: &Request) -> Option<Change> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let time = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).ok();
     let condition = Condition {
-        value: text(6),
-        index: number(7),
+        value: text(&request.prev_value),
+        index: request.prev_index,
     };
     let write = Write {
-        key: text(3),
-        value: text(4),
-        directory: number(5) != 0,
-        expires: time(9).filter(|_| number(9) != 0),
-        keeps_value: number(17) != 0,
+        key: text(&request.path),
+        value: text(&request.value),
+        directory: request.dir,
+        expires: time(request.expiration).filter(|_| request.expiration != 0),
+        keeps_value: request.refresh,
     };
     let compares = condition.index > 0 || !condition.value.is_empty();
-    let must_exist = request.iter().find(|(field, _)| *field == 8);
-    let must_exist = must_exist.map(|(_, value)| value.number() != 0);
-    Some(match text(2).as_str() {
+    Some(match text(&request.method).as_str() {
         "POST" => Change::CreateInOrder(write),
-        "PUT" => match must_exist {
+        "PUT" => match request.prev_exist {
             Some(false) => Change::Create(write),
             Some(true) | None if compares => Change::CompareAndSwap(write, condition),
             Some(true) => Change::Update(write),
@@ -257,9 +243,9 @@ fn to_change(request: &[Field<'_>]) -> Option<Change> {
         "DELETE" => Change::Delete {
             key: write.key,
             directory: write.directory,
-            recursive: number(12) != 0,
+            recursive: request.recursive,
         },
-        "SYNC" => Change::Expire(time(15)?),
+        "SYNC" => Change::Expire(time(request.time)?),
         _ => return None,
     })
 }
@@ -268,11 +254,15 @@ fn to_change(request: &[Field<'_>]) -> Option<Change> {
 fn change_members(tree: &mut Tree, data: &[u8]) {
     const REMOVE: u64 = 1;
     const UPDATE: u64 = 2;
-    let Some(change) = message::fields(data) else {
+    let Ok(ConfChange {
+        kind,
+        node_id,
+        context,
+    }) = ConfChange::decode(data)
+    else {
         return;
     };
-    let member = format!("{:x}", message::number(&change, 3));
-    let kind = message::number(&change, 2);
+    let member = format!("{node_id:x}");
     let own = |key: String| Write {
         key,
         ..Write::default()
@@ -289,8 +279,7 @@ fn change_members(tree: &mut Tree, data: &[u8]) {
         tree.apply(Change::Update(own(attributes)));
     } else {
         // A learner that becomes a voter is added again, which is an update.
-        let context =
-            serde_json::from_slice::<Json>(message::bytes(&change, 4)).unwrap_or_default();
+        let context = serde_json::from_slice::<Json>(&context).unwrap_or_default();
         let is_promotion = context["isPromote"] == true;
         let write = own(attributes);
         tree.apply(if is_promotion {

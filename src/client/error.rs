@@ -3,14 +3,9 @@
 use std::time::Duration;
 
 use super::api_error::ApiError;
+use super::error_code::{HISTORY_CLEARED, UNAUTHORIZED};
 use crate::cluster::Address;
 use crate::net::ConnectError;
-
-/// The API's error code for events that are no longer in the event history.
-const HISTORY_CLEARED: u64 = 401;
-
-/// The API's error code for missing rights or a wrong password.
-const UNAUTHORIZED: u64 = 110;
 
 /// The error of a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,6 +10,7 @@ mod connection;
 mod credentials;
 mod download;
 mod error;
+pub(crate) mod error_code;
 mod failover;
 mod probe;
 mod redirect;

@@ -14,6 +14,7 @@ use tracing::warn;
 use super::TOKEN_TTL;
 use super::reply::{self, Reply};
 use super::route::REGISTRY;
+use crate::client::error_code::NOT_FOUND;
 use crate::client::{self, Client, Get, Put};
 use crate::config::TokenStorage;
 use crate::config::validate::service::REGISTRATION_BYTES_MAX;
@@ -194,7 +195,7 @@ impl BackendHandle {
                         let ttl = event.node.ttl.and_then(|ttl| u64::try_from(ttl).ok());
                         Ok(Some(to_ttl(ttl.unwrap_or(0))))
                     }
-                    Err(client::Error::Api(error)) if error.error_code == 100 => Ok(None),
+                    Err(client::Error::Api(error)) if error.error_code == NOT_FOUND => Ok(None),
                     Err(error) => Err(error.into()),
                 }
             }

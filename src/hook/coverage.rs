@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::read_error::NOT_FOUND;
 use super::subject::Subject;
+use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::{Client, Error, Get};
 
 /// The keys that a listing has.
@@ -80,8 +80,6 @@ impl Coverage {
 
 /// Returns whether a v2 key certainly does not exist.
 async fn is_gone(client: &Client, key: &str) -> Result<bool, Error> {
-    /// The API's error code for a key below a file.
-    const NOT_A_DIRECTORY: u64 = 104;
     let get = Get {
         quorum: true,
         ..Get::default()

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::read_error::{NOT_FOUND, ReadError};
+use super::read_error::ReadError;
 use super::subject::{Api, Subject};
 use super::v3;
+use crate::client::error_code::NOT_FOUND;
 use crate::client::{Client, Error, Get};
 
 /// The timeout for each place.

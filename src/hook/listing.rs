@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::coverage::Coverage;
 use super::event::ledger::KnownKeys;
 use super::event::relist::{Listing, Selection};
-use super::read_error::{NOT_FOUND, ReadError};
+use super::read_error::ReadError;
 use super::subject::{Api, Subject};
 use super::v3;
+use crate::client::error_code::NOT_FOUND;
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 

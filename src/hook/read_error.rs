@@ -3,9 +3,6 @@
 use super::subject::Subject;
 use crate::client::{self, v3};
 
-/// The API's error code "Key not found".
-pub(super) const NOT_FOUND: u64 = 100;
-
 /// An error of reading or watching keys.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadError {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::backoff::Backoff;
+use crate::client::error_code::{COMPARE_FAILED, NODE_EXISTS, NOT_FOUND};
 use crate::client::{Answer, ApiError, Body, Cause, Client, Error, Node, Request};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
 use crate::config::DiscoveryUrl;
@@ -41,17 +42,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The error code for a key that exists.
-const NODE_EXISTS: u64 = 105;
-
-/// The error code for a key with another value than the expected one.
-const VALUE_DIFFERS: u64 = 101;
-
 /// The time that a registered member may take to start.
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(60);
-
-/// The error code for a key that does not exist.
-const NOT_FOUND: u64 = 100;
 
 /// The directory of a token.
 pub struct TokenDirectory {
@@ -188,7 +180,7 @@ impl TokenDirectory {
             let answer = self.write(&path, &replacing).await;
             let answer = answer.map_err(TokenError::Unavailable)?;
             // Unless another member was faster.
-            if !matches!(answer.event(), Err(Error::Api(error)) if error.error_code == VALUE_DIFFERS)
+            if !matches!(answer.event(), Err(Error::Api(error)) if error.error_code == COMPARE_FAILED)
             {
                 self.check(answer)?;
                 self.registered.store(true, Ordering::Relaxed);

@@ -14,6 +14,7 @@ use super::data_dir;
 use super::dump::{self, Dump, FORMAT, FORMAT_WITH_V3, Saved};
 use super::v3::order::Order;
 use super::v3::{self, Apis, Keyspace};
+use crate::client::error_code::{NOT_FOUND, UNAUTHORIZED};
 use crate::client::v3::Error as V3Error;
 use crate::client::{Answer, Error, Get, Request, clean_key};
 use crate::ctl::health::metrics::Metrics;
@@ -25,9 +26,6 @@ use crate::host::stderr;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The API's error code "Key not found".
-const NOT_FOUND: u64 = 100;
 
 /// Hidden directories in common use, read by name from a server that does not list hidden keys.
 const HIDDEN: [&str; 2] = ["/_coreos.com", "/_etcd/registry"];
@@ -46,9 +44,6 @@ enum Listing {
     /// A directory of a server that does not list hidden keys.
     WithoutHidden,
 }
-
-/// The error code for a missing permission.
-const UNAUTHORIZED: u64 = 110;
 
 /// The command line.
 pub(crate) fn command() -> Command {

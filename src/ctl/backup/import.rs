@@ -16,6 +16,7 @@ use super::retry::retry;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
 use crate::backup::Backup;
+use crate::client::error_code::{self, NOT_A_FILE};
 use crate::client::{Client, Error, Get, Put, Request, clean_key};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
@@ -25,9 +26,6 @@ use crate::user_file;
 
 /// The size limit of the file, which is held in memory.
 const FILE_BYTES_MAX: u64 = 4 << 30;
-
-/// The API's error code for a write that would replace a directory.
-const NOT_A_FILE: u64 = 102;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
@@ -287,9 +285,9 @@ fn ancestors(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(|(end, _)| &key[..end])
 }
 
-/// Returns whether the API refused a write for good. Codes 300 to 399 are about the state of the cluster.
+/// Returns whether the API refused a write for good.
 fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Api(error) if error.error_code / 100 != 3)
+    matches!(error, Error::Api(error) if !error_code::is_temporary(error.error_code))
 }
 
 /// Writes a node, with retries. Returns the index of the write.

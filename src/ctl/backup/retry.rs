@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::backoff::Backoff;
+
 /// The number of attempts for a write that fails for a temporary reason.
 const ATTEMPTS_MAX: u32 = 6;
 
-/// The delay before the second attempt; it doubles with each.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The delays between them.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 /// Repeats a request while it fails for a temporary reason.
 pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
@@ -17,7 +19,7 @@ pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
 ) -> Result<T, E> {
     for attempt in 0..ATTEMPTS_MAX - 1 {
         match request().await {
-            Err(error) if is_temporary(&error) => sleep(RETRY_AFTER * (1 << attempt)).await,
+            Err(error) if is_temporary(&error) => sleep(BACKOFF.delay_after(attempt)).await,
             result => return result,
         }
     }

@@ -1,11 +1,9 @@
 //! Existing directories: read one, or set its TTL.
 
+use crate::client::error_code::NOT_A_DIRECTORY;
 use crate::client::{Answer, ApiError, Client, Error, Get, Put, Request};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
-
-/// The API's error code "Not a directory".
-const NOT_A_DIRECTORY: u64 = 104;
 
 /// Read the directory at `key`.
 ///

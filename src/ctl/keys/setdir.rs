@@ -3,11 +3,9 @@
 use clap::{ArgMatches, Command};
 
 use super::directory;
+use crate::client::error_code::NODE_EXISTS;
 use crate::client::{Error, Put};
 use crate::ctl::{Exit, GlobalOptions, args, session};
-
-/// The API's error code "Key already exists".
-const EXISTS: u64 = 105;
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -39,10 +37,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         };
         let answer = match session.send(&put.request(key)).await {
             Ok((answer, _)) => answer,
-            Err(Error::Api(error)) if error.error_code == EXISTS && ttl.is_some() => {
+            Err(Error::Api(error)) if error.error_code == NODE_EXISTS && ttl.is_some() => {
                 return directory::refresh(session, key, ttl).await;
             }
-            Err(Error::Api(error)) if error.error_code == EXISTS => {
+            Err(Error::Api(error)) if error.error_code == NODE_EXISTS => {
                 directory::get(&session.client, key).await?
             }
             Err(error) => return Err(error.into()),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::{ArgMatches, Command};
 use tokio::time::sleep;
 
+use crate::client::error_code;
 use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Error};
 use crate::ctl::session::Session;
@@ -206,7 +207,7 @@ fn start(session: &Session, subject: &Subject, since: Option<u64>) -> Watch {
 /// Whether an error is about the current state of the cluster, and not about the key.
 fn is_temporary(error: &Error) -> bool {
     match error {
-        Error::Api(error) => (300..400).contains(&error.error_code),
+        Error::Api(error) => error_code::is_temporary(error.error_code),
         Error::NoMember(_) | Error::NoResponse { .. } => true,
         Error::InvalidResponse { status, .. } => *status >= 500,
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
+use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND};
 use crate::client::{self, Client, Delete, Error, Get, Node, Put};
 use crate::config::hostname;
 use crate::ctl::Exit;
@@ -29,7 +30,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error codes for a key that does not exist, and for one with another value.
-const GONE: [u64; 2] = [100, 101];
+const GONE: [u64; 2] = [NOT_FOUND, COMPARE_FAILED];
 
 /// A node in the queue of a lock, which is renewed until it is released.
 pub(super) struct QueueNode<'c> {

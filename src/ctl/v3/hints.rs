@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
+use crate::client::error_code::NOT_FOUND;
 use crate::client::v3::prefix_end;
 use crate::client::{Answer, Error, Event, Get};
 use crate::ctl::Exit;
@@ -16,9 +17,6 @@ use crate::proto::RangeRequest;
 
 /// The timeout for the look into the other keyspace.
 const TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The v2 API's error code "Key not found".
-const NOT_FOUND: u64 = 100;
 
 /// The commands whose names have another meaning in etcd's `etcdctl`.
 const AMBIGUOUS: [&str; 4] = ["get", "watch", "lock", "txn"];

@@ -27,6 +27,7 @@ pub mod limits;
 pub mod membership;
 pub mod metrics;
 pub mod net;
+mod plural;
 mod proto;
 pub mod server;
 mod service;

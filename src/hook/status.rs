@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use crate::plural::counted;
 use serde::{Deserialize, Serialize};
 
 /// The extension of a status file.
@@ -163,10 +164,8 @@ impl HookStatus {
         }
         parts.extend(self.unreadable.clone());
         parts.extend(self.elsewhere.iter().map(|text| format!("warning: {text}")));
-        match self.omitted_keys {
-            0 => {}
-            1 => parts.push(String::from("1 key omitted")),
-            count => parts.push(format!("{count} keys omitted")),
+        if self.omitted_keys > 0 {
+            parts.push(counted(self.omitted_keys, "key omitted", "keys omitted"));
         }
         parts.join(", ")
     }
@@ -174,8 +173,7 @@ impl HookStatus {
 
 impl std::fmt::Display for Failing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let tries = if self.tries == 1 { "try" } else { "tries" };
-        write!(f, "{}, {} {tries}", self.cause, self.tries)
+        write!(f, "{}, {}", self.cause, counted(self.tries, "try", "tries"))
     }
 }
 

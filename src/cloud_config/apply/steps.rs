@@ -10,6 +10,7 @@ use crate::cloud_config::paths::INCOMPLETE;
 use crate::cloud_config::plan::{Changes, Command, File, Notify, Step};
 use crate::host::stderr;
 use crate::host::target::{Missing, Target, open_target};
+use crate::plural::counted;
 
 impl Host<'_> {
     /// Checks that a file can be written, unless it is the same already: then its directory may be read-only.
@@ -138,9 +139,9 @@ impl Host<'_> {
         if target.is_some_and(|target| spec.is_current(&target)) {
             return Ok(());
         }
-        let length = file.content.len();
+        let length = counted(file.content.len(), "byte", "bytes");
         self.announce(&format!(
-            "write {} ({length} bytes, {:04o})",
+            "write {} ({length}, {:04o})",
             file.path, file.mode
         ))?;
         if self.mode != Mode::Dry {
@@ -210,7 +211,7 @@ impl Host<'_> {
             return Ok(true);
         };
         let path = format!("{}/.ssh/authorized_keys", holder.home);
-        self.announce(&format!("add {added} keys to {path}"))
+        self.announce(&format!("add {} to {path}", counted(added, "key", "keys")))
             .map_err(io::Error::other)?;
         if self.mode == Mode::Dry {
             return Ok(true);

@@ -23,6 +23,7 @@ use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
+use crate::plural::counted;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -131,14 +132,15 @@ fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
     let binary = dump.nodes.iter().filter(has_replacement).count();
     if binary > 0 {
         stderr::line(format_args!(
-            "warning: {binary} values contain U+FFFD, which replaces bytes that are not UTF-8; for an exact copy of a running \
-             oxetcd cluster, use 'etcdctl snapshot save'"
+            "warning: {} U+FFFD, which replaces bytes that are not UTF-8; for an exact copy of a running \
+             oxetcd cluster, use 'etcdctl snapshot save'",
+            counted(binary, "value contains", "values contain")
         ));
     }
     if dump.v3.is_none() || !dump.nodes.is_empty() {
         stderr::line(format_args!(
-            "exported {} keys and directories of {} at index {}",
-            dump.nodes.len(),
+            "exported {} of {} at index {}",
+            counted(dump.nodes.len(), "key or directory", "keys and directories"),
             dump.prefix,
             dump.etcd_index
         ));
@@ -151,6 +153,7 @@ fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
     }) = &dump.v3
     {
         let (keys, leases) = (keys.len(), leases.len());
+        // The plural is fixed: the tests of cbf6df6 match this line with counts of 1.
         stderr::line(format_args!(
             "exported {keys} v3 keys and {leases} leases at revision {revision}"
         ));

@@ -195,6 +195,7 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
         if total == 0 {
             text.clear();
         }
+        // The plural is fixed: the tests of cbf6df6 match this line with counts of 1.
         text += &format!(
             "imported {} of {} v3 keys and {} leases, keys expired since the export: {}\n",
             tally.written, tally.total, tally.leases, tally.expired

@@ -20,6 +20,7 @@ use crate::ctl::terminal::table;
 use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::host::atomic_file::{self, AtomicFile, PRIVATE};
 use crate::host::{stderr, systemd};
+use crate::plural::counted;
 
 /// The name of a backup in a directory, as a format for the time in UTC.
 const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
@@ -144,7 +145,8 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
     let Summary { index, keys, .. } = summary;
     let (path, size) = (complete.display(), table::format_bytes(summary.bytes));
     let text = format!(
-        "saved {path}: {keys} keys at index {index}, {size}{}\n",
+        "saved {path}: {} at index {index}, {size}{}\n",
+        counted(keys, "key", "keys"),
         describe_v3(&backup)
     );
     let mut json = to_json(&backup);
@@ -293,7 +295,13 @@ fn describe_v3(backup: &Backup) -> String {
              revision,
              keys,
              leases,
-         }| { format!(", with {keys} v3 keys and {leases} leases at revision {revision}") },
+         }| {
+            let (keys, leases) = (
+                counted(keys, "v3 key", "v3 keys"),
+                counted(leases, "lease", "leases"),
+            );
+            format!(", with {keys} and {leases} at revision {revision}")
+        },
     )
 }
 

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::outcome::Outcome;
 use super::{Limit, Plan};
+use crate::plural::counted;
 
 /// The percentiles that are shown.
 const PERCENTILES: [(&str, f64); 4] =
@@ -75,17 +76,17 @@ fn text(plan: &Plan, server: &str, outcome: &Outcome) -> String {
     };
     let limit = match plan.limit {
         Limit::Duration(duration) => format!("for {} s", duration.as_secs_f64()),
-        Limit::Total(total) => format!("{total} requests"),
+        Limit::Total(total) => counted(total, "request", "requests"),
     };
     // Writing to a string cannot fail.
     let mut text = String::new();
     let _ = writeln!(text, "server      {server}");
     let _ = writeln!(
         text,
-        "workload    {}, clients: {}, {pace}, {limit}; value size: {} bytes, keys: {}",
+        "workload    {}, clients: {}, {pace}, {limit}; value size: {}, keys: {}",
         plan.workload.name(),
         plan.clients,
-        plan.value_size,
+        counted(plan.value_size, "byte", "bytes"),
         plan.keys
     );
     let _ = writeln!(

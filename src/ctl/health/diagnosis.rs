@@ -3,6 +3,7 @@
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
 use crate::cluster::ClusterVersion;
+use crate::plural::counted;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,15 +151,21 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
     let voters = answered.len();
     let needed = voters / 2 + 1;
     let living = members.len();
+    let verb = if living == 1 { "is" } else { "are" };
+    let up = format!(
+        "{living} of {} {verb} up",
+        counted(voters, "member", "members")
+    );
     if living < needed {
-        let text =
-            format!("{living} of {voters} members answer, and {needed} are needed for writes");
+        let text = format!(
+            "{up}, and {} needed for writes",
+            counted(needed, "is", "are")
+        );
         let advice = "start the others; docs/troubleshooting.md describes a lost quorum";
         return finding(Level::Problem, check, text, advice);
     }
     let margin = living - needed;
-    let text =
-        format!("{living} of {voters} members are up; the cluster survives the loss of {margin}");
+    let text = format!("{up}; the cluster survives the loss of {margin}");
     let advice = match (voters, margin) {
         (1, _) => "a single member has no replica: add two",
         (_, 0) => "the next failure stops all writes: start or add a member",
@@ -408,7 +415,8 @@ fn certificates(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
             Some((Level::Problem, text, advice))
         }
         ..30.0 => {
-            let text = format!("the certificate of the {port} port expires in {days:.0} days");
+            let left = counted(days.round(), "day", "days");
+            let text = format!("the certificate of the {port} port expires in {left}");
             let level = if days < 7.0 {
                 Level::Problem
             } else {
@@ -433,7 +441,9 @@ fn watches(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     let index = metrics.number_or_0("oxetcd_store_index");
     let window = index - metrics.number_or_0("oxetcd_history_oldest_index");
     let text = format!(
-        "{lagged:.0} watches ended because their client read too slowly; the history holds the last {window:.0} changes"
+        "{} ended because the client read too slowly; the history holds {}",
+        counted(lagged, "watch", "watches"),
+        counted(window, "change", "changes")
     );
     let advice = "clients resume by themselves while the history holds what they missed; raise -watch-history otherwise";
     (lagged > 0.0).then_some((Level::Warning, text, advice))
@@ -447,8 +457,8 @@ fn limits(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
         refused.label("resource").replace('_', " "),
     );
     let text = format!(
-        "clients of the {port} port were refused {:.0} times for too many {resource}",
-        refused.number
+        "clients of the {port} port were refused {} for too many {resource}",
+        counted(refused.number, "time", "times")
     );
     let advice = "find the client in the log of the member, or raise the limit that is named there";
     Some((Level::Warning, text, advice))

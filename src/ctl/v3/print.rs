@@ -347,6 +347,7 @@ impl Print for TimeToLive {
 
 impl Print for LeaseLeasesResponse {
     fn write_simple(&self, lines: &mut Lines) {
+        // As etcd prints it, also for one lease.
         lines.line(format!("found {} leases", self.leases.len()));
         for lease in &self.leases {
             lines.line(format_lease(lease.id));

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::message::GoraftEntry;
 use super::tree::{Change, Condition, Tree, Write, expiry};
 use super::{Found, files, read_file};
+use crate::plural::counted;
 
 /// The length of the line before an entry.
 const HEAD_BYTES: usize = 9;
@@ -60,9 +61,9 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
         let at = log.len() - rest.len();
         let Some(entry) = take_entry(&mut rest) else {
             notes.push(format!(
-                "{}: the last {} bytes are not a complete entry",
+                "{}: the log ends with an incomplete entry of {}",
                 path.display(),
-                log.len() - at
+                counted(log.len() - at, "byte", "bytes")
             ));
             break;
         };
@@ -93,8 +94,9 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
     }
     if unknown > 0 {
         notes.push(format!(
-            "{}: {unknown} commands are not known and were not applied",
-            path.display()
+            "{}: skipped {}",
+            path.display(),
+            counted(unknown, "unknown command", "unknown commands")
         ));
     }
     if has_peers(directory) {

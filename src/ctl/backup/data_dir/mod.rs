@@ -18,6 +18,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
+use crate::plural::counted;
 pub(super) use bolt::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use tree::Tree;
 
@@ -70,7 +71,8 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
     let (nodes, expired) = list(found.tree, found.prefix, now);
     if expired > 0 {
         notes.push(format!(
-            "{expired} keys and directories have expired since the server stopped"
+            "{} expired since the server stopped",
+            counted(expired, "key or directory has", "keys and directories have")
         ));
     }
     let dump = Dump {

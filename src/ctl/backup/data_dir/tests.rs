@@ -80,10 +80,13 @@ fn a_directory_of_0_4_is_read() {
         [("/a", Some("1"), None), ("/t", Some("2"), Some(60))]
     );
     assert_eq!(dump.etcd_index, 4);
-    assert!(notes[0].contains("the last 12 bytes"), "{notes:?}");
+    assert!(
+        notes[0].contains("incomplete entry of 12 bytes"),
+        "{notes:?}"
+    );
     assert!(notes[1].contains("committed"), "{notes:?}");
     assert!(
-        notes[2].contains("1 keys and directories have expired"),
+        notes[2].contains("1 key or directory has expired"),
         "{notes:?}"
     );
     assert_eq!(fs::read(directory.path().join("log")).expect("there"), log);
@@ -145,7 +148,7 @@ fn a_directory_of_2_and_3_is_read() {
         [("/a", Some("1"), None), ("/c/d", Some("2"), None)]
     );
     assert_eq!((dump.etcd_index, notes.len()), (3, 1));
-    assert!(notes[0].contains("the last 1 entries"), "{notes:?}");
+    assert!(notes[0].contains("left out 1 entry at"), "{notes:?}");
     assert_eq!(dump.cluster_id.as_deref(), Some("1f"));
     assert_eq!(dump.server, "etcd 3.4.0");
     log[complete - 12] ^= 1;

@@ -18,6 +18,7 @@ use super::message::{
 };
 use super::tree::{Change, Condition, Tree, Write};
 use super::{Found, files, read_file};
+use crate::plural::counted;
 
 /// The types of records.
 const METADATA: u64 = 1;
@@ -84,14 +85,16 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
     }
     if skipped > 0 {
         notes.push(format!(
-            "{skipped} requests of the v3 API in the log were skipped: only keys of the v2 API are exported; {}",
+            "skipped {} of the v3 API in the log: only keys of the v2 API are exported; {}",
+            counted(skipped, "request", "requests"),
             super::V3_ADVICE
         ));
     }
     let unconfirmed = log.entries.range(committed.saturating_add(1)..).count();
     if unconfirmed > 0 {
         notes.push(format!(
-            "the last {unconfirmed} entries of the log were left out: this member did not know that they are committed"
+            "left out {} at the end of the log: this member has no record of a commit",
+            counted(unconfirmed, "entry", "entries")
         ));
     }
     Ok(Found {

@@ -19,6 +19,7 @@ use crate::ctl::backup::retry::retry;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::v3::{ZERO, format_lease, quote};
 use crate::host::stderr;
+use crate::plural::counted;
 use crate::proto::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 
 /// The limits of one transaction: etcd's default number of operations, and a size well below its 1.5 MiB.
@@ -87,7 +88,8 @@ pub(crate) async fn write(
     let Tally { written, total, .. } = tally;
     stopped.map(|()| tally).map_err(|error| {
         Exit::refused(format!(
-            "{error}; {written} of {total} v3 keys written; repeat the import to continue"
+            "{error}; {written} of {} written; repeat the import to continue",
+            counted(total, "v3 key", "v3 keys")
         ))
     })
 }

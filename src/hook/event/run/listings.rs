@@ -11,6 +11,7 @@ use crate::hook::notify::{EXEC_WATCH, Notify};
 use crate::hook::plan::Plan;
 use crate::hook::read_error::ReadError;
 use crate::hook::subject::Api;
+use crate::plural::counted;
 
 impl Run {
     /// Determines the index to watch from, and the changes to run for first.
@@ -146,8 +147,11 @@ impl Run {
             self.ledger.forget_ahead();
         }
         self.enqueue_listing(&listing, Selection::Changed, events);
-        let (index, count) = (listing.index, self.backlog.len());
-        self.print(&format!("read all keys at index {index}: {count} changes"));
+        let (index, count) = (
+            listing.index,
+            counted(self.backlog.len(), "change", "changes"),
+        );
+        self.print(&format!("read all keys at index {index}: {count}"));
     }
 
     /// Queues the changes of a listing, then the events up to its index, and watches from there on.

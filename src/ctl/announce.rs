@@ -90,6 +90,8 @@ struct Announcer<'a> {
     /// Whether the key was written to a server that supports `refresh`. etcd 0.4 would erase the value.
     can_refresh: bool,
     status: String,
+    /// Whether `status` reports an outage of the cluster.
+    is_waiting: bool,
 }
 
 /// Announces a key until a signal arrives.
@@ -109,6 +111,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         session: None,
         can_refresh: false,
         status: String::new(),
+        is_waiting: false,
     };
     let runtime = session::runtime()?;
     let result = runtime.block_on(async {
@@ -216,8 +219,9 @@ impl Announcer<'_> {
                 Err(Failure::Refused(exit)) => return Err(exit),
                 Err(Failure::Unavailable(why)) => {
                     // The reason differs from member to member; one line for each outage is enough.
-                    if !self.status.starts_with("waiting") {
+                    if !self.is_waiting {
                         self.report(format!("waiting for the cluster: {why}"));
+                        self.is_waiting = true;
                     }
                     next = Instant::now() + RETRY_AFTER;
                 }
@@ -227,6 +231,7 @@ impl Announcer<'_> {
     }
 
     fn report(&mut self, status: String) {
+        self.is_waiting = false;
         if status != self.status {
             stderr::line(&status);
             systemd::status(&status);

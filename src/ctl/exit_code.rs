@@ -23,7 +23,7 @@ const REFUSED: u8 = 4;
 const UNHEALTHY: u8 = 5;
 
 /// The beginning of a line for people, with two spaces as in 0.4.
-pub(super) const PREFIX: &str = "Error:  ";
+const PREFIX: &str = "Error:  ";
 
 /// The failure of a command: a line on stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,10 +80,14 @@ impl Exit {
         }
     }
 
+    /// Returns the line without `Error:`, for use inside another message.
+    pub(super) fn reason(&self) -> &str {
+        self.message.strip_prefix(PREFIX).unwrap_or(&self.message)
+    }
+
     /// The error as a JSON object, on one line.
     pub(super) fn to_json(&self) -> String {
-        let message = self.message.strip_prefix(PREFIX).unwrap_or(&self.message);
-        let mut object = json!({ "exitCode": self.code, "message": message });
+        let mut object = json!({ "exitCode": self.code, "message": self.reason() });
         if let Some(error) = &self.api {
             object["errorCode"] = json!(error.error_code);
             object["message"] = json!(error.message);

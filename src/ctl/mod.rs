@@ -132,8 +132,8 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
     let words =
         argv::normalize(&command, arguments).map_err(|error| Exit::usage(error.to_string()))?;
     let matches = command
-        .try_get_matches_from_mut(words)
-        .map_err(|error| to_exit(&error))?;
+        .try_get_matches_from_mut(&words)
+        .map_err(|error| to_exit(&error, &words))?;
     let Some((name, inner)) = matches.subcommand() else {
         terminal::output::print(&command.render_help().to_string())?;
         return Ok(());
@@ -176,7 +176,7 @@ fn command() -> Command {
 }
 
 /// Help and version are success; any other error of the parser is a usage error.
-fn to_exit(error: &clap::Error) -> Exit {
+fn to_exit(error: &clap::Error, words: &[OsString]) -> Exit {
     let text = error.render().to_string();
     if matches!(
         error.kind(),
@@ -184,7 +184,7 @@ fn to_exit(error: &clap::Error) -> Exit {
     ) {
         return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
     }
-    let message = unsupported_format(error).or_else(|| foreign_name(error));
+    let message = unsupported_format(error).or_else(|| foreign_name(error, words));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
 }
 
@@ -196,18 +196,16 @@ fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
     }
 }
 
-/// The message for the name that a command has in other programs.
-fn foreign_name(error: &clap::Error) -> Option<String> {
+/// Returns the message for the name that a command has in other programs. In normalized `words`, a flag includes its value.
+fn foreign_name(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let name = context(error, ContextKind::InvalidSubcommand)?;
-    let usage = match error.get(ContextKind::Usage) {
-        Some(ContextValue::StyledStr(usage)) => usage.to_string(),
-        _ => String::new(),
-    };
-    let tip = match usage.split_once("etcdctl ").map(|(_, rest)| rest) {
-        Some(rest) if rest.starts_with("member ") && name == "add" => String::from(
+    let mut commands = words.iter().skip(1).filter_map(|word| word.to_str());
+    let first = commands.find(|word| !word.starts_with('-') && *word != "help")?;
+    let tip = match (first, name) {
+        ("member", "add") => String::from(
             "a new host joins by itself: start etcd there with -peers and -peer-secret-file",
         ),
-        Some(rest) if rest.starts_with('[') => {
+        _ if first == name => {
             let own = aliases::find(name)?;
             if matches!(name, "put" | "del") {
                 format!(

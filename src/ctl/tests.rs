@@ -76,6 +76,8 @@ fn errors_name_the_argument() {
         ("etcdctl sett a b", "'set'"),
         ("etcdctl put a b", "'etcdctl set'"),
         ("etcdctl del a", "'etcdctl rm'"),
+        ("etcdctl -C a -o json del a", "'etcdctl rm'"),
+        ("etcdctl member -C a add n4", "joins by itself"),
         ("etcdctl set a b --tll 5", "'--ttl'"),
         ("etcdctl set a b --ttl=-1", "--ttl"),
         ("etcdctl set a b --ttl 1.5", "--ttl"),
@@ -97,6 +99,7 @@ fn errors_name_the_argument() {
         assert_eq!(exit.code, 1, "{words}");
         assert!(exit.message.contains(fault), "{words}: {}", exit.message);
     }
+    assert!(!fail("etcdctl user del a").message.contains("etcdctl rm"));
 }
 
 #[test]

@@ -4,22 +4,29 @@ use std::io;
 
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
-/// The start of the message when the certificate of the other side is not accepted.
-pub(crate) const INVALID: &str = "invalid peer certificate: ";
+/// An error of the TLS library, by its remedy. It is the payload of the I/O errors of TLS streams.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    /// No trusted CA has signed the certificate of the other side.
+    #[error("invalid peer certificate: {0}")]
+    UnknownCa(String),
+    /// The certificate of the other side has another defect.
+    #[error("invalid peer certificate: {0}")]
+    InvalidCertificate(String),
+    #[error("the other side rejected our certificate: {0}")]
+    Rejected(String),
+    #[error("the server requires a client certificate")]
+    CertificateRequired,
+    #[error("the other side speaks plain HTTP, not TLS")]
+    NotTls,
+    /// Any other alert.
+    #[error("the other side ended the TLS connection{0}")]
+    Alert(String),
+    #[error("{0}")]
+    Other(String),
+}
 
-/// The start of the message when the other side does not accept our certificate.
-pub(crate) const REJECTED: &str = "the other side rejected our certificate: ";
-
-/// The message when a server wants a certificate and got none.
-pub(crate) const REQUIRED: &str = "the server requires a client certificate";
-
-/// The message when the other side sends something else than TLS.
-pub(crate) const NOT_TLS: &str = "the other side speaks plain HTTP, not TLS";
-
-/// The start of the message for other alerts.
-pub(crate) const ALERT: &str = "the other side ended the TLS connection";
-
-pub(crate) const UNKNOWN_CA: &str = "it is signed by an unknown CA";
+const UNKNOWN_CA: &str = "it is signed by an unknown CA";
 
 pub(super) const IS_CA: &str = "it is marked as a CA (CA:TRUE), which is accepted only for a self-signed certificate \
     that is itself in the CA file";
@@ -47,31 +54,38 @@ pub(super) fn io_error(error: io::Error) -> io::Error {
     else {
         return error;
     };
-    let prefix = if matches!(inner, Error::InvalidCertificate(_)) {
-        INVALID
-    } else {
-        ""
-    };
-    io::Error::new(error.kind(), format!("{prefix}{}", describe(inner)))
+    io::Error::new(error.kind(), classify(inner))
 }
 
 /// Describes an error; for a certificate, in a sentence about "it".
-#[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
 pub(super) fn describe(error: &Error) -> String {
+    if let Error::InvalidCertificate(error) = error {
+        return describe_certificate(error);
+    }
+    classify(error).to_string()
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
+fn classify(error: &Error) -> TlsError {
     match error {
-        Error::InvalidCertificate(error) => describe_certificate(error),
-        Error::AlertReceived(alert) => describe_alert(*alert),
+        Error::InvalidCertificate(
+            error @ (CertificateError::UnknownIssuer | CertificateError::BadSignature),
+        ) => TlsError::UnknownCa(describe_certificate(error)),
+        Error::InvalidCertificate(error) => {
+            TlsError::InvalidCertificate(describe_certificate(error))
+        }
+        Error::AlertReceived(alert) => classify_alert(*alert),
         Error::InvalidMessage(error) if format!("{error:?}") == "InvalidContentType" => {
-            NOT_TLS.to_owned()
+            TlsError::NotTls
         }
         Error::InvalidMessage(_) | Error::PeerMisbehaved(_) => {
-            "the other side sent an invalid TLS message".to_owned()
+            TlsError::Other("the other side sent an invalid TLS message".to_owned())
         }
-        Error::PeerIncompatible(_) => {
+        Error::PeerIncompatible(_) => TlsError::Other(
             "no TLS version (1.2, 1.3), cipher suite or key type in common with the other side"
-                .to_owned()
-        }
-        other => other.to_string(),
+                .to_owned(),
+        ),
+        other => TlsError::Other(other.to_string()),
     }
 }
 
@@ -131,10 +145,10 @@ fn describe_verifier_error(name: &str) -> &'static str {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
-fn describe_alert(alert: AlertDescription) -> String {
+fn classify_alert(alert: AlertDescription) -> TlsError {
     use AlertDescription as A;
     let reason = match alert {
-        A::CertificateRequired => return REQUIRED.to_owned(),
+        A::CertificateRequired => return TlsError::CertificateRequired,
         A::UnknownCA => "it must be signed by a CA in that side's CA file".to_owned(),
         A::CertificateExpired => "it has expired or is not valid yet".to_owned(),
         A::CertificateRevoked => "it is revoked".to_owned(),
@@ -147,11 +161,11 @@ fn describe_alert(alert: AlertDescription) -> String {
         }
         A::BadCertificate | A::AccessDenied => "it is not trusted, or not for this name".to_owned(),
         A::HandshakeFailure | A::ProtocolVersion => {
-            return format!(
-                "{ALERT}: no version, cipher suite or key type in common, or it requires a client certificate"
-            );
+            return TlsError::Alert(String::from(
+                ": no version, cipher suite or key type in common, or it requires a client certificate",
+            ));
         }
-        other => return format!("{ALERT} with alert {}", u8::from(other)),
+        other => return TlsError::Alert(format!(" with alert {}", u8::from(other))),
     };
-    format!("{REJECTED}{reason}")
+    TlsError::Rejected(reason)
 }

@@ -33,44 +33,69 @@ const SCALAR_BYTES_MAX: usize = 8 << 20;
 /// Maximum length of a key, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
+/// The reason why a text cannot be read.
+pub(crate) struct Unreadable {
+    pub(crate) position: Position,
+    pub(crate) cause: String,
+    /// Whether `cause` is the message of the parser.
+    is_from_parser: bool,
+}
+
 /// The nodes of the first document of `text`; `None`, with an error in the report, if it is not valid YAML or
 /// exceeds a limit.
 pub fn read(text: &str, report: &mut Report) -> Option<Node> {
-    if let Some(line) = find_deep_nesting(text) {
-        let message = format!("brackets are nested deeper than {BRACKETS_MAX} levels");
-        report.error(Position::line(line), message);
-        return None;
-    }
-    match read_twice(text) {
-        Ok((node, more)) => {
-            if more {
+    match read_first(text) {
+        Ok((node, has_more)) => {
+            if has_more {
                 let message = "more than one YAML document; only the first is used";
                 report.warning(Position::default(), message);
             }
             Some(node)
         }
-        Err(error) => {
-            let position = error.location().map(|at| Position {
-                line: at.line(),
-                column: at.column(),
-            });
-            let cause = error.to_string();
-            let position = if cause.contains("control characters") {
-                find_control_character(text).or(position)
-            } else {
-                position
-            };
-            if let Some((line, key)) = position.and_then(|at| find_missing_space(text, at.line)) {
-                report.error(Position::line(line), missing_space(key));
-                return None;
-            }
-            report.error(
-                position.unwrap_or_default(),
-                format!("not valid YAML: {cause}"),
-            );
-            None
+        Err(error) if error.is_from_parser => {
+            report.reject(error.position, format!("not valid YAML: {}", error.cause))
         }
+        Err(error) => report.reject(error.position, error.cause),
     }
+}
+
+/// Returns the nodes of the first document of `text`, and whether more documents follow.
+///
+/// # Errors
+///
+/// The text is not valid YAML, or exceeds a limit.
+pub(crate) fn read_first(text: &str) -> Result<(Node, bool), Unreadable> {
+    let at_line = |line, cause| Unreadable {
+        position: Position::line(line),
+        cause,
+        is_from_parser: false,
+    };
+    if let Some(line) = find_deep_nesting(text) {
+        return Err(at_line(
+            line,
+            format!("brackets are nested deeper than {BRACKETS_MAX} levels"),
+        ));
+    }
+    read_twice(text).map_err(|error| {
+        let position = error.location().map(|at| Position {
+            line: at.line(),
+            column: at.column(),
+        });
+        let cause = error.to_string();
+        let position = if cause.contains("control characters") {
+            find_control_character(text).or(position)
+        } else {
+            position
+        };
+        match position.and_then(|at| find_missing_space(text, at.line)) {
+            Some((line, key)) => at_line(line, missing_space(key)),
+            None => Unreadable {
+                position: position.unwrap_or_default(),
+                cause,
+                is_from_parser: true,
+            },
+        }
+    })
 }
 
 /// The line and the key of a colon without a space, at the line of a syntax error or shortly above: YAML reads

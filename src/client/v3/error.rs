@@ -23,6 +23,18 @@ const NEEDS_TOKEN: [&str; 2] = [NO_USER, "etcdserver: revision of auth store is 
 /// The beginning of etcd's text for a wrong name or password.
 const LOGIN_FAILED: &str = "etcdserver: authentication failed";
 
+/// etcd's text for a put that keeps the value of a missing key.
+const KEY_NOT_FOUND: &str = "etcdserver: key not found";
+
+/// etcd's text for a grant with the id of an existing lease.
+const LEASE_EXISTS: &str = "etcdserver: lease already exists";
+
+/// Parts of the texts of etcd and of gRPC for a request above their limits.
+const TOO_LARGE: [&str; 2] = ["too large", "larger than max"];
+
+/// A part of the plain text with which etcd's gateway refuses a client certificate that has a common name.
+const COMMON_NAME: &str = "CommonName";
+
 /// The error of a call or a watch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
@@ -65,6 +77,29 @@ impl Error {
     /// Returns whether the requested revision was compacted.
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, Self::Compacted(_)) || self.message() == COMPACTED
+    }
+
+    /// Returns whether a put was to keep the value of a key that does not exist.
+    pub(crate) fn is_key_not_found(&self) -> bool {
+        self.message() == KEY_NOT_FOUND
+    }
+
+    /// Returns whether a lease with the requested id exists.
+    pub(crate) fn is_existing_lease(&self) -> bool {
+        self.message() == LEASE_EXISTS
+    }
+
+    /// Returns whether a request exceeds the limit of the server, or that of gRPC.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(Code::InvalidArgument | Code::ResourceExhausted | Code::OutOfRange)
+        ) && TOO_LARGE.iter().any(|text| self.message().contains(text))
+    }
+
+    /// Returns whether etcd's gateway refused the client certificate for its common name.
+    pub(crate) fn is_common_name_refused(&self) -> bool {
+        matches!(self, Self::Client(client::Error::InvalidResponse { cause, .. }) if cause.contains(COMMON_NAME))
     }
 
     /// Returns whether the user may not use the keys.

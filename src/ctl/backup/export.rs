@@ -331,7 +331,7 @@ fn explain_v3(error: &V3Error, is_etcd_3: bool, has_tree: bool) -> Exit {
             "; the export needs etcd 3.4 or later with its JSON gateway: set enable-grpc-gateway to true, which is not the \
              default with --config-file"
         }
-        V3Error::Client(Error::InvalidResponse { cause, .. }) if cause.contains("CommonName") => {
+        _ if error.is_common_name_refused() => {
             "; with authentication, etcd's gateway needs a client certificate without a common name, and a user with a password"
         }
         V3Error::NotServed(_) | V3Error::Client(_) => "; a proxy must pass the paths below /v3/",

@@ -9,7 +9,7 @@ use tokio::task::LocalSet;
 use crate::client::{Client, Credentials};
 use crate::cluster::Address;
 use crate::ctl::session::{self, Session};
-use crate::ctl::{Exit, GlobalOptions, exit_code};
+use crate::ctl::{Exit, GlobalOptions};
 use crate::hook::{ReadError, RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
@@ -96,7 +96,7 @@ fn follow_credential_files(global: &GlobalOptions, client: &Client) {
     };
     client.set_credential_source(Box::new(move || {
         let report = |exit: Exit| {
-            let reason = exit.message.trim_start_matches(exit_code::PREFIX);
+            let reason = exit.reason();
             print_line(
                 None,
                 &format!("warning: credentials not reloaded: {reason}"),

@@ -1,13 +1,17 @@
 //! Diagnosis of unreachable members.
 
+use std::io;
 use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use crate::client::{Cause, Error};
 use crate::cluster::Address;
 use crate::ctl::Exit;
-use crate::net::explain::{ALERT, INVALID, NOT_TLS, REJECTED, REQUIRED, UNKNOWN_CA};
+use crate::net::explain::TlsError;
 use crate::net::tls::Connector;
-use crate::net::{ConnectError, ConnectOptions, connect};
+use crate::net::{ConnectError, ConnectOptions, Stream, connect_tcp};
 
 /// Settings of the probe for TLS.
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -55,12 +59,17 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         Cause::Connect(ConnectError::Refused) => {
             plain("connection refused: no server listens on this port".to_owned())
         }
-        Cause::Connect(ConnectError::Tls(_, error)) => describe_tls(member, error),
+        Cause::Connect(ConnectError::Tls(io::ErrorKind::TimedOut, error)) => {
+            describe_tls(member, None, error)
+        }
+        Cause::Connect(ConnectError::Tls(_, error)) => {
+            describe_tls(member, find_tls_error(member, tls).await, error)
+        }
         Cause::Connect(error @ (ConnectError::Timeout(_) | ConnectError::System(..))) => {
             plain(error.to_string())
         }
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {
-            describe_tls(member, error)
+            describe_tls(member, find_tls_error(member, tls).await, error)
         }
         Cause::Timeout(_) | Cause::Api(_) => plain(cause.to_string()),
         Cause::Connection(_)
@@ -86,48 +95,73 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
     }
 }
 
-/// Whether the server at a plain address responds to a TLS handshake.
+async fn handshake(member: &Address, tls: &Connector) -> io::Result<Stream> {
+    let stream = connect_tcp(member, OPTIONS).await?;
+    Ok(Stream::Tls(Box::new(
+        tls.connect(&member.host, stream).await?,
+    )))
+}
+
+/// Returns whether the server at a plain address responds to a TLS handshake.
 async fn serves_tls(member: &Address, tls: &Connector) -> bool {
-    match connect(&member.clone().with_tls(true), tls, OPTIONS).await {
-        Ok(_) => true,
-        Err(ConnectError::Tls(_, error)) => [INVALID, REJECTED, REQUIRED, ALERT]
-            .iter()
-            .any(|start| error.starts_with(start)),
-        Err(_) => false,
+    if member.is_socket() {
+        return false;
+    }
+    match handshake(member, tls).await.map_err(io::Error::downcast) {
+        Err(Ok(TlsError::NotTls | TlsError::Other(_)) | Err(_)) => false,
+        Ok(_) | Err(Ok(_)) => true,
     }
 }
 
-/// The error of a TLS connection.
-fn describe_tls(member: &Address, error: &str) -> Reason {
-    let certificate = |text: String| Reason {
-        text,
-        is_certificate: true,
+/// Connects again to get the TLS error with its type: the public errors of the client have only its text.
+async fn find_tls_error(member: &Address, tls: &Connector) -> Option<TlsError> {
+    let error = match handshake(member, tls).await {
+        Err(error) => error,
+        Ok(mut stream) => {
+            // In TLS 1.3 the verdict on the client's certificate follows the handshake. A server that accepts it just closes.
+            let _ = stream.shutdown().await;
+            timeout(OPTIONS.timeout, stream.read_u8())
+                .await
+                .ok()?
+                .err()?
+        }
     };
-    if let Some(why) = error.strip_prefix(INVALID) {
-        return certificate(if why.starts_with(UNKNOWN_CA) {
+    error.downcast().ok()
+}
+
+/// Describes a failed TLS connection, whose own message is `original`.
+fn describe_tls(member: &Address, error: Option<TlsError>, original: &str) -> Reason {
+    let (text, is_certificate) = match error {
+        Some(TlsError::UnknownCa(why)) => (
             format!(
                 "the server's certificate is not trusted: {why}; name the CA's certificate with --ca-file"
+            ),
+            true,
+        ),
+        Some(TlsError::InvalidCertificate(why)) => (
+            format!("the server's certificate is not valid: {why}"),
+            true,
+        ),
+        Some(TlsError::Rejected(why)) => (
+            format!("the server rejected the client certificate (--cert-file): {why}"),
+            true,
+        ),
+        Some(error @ TlsError::CertificateRequired) => {
+            (format!("{error}: set --cert-file and --key-file"), true)
+        }
+        Some(TlsError::NotTls) => {
+            let plain = member.clone().with_tls(false).url();
+            (
+                format!("this port serves plain HTTP, not TLS; use {plain}"),
+                false,
             )
-        } else {
-            format!("the server's certificate is not valid: {why}")
-        });
-    }
-    if let Some((_, why)) = error.split_once(REJECTED) {
-        return certificate(format!(
-            "the server rejected the client certificate (--cert-file): {why}"
-        ));
-    }
-    if error.contains(REQUIRED) {
-        return certificate(format!("{REQUIRED}: set --cert-file and --key-file"));
-    }
-    let text = if error.contains(NOT_TLS) {
-        let plain = member.clone().with_tls(false).url();
-        format!("this port serves plain HTTP, not TLS; use {plain}")
-    } else {
-        format!("TLS connection failed: {error}")
+        }
+        Some(TlsError::Alert(_) | TlsError::Other(_)) | None => {
+            (format!("TLS connection failed: {original}"), false)
+        }
     };
     Reason {
         text,
-        is_certificate: false,
+        is_certificate,
     }
 }

@@ -12,8 +12,7 @@ use crate::hook::reconcile::Wait;
 use crate::hook::subject::{Api, Subject};
 use crate::user_file::BOM;
 use crate::yaml::node::{Node, Value};
-use crate::yaml::read::read;
-use crate::yaml::report::Report;
+use crate::yaml::read::read_first;
 
 /// The number of unknown keys that are reported.
 const UNKNOWN_KEYS_MAX: usize = 20;
@@ -161,17 +160,22 @@ impl fmt::Display for Problem {
 /// part of the schema; a required key is missing; a value is of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
     let whole = |line, kind| Err(vec![Problem { line, kind }]);
-    let mut report = Report::default();
-    let node = read(text.trim_start_matches(BOM), &mut report);
-    if let Some(finding) = report.findings().first() {
-        let message = finding.message.trim_start_matches("not valid YAML: ");
-        let message = message.trim_end_matches("; only the first is used");
-        let line = Some(finding.position.line).filter(|line| *line > 0);
-        return whole(line, ProblemKind::Yaml(message.to_owned()));
-    }
-    let Some(node) = node.filter(|node| node.value != Value::Null) else {
-        return whole(None, ProblemKind::Empty);
+    let node = match read_first(text.trim_start_matches(BOM)) {
+        Ok((node, false)) => node,
+        Ok((_, true)) => {
+            return whole(
+                None,
+                ProblemKind::Yaml("more than one YAML document".to_owned()),
+            );
+        }
+        Err(error) => {
+            let line = Some(error.position.line).filter(|line| *line > 0);
+            return whole(line, ProblemKind::Yaml(error.cause));
+        }
     };
+    if node.value == Value::Null {
+        return whole(None, ProblemKind::Empty);
+    }
     if !node.is_map() {
         return whole(Some(1), ProblemKind::NotAMapping);
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::order::{Sequence, find_queue};
-use super::put::{Outcome, is_too_large, put};
+use super::put::{Outcome, put};
 use super::renewals::Renewals;
 use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
 use crate::client::Client;
@@ -254,7 +254,7 @@ fn is_refusal(error: &Error) -> bool {
         Some(Code::NotFound | Code::PermissionDenied | Code::OutOfRange) => true,
         Some(Code::InvalidArgument) => !error.is_unauthorized(),
         // The code of a full quota, and of a message above gRPC's limit.
-        Some(Code::ResourceExhausted) => is_too_large(error),
+        Some(Code::ResourceExhausted) => error.is_too_large(),
         _ => false,
     }
 }
@@ -272,9 +272,7 @@ async fn grant(client: &Client, lease: &Lease, exported: Timestamp) -> Result<Gr
     };
     match retry(Error::is_transient, || client.call(&request)).await {
         Ok(_) => Ok(Grant::New),
-        Err(error) if error.to_string() == "etcdserver: lease already exists" => {
-            Ok(Grant::Existing)
-        }
+        Err(error) if error.is_existing_lease() => Ok(Grant::Existing),
         Err(error) => Err(error),
     }
 }

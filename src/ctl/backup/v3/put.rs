@@ -1,7 +1,5 @@
 //! Writing keys without taking one from a lease. Each request may be repeated.
 
-use tonic::Code;
-
 use super::Key;
 use crate::client::Client;
 use crate::client::v3::Error;
@@ -9,9 +7,6 @@ use crate::ctl::backup::retry::retry;
 use crate::proto::{
     Compare, CompareTarget, OpRequest, PutRequest, RequestOp, TargetUnion, TxnRequest,
 };
-
-/// etcd's text for a put that keeps the value of a missing key.
-const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 
 /// The result of a write that the server did not refuse.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,7 +28,7 @@ pub(super) async fn put(client: &Client, keys: &[&Key]) -> Result<Outcome, Error
         (Ok(false), _) => Ok(Outcome::Taken),
         (Err(error), [only]) if error.is_permission_denied() => put_if_missing(client, only).await,
         // The largest value that a server accepts does not fit into a transaction.
-        (Err(error), [only]) if is_too_large(&error) => {
+        (Err(error), [only]) if error.is_too_large() => {
             match run_if_free(client, keys, Vec::new()).await {
                 Ok(true) => send(client, &to_request(only)).await,
                 Ok(false) => Ok(Outcome::Taken),
@@ -43,15 +38,6 @@ pub(super) async fn put(client: &Client, keys: &[&Key]) -> Result<Outcome, Error
         }
         (Err(error), _) => Err(error),
     }
-}
-
-/// Returns whether a request exceeds the limit of the server, or that of gRPC.
-pub(super) fn is_too_large(error: &Error) -> bool {
-    let is_about_size = |text| error.to_string().contains(text);
-    matches!(
-        error.code(),
-        Some(Code::InvalidArgument | Code::ResourceExhausted | Code::OutOfRange)
-    ) && (is_about_size("too large") || is_about_size("larger than max"))
 }
 
 /// Carries out `success` if the keys have no lease, or those of the file. Returns whether they have.
@@ -97,7 +83,7 @@ async fn put_if_missing(client: &Client, key: &Key) -> Result<Outcome, Error> {
     };
     match send(client, &probe).await {
         Ok(_) => Ok(Outcome::Unreadable),
-        Err(error) if error.to_string() == KEY_NOT_FOUND => send(client, &to_request(key)).await,
+        Err(error) if error.is_key_not_found() => send(client, &to_request(key)).await,
         Err(error) => Err(error),
     }
 }

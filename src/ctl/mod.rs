@@ -1,6 +1,6 @@
 //! `etcdctl`: one file or folder per command.
 //!
-//! `VERBS` is the table of commands; help, man pages and completions come from it too. The arguments are
+//! `GROUPS` is the table of commands; help, man pages and completions come from it too. The arguments are
 //! normalized by `config::argv` and parsed by clap, and the flags of every command are read into `GlobalOptions`. A
 //! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 
@@ -49,7 +49,7 @@ struct Verb {
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
 }
 
-/// Short for the rows below.
+/// Creates a row of [`GROUPS`].
 const fn verb(
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
@@ -57,49 +57,98 @@ const fn verb(
     Verb { command, run }
 }
 
+/// The commands under one heading of the help.
+struct Group {
+    heading: &'static str,
+    verbs: &'static [Verb],
+}
+
 /// All commands, in the order the help shows them.
-const VERBS: &[Verb] = &[
-    verb(keys::ls::command, keys::ls::run),
-    verb(keys::get::command, keys::get::run),
-    verb(keys::set::command, keys::set::run),
-    verb(keys::mk::command, keys::mk::run),
-    verb(keys::update::command, keys::update::run),
-    verb(keys::rm::command, keys::rm::run),
-    verb(keys::mkdir::command, keys::mkdir::run),
-    verb(keys::setdir::command, keys::setdir::run),
-    verb(keys::updatedir::command, keys::updatedir::run),
-    verb(keys::rmdir::command, keys::rmdir::run),
-    verb(keys::txn::command, keys::txn::run),
-    verb(v3::command, v3::run),
-    verb(lock::command, lock::run),
-    verb(announce::command, announce::run),
-    verb(keys::watch::command, keys::watch::run),
-    verb(hook::exec_watch::command, hook::exec_watch::run),
-    verb(hook::command, hook::run),
-    verb(backup::export::command, backup::export::run),
-    verb(backup::import::command, backup::import::run),
-    verb(backup::snapshot::command, backup::snapshot::run),
-    verb(health::cluster_health::command, health::cluster_health::run),
-    verb(health::status::command, health::status::run),
-    verb(health::doctor::command, health::doctor::run),
-    verb(health::debug::command, health::debug::run),
-    verb(cluster::member::command, cluster::member::run),
-    verb(cluster::config::command, cluster::config::run),
-    verb(cluster::alarm::command, cluster::alarm::run),
-    verb(cluster::version::command, cluster::version::run),
-    verb(cluster::recover::command, cluster::recover::run),
-    verb(security::auth::command, security::auth::run),
-    verb(security::user::command, security::user::run),
-    verb(security::role::command, security::role::run),
-    verb(cluster::discovery::command, cluster::discovery::run),
-    verb(security::secret::command, security::secret::run),
-    verb(security::tls::command, security::tls::run),
-    verb(bench::command, bench::measure),
-    verb(manual::completion::command, manual::completion::run),
-    verb(manual::man::command, manual::man::run),
+const GROUPS: &[Group] = &[
+    Group {
+        heading: "v2 keys",
+        verbs: &[
+            verb(keys::ls::command, keys::ls::run),
+            verb(keys::get::command, keys::get::run),
+            verb(keys::set::command, keys::set::run),
+            verb(keys::mk::command, keys::mk::run),
+            verb(keys::update::command, keys::update::run),
+            verb(keys::rm::command, keys::rm::run),
+            verb(keys::mkdir::command, keys::mkdir::run),
+            verb(keys::setdir::command, keys::setdir::run),
+            verb(keys::updatedir::command, keys::updatedir::run),
+            verb(keys::rmdir::command, keys::rmdir::run),
+            verb(keys::txn::command, keys::txn::run),
+            verb(keys::watch::command, keys::watch::run),
+        ],
+    },
+    Group {
+        heading: "v3 keys and leases",
+        verbs: &[verb(v3::command, v3::run)],
+    },
+    Group {
+        heading: "Hooks",
+        verbs: &[
+            verb(hook::command, hook::run),
+            verb(hook::exec_watch::command, hook::exec_watch::run),
+        ],
+    },
+    Group {
+        heading: "Services and locks",
+        verbs: &[
+            verb(announce::command, announce::run),
+            verb(lock::command, lock::run),
+        ],
+    },
+    Group {
+        heading: "Monitoring",
+        verbs: &[
+            verb(health::status::command, health::status::run),
+            verb(health::doctor::command, health::doctor::run),
+            verb(health::cluster_health::command, health::cluster_health::run),
+            verb(cluster::alarm::command, cluster::alarm::run),
+            verb(health::debug::command, health::debug::run),
+        ],
+    },
+    Group {
+        heading: "Cluster",
+        verbs: &[
+            verb(cluster::member::command, cluster::member::run),
+            verb(cluster::config::command, cluster::config::run),
+            verb(cluster::version::command, cluster::version::run),
+            verb(cluster::recover::command, cluster::recover::run),
+            verb(cluster::discovery::command, cluster::discovery::run),
+        ],
+    },
+    Group {
+        heading: "Backups",
+        verbs: &[
+            verb(backup::snapshot::command, backup::snapshot::run),
+            verb(backup::export::command, backup::export::run),
+            verb(backup::import::command, backup::import::run),
+        ],
+    },
+    Group {
+        heading: "Security",
+        verbs: &[
+            verb(security::tls::command, security::tls::run),
+            verb(security::secret::command, security::secret::run),
+            verb(security::auth::command, security::auth::run),
+            verb(security::user::command, security::user::run),
+            verb(security::role::command, security::role::run),
+        ],
+    },
+    Group {
+        heading: "Tools",
+        verbs: &[
+            verb(bench::command, bench::measure),
+            verb(manual::completion::command, manual::completion::run),
+            verb(manual::man::command, manual::man::run),
+        ],
+    },
 ];
 
-/// Run `etcdctl` with these arguments, the program's name first.
+/// Runs `etcdctl` with these arguments, the program's name first.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let Err(exit) = execute(arguments.iter().cloned()) else {
@@ -117,7 +166,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     exit.code.into()
 }
 
-/// Whether errors are to be printed as JSON. The command line may be the error.
+/// Returns whether errors are to be printed as JSON. The command line may be the error.
 fn wants_json(arguments: Vec<OsString>) -> bool {
     let Ok(words) = argv::normalize(&command(), arguments) else {
         return false;
@@ -140,19 +189,59 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
     };
     let global = GlobalOptions::read(&matches)?;
     v3::hints::explain_api_variable(name, global.output);
-    match VERBS
-        .iter()
-        .find(|verb| (verb.command)().get_name() == name)
-    {
+    match verbs().find(|verb| (verb.command)().get_name() == name) {
         Some(verb) => (verb.run)(&global, inner),
         None => Err(Exit::usage(format!("unknown command {name}"))),
     }
 }
 
-/// The whole command line, built.
+fn verbs() -> impl Iterator<Item = &'static Verb> {
+    GROUPS.iter().flat_map(|group| group.verbs)
+}
+
+/// Returns the commands of each group, with its heading.
+fn groups() -> Vec<(&'static str, Vec<Command>)> {
+    let commands = |group: &Group| group.verbs.iter().map(|verb| (verb.command)()).collect();
+    GROUPS
+        .iter()
+        .map(|group| (group.heading, commands(group)))
+        .collect()
+}
+
+/// Returns the layout of the help. clap has one heading for all commands, so each group is rendered by itself.
+fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
+    let all = groups.iter().flat_map(|(_, commands)| commands);
+    let width = all
+        .map(|command| command.get_name().len())
+        .max()
+        .unwrap_or(0);
+    let row = |command: &Command| {
+        Command::new(format!("{:width$}", command.get_name()))
+            .about(command.get_about().cloned().unwrap_or_default())
+            .hide(command.is_hide_set())
+    };
+    let mut template =
+        String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n");
+    for (heading, commands) in groups {
+        let mut list = Command::new("etcdctl")
+            .disable_help_subcommand(true)
+            .help_template(format!("{heading}:\n{{subcommands}}"))
+            .subcommands(commands.iter().map(row));
+        template += &format!("{}\n", list.render_help());
+    }
+    template + "Global options:\n{options}{after-help}"
+}
+
+/// Returns the whole command line, built.
 fn command() -> Command {
+    let groups = groups();
     let mut command = Command::new("etcdctl")
-        .about("Command-line client for etcd's v2 and v3 APIs.")
+        .about(
+            "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes keys \
+             through etcd's v2 and v3 APIs, runs the hooks that rewrite files and reload services when keys change, and \
+             administers the cluster.",
+        )
+        .help_template(help_template(&groups))
         // Scripts parse this line.
         .version(format!("version {API_VERSION}"))
         .disable_version_flag(true)
@@ -170,12 +259,12 @@ fn command() -> Command {
              With -o json an error is an object on stderr, with its exitCode and message.",
         )
         .args(global::flags())
-        .subcommands(VERBS.iter().map(|verb| (verb.command)()));
+        .subcommands(groups.into_iter().flat_map(|(_, commands)| commands));
     command.build();
     command
 }
 
-/// Help and version are success; any other error of the parser is a usage error.
+/// Converts an error of the parser. Help and version are success; anything else is a usage error.
 fn to_exit(error: &clap::Error, words: &[OsString]) -> Exit {
     let text = error.render().to_string();
     if matches!(
@@ -188,7 +277,7 @@ fn to_exit(error: &clap::Error, words: &[OsString]) -> Exit {
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
 }
 
-/// The text of a part of an error.
+/// Returns the text of a part of an error.
 fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
     match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
@@ -222,7 +311,7 @@ fn foreign_name(error: &clap::Error, words: &[OsString]) -> Option<String> {
     ))
 }
 
-/// The message of 0.4 for an unknown `--output`.
+/// Returns the message of 0.4 for an unknown `--output`.
 fn unsupported_format(error: &clap::Error) -> Option<String> {
     let value = context(error, ContextKind::InvalidValue)?;
     context(error, ContextKind::InvalidArg)?

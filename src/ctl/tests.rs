@@ -20,7 +20,8 @@ fn every_command_has_a_description_and_an_example() {
         let example = command.get_after_help().map(ToString::to_string);
         let example = example.unwrap_or_default();
         assert!(
-            example.contains("Example") && example.contains("etcdctl"),
+            (example.starts_with("Example: ") || example.starts_with("Examples:\n"))
+                && example.contains("etcdctl"),
             "{name} has no example"
         );
         let about = command.get_about().map(ToString::to_string);
@@ -39,28 +40,57 @@ fn every_command_has_a_description_and_an_example() {
 }
 
 #[test]
-fn the_reference_lists_every_command() {
+fn the_reference_lists_every_command_in_its_group() {
     let page = include_str!("../../docs/etcdctl.md");
-    let is_shown = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
-    for verb in command().get_subcommands().filter(is_shown) {
-        let inner = verb.get_subcommands().filter(is_shown);
-        for name in inner
-            .map(|inner| format!("{verb} {inner}"))
-            .chain([verb.to_string()])
-        {
-            assert!(
-                page.contains(&format!("`{name}")),
-                "docs/etcdctl.md lacks {name}"
-            );
+    let is_shown = |command: &&Command| !command.is_hide_set();
+    for (heading, verbs) in groups() {
+        let title = format!("{heading}\n");
+        let section = page.split("\n## ").find(|text| text.starts_with(&title));
+        let section = section.unwrap_or_else(|| panic!("docs/etcdctl.md lacks {heading}"));
+        for verb in verbs.iter().filter(is_shown) {
+            let inner = verb.get_subcommands().filter(is_shown);
+            for name in inner
+                .map(|inner| format!("{verb} {inner}"))
+                .chain([verb.to_string()])
+            {
+                assert!(
+                    section.contains(&format!("`{name}")),
+                    "{heading} in docs/etcdctl.md lacks {name}"
+                );
+            }
         }
     }
 }
 
 #[test]
+fn the_help_lists_each_visible_command_under_its_heading() {
+    let help = command().render_help().to_string();
+    assert!(
+        help.contains(&format!("oxetcd {}", crate::config::VERSION)),
+        "{help}"
+    );
+    for (heading, verbs) in groups() {
+        let title = format!("{heading}:\n");
+        let list = help
+            .split("\n\n")
+            .find_map(|text| text.strip_prefix(&title));
+        let rows = list
+            .unwrap_or_else(|| panic!("no {heading} in {help}"))
+            .lines();
+        let names = rows.filter_map(|row| row.strip_prefix("  ")?.split(' ').next());
+        let shown = verbs.iter().filter(|verb| !verb.is_hide_set());
+        assert_eq!(
+            Vec::from_iter(names.filter(|name| !name.is_empty())),
+            Vec::from_iter(shown.map(Command::get_name))
+        );
+    }
+    assert!(!help.contains("\n  man "), "{help}");
+}
+
+#[test]
 fn the_definitions_are_valid() {
     command().debug_assert();
-    let mut names: Vec<String> = VERBS
-        .iter()
+    let mut names: Vec<String> = verbs()
         .map(|verb| (verb.command)().get_name().to_owned())
         .collect();
     let count = names.len();

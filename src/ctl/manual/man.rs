@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use clap_mangen::Man;
-use clap_mangen::roff::{Roff, roman};
+use clap_mangen::roff::{Roff, bold, roman};
 
 use super::man_files;
 use crate::cloud_config;
@@ -94,7 +94,7 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     let shown = command
         .clone()
         .name(String::from(name))
-        .about(String::from(about.trim_end_matches('.')))
+        .about(String::from(summary(&about)))
         .long_about(long);
     let man = Man::new(shown)
         .section("1")
@@ -111,11 +111,13 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     {
         man.render_options_section(&mut page)?;
     }
-    if command.has_subcommands() {
+    let mut rest = Roff::new();
+    if name == "etcdctl" {
+        write_groups(&mut rest);
+    } else if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
     let after = command.get_after_help().map(ToString::to_string);
-    let mut rest = Roff::new();
     write_after_help(&mut rest, &after.unwrap_or_default());
     rest.control("SH", ["SEE ALSO"]);
     rest.text([roman(SEE_ALSO)]);
@@ -123,8 +125,35 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// The paragraphs of an after-help: examples, the exit status, and notes.
+/// Returns the first sentence of a description, without its full stop.
+fn summary(about: &str) -> &str {
+    about
+        .split_once(". ")
+        .map_or(about, |(first, _)| first)
+        .trim_end_matches('.')
+}
+
+/// Writes the commands of `etcdctl`, in the groups of its help.
+fn write_groups(page: &mut Roff) {
+    page.control("SH", ["COMMANDS"]);
+    for (heading, commands) in crate::ctl::groups() {
+        page.control("SS", [heading]);
+        for command in commands.iter().filter(|command| !command.is_hide_set()) {
+            page.control("TP", []);
+            page.text([bold(format!("etcdctl-{command}")), roman("(1)")]);
+            page.text([roman(
+                command
+                    .get_about()
+                    .map(ToString::to_string)
+                    .unwrap_or_default(),
+            )]);
+        }
+    }
+}
+
+/// Writes the paragraphs of an after-help: examples, the exit status, and notes.
 fn write_after_help(page: &mut Roff, text: &str) {
+    let mut notes = Vec::new();
     for paragraph in text.split("\n\n").filter(|text| !text.is_empty()) {
         if let Some(example) = paragraph
             .strip_prefix("Examples:\n")
@@ -145,9 +174,15 @@ fn write_after_help(page: &mut Roff, text: &str) {
                 page.text([roman(meaning)]);
             }
         } else {
-            page.control("SH", ["NOTES"]);
-            page.text([roman(paragraph.replace('\n', " "))]);
+            notes.push(paragraph);
         }
+    }
+    if !notes.is_empty() {
+        page.control("SH", ["NOTES"]);
+    }
+    for note in notes {
+        page.control("PP", []);
+        page.text([roman(note.replace('\n', " "))]);
     }
 }
 
@@ -155,11 +190,12 @@ fn write_after_help(page: &mut Roff, text: &str) {
 fn daemon() -> Command {
     from_table("etcd", ETCD_OPTIONS)
         .version(format!("version {API_VERSION}"))
-        .about("A replicated, durable key-value store.")
+        .about("A replicated key-value store that is part of the OS.")
         .long_about(
-            "etcd serves the v2 keys API of etcd 0.4 on its client port and replicates the keys to the other \
-             members of its cluster by Raft. A write is acknowledged when a majority of the members has it on \
-             disk.\n\nWithout options it runs a single member on loopback. With -peers or -discovery it joins a \
+            "etcd is a replicated key-value store that is part of the OS: set a key, and the hooks of every host rewrite \
+             files and reload services, as etcd-hooks(5) describes. It serves etcd's v2 and v3 APIs, and replicates the \
+             keys to the other members of its cluster by Raft. A write is acknowledged when a majority of the members has \
+             it on disk.\n\nWithout options it runs a single member on loopback. With -peers or -discovery it joins a \
              cluster.",
         )
         .after_help(
@@ -242,6 +278,16 @@ mod tests {
             page.contains("etcd\\-hooks(5) describes the files."),
             "{page}"
         );
+        let page = read("man1/etcdctl.1");
+        assert!(
+            page.contains(".SS Backups\n.TP\n\\fBetcdctl\\-snapshot"),
+            "{page}"
+        );
+        assert!(
+            page.contains(&format!("oxetcd {VERSION}")) && !page.contains("etcdctl\\-man"),
+            "{page}"
+        );
+        assert_eq!(page.matches(".SH NOTES").count(), 1, "{page}");
         assert!(read("man1/etcd.1").contains(".SH \"EXIT STATUS\""));
     }
 }

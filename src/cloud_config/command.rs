@@ -45,7 +45,7 @@ Exit status:
   0  The document was applied; with --validate, there are no errors and no warnings.
   1  The document was rejected and nothing was changed, or a step failed; with --validate, there are errors or warnings.
   2  The command line is invalid.
-  3  The document was applied, except for what is named, such as a unit that this host does not have.";
+  3  The document was applied in part; stderr names what was skipped, such as a unit that this host does not have.";
 
 /// Runs `etcd-cloudinit` with these arguments, beginning with the name of the program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -85,7 +85,8 @@ fn fail(message: &str, status: u8) -> ExitCode {
 pub fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("etcd-cloudinit")
-        .about("Apply a cloud-config to this host.")
+        .about("Apply a cloud-config to this host. It configures etcd, the replicated key-value store that is part of the OS, \
+             and its hooks, and sets up units, files and users.")
         .version(format!("version {API_VERSION}"))
         .before_help(help::heading("etcd-cloudinit"))
         .after_help(EXAMPLES)
@@ -118,16 +119,16 @@ pub fn command() -> Command {
                 .value_delimiter(',')
                 .help("Apply only these sections, such as coreos, write_files or coreos.units"),
             flag("detect-addresses")
-                .help("Set addresses that are not given otherwise from the network interfaces"),
+                .help("Take $private_ipv4 and the other addresses from the network interfaces if no other source has them"),
             flag("write-environment").help("Write the addresses of the host to /etc/environment"),
             flag("export-addresses")
-                .help("Like --write-environment, but later runs replace these lines instead of using them")
+                .help("Write the addresses to /etc/environment for other programs; later runs update them instead of reading them")
                 .conflicts_with("write-environment"),
             Arg::new("ssh-user")
                 .long("ssh-user")
                 .value_name("USER")
                 .default_value("core")
-                .help("User who gets the ssh_authorized_keys at the top level of the document"),
+                .help("User whose authorized_keys get the document's top-level ssh_authorized_keys"),
             Arg::new("output")
                 .short('o')
                 .long("output")
@@ -157,7 +158,7 @@ fn source_arguments() -> [Arg; 6] {
             .help("Use the user-data that cloud-init was given for this boot"),
         source("from-systemd-credentials")
             .action(ArgAction::SetTrue)
-            .help("Use the systemd credential etcd.cloud-config; without one, the user-data of cloud-init"),
+            .help("Use the systemd credential etcd.cloud-config, or cloud-init's user-data if it is missing"),
         source("from-configdrive")
             .value_name("DIR")
             .help("Read the document and metadata from the config drive mounted at DIR"),

@@ -33,11 +33,11 @@ const NOT_OURS: [u16; 2] = [404, 412];
 /// Returns the command line.
 pub(super) fn command() -> Command {
     Command::new("announce")
-        .about("Keep a key in the cluster while a service is running and healthy.")
+        .about("Register a service: keep its key alive while it is running and healthy.")
         .after_help(
             "Example: etcdctl announce /services/web/$(hostname) 10.0.0.5:80 --ttl 10 --check 'curl -fs localhost'\n\n\
              The key is removed when the check fails or a signal ends this command. It expires after a crash, and is \
-             written again after an outage of the cluster. Renewals wake no watchers. The unit \
+             written again after an outage of the cluster. Renewals do not trigger watches. The unit \
              etcd-announce@NAME.service runs this command for NAME.service.",
         )
         .args([

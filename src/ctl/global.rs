@@ -53,7 +53,7 @@ pub(super) fn flags() -> [Arg; 15] {
             .value_name("FORMAT")
             .value_parser(PossibleValuesParser::new(Output::NAMES))
             .default_value("simple")
-            .help("Output format: simple prints the value, extended adds keys and indices, json is the response."),
+            .help("Output format: simple prints the value, extended adds keys and indices, json prints the server's response."),
         args::switch(
             "debug",
             "Print each request as a curl command, and why a member did not respond.",
@@ -67,7 +67,8 @@ pub(super) fn flags() -> [Arg; 15] {
         args::option(
             "total-timeout",
             "SECONDS",
-            "Timeout for the whole command (default: none). Does not apply to watches, locks and hooks.",
+            "Timeout for the whole command (default: none). Does not apply to watches, locks, hooks, lease renewals, \
+             announce and bench.",
         )
         .value_parser(parse_seconds),
         // Flags of etcdctl 2. The first is refused with advice; the second only modifies it.
@@ -76,7 +77,7 @@ pub(super) fn flags() -> [Arg; 15] {
         file(
             "ca-file",
             "ETCDCTL_CA_FILE",
-            "CA certificate for verifying the server (PEM; default: those of the system).",
+            "CA certificate for verifying the server (PEM; default: the system's CAs).",
         )
         // As in etcdctl 3, like `--user`.
         .alias("cacert"),
@@ -85,7 +86,7 @@ pub(super) fn flags() -> [Arg; 15] {
         args::option(
             "username",
             "USER[:PASSWORD]",
-            "User for access control; asks for the password if it is omitted.",
+            "User to authenticate as; prompts for the password unless it is given here or in --password-file.",
         )
         .short('u')
         .alias("user")

@@ -248,15 +248,15 @@ fn command() -> Command {
         .before_help(help::heading("etcdctl"))
         .after_help(
             "Flags take one dash or two, anywhere before --.\n\
-             Run etcdctl COMMAND --help for the help of a command.\n\n\
+             etcdctl COMMAND --help, or etcdctl help COMMAND, describes a command.\n\n\
              Exit status:\n  \
              0  Success.\n  \
              1  Invalid arguments, or a local error.\n  \
              2  No member can be reached.\n  \
              3  A certificate was not accepted, by this host or by the server.\n  \
-             4  The cluster refused the request or did not respond, or an argument is missing.\n  \
-             5  A member is unhealthy (cluster-health), there is a problem (doctor), or two clusters respond.\n\n\
-             With -o json an error is an object on stderr, with its exitCode and message.",
+             4  The cluster refused the request or did not respond, or a key or value is missing.\n  \
+             5  A member is unhealthy, doctor found a problem, or more than one cluster responded.\n\n\
+             With -o json, an error is a JSON object on stderr, with exitCode and message.",
         )
         .args(global::flags())
         .subcommands(groups.into_iter().flat_map(|(_, commands)| commands));

@@ -80,7 +80,7 @@ pub(crate) fn command() -> Command {
             .value_hint(ValueHint::DirPath),
             args::switch(
                 "local",
-                "Read from one member without a quorum, for a cluster that has lost its quorum.",
+                "Read the local state of one member, for a cluster that has lost its quorum.",
             ),
         ])
 }

@@ -44,14 +44,14 @@ pub(crate) fn command() -> Command {
              etcdctl import --prefix /services backup.snap\n\
              \n\
              Existing keys are overwritten, except v3 keys that another lease owns; an import may be repeated. TTLs \
-             count from the time of the export or backup: keys that have expired since are omitted. Leases keep their ids, \
+             count from the time of the export or backup: keys that have expired since are omitted. Leases keep their IDs, \
              and the waiters of locks and elections their order.",
         )
         .args([
             Arg::new("file")
                 .value_name("FILE")
                 .value_hint(ValueHint::FilePath)
-                .help("File of etcdctl export or of etcdctl snapshot save (default: stdin)."),
+                .help("File written by etcdctl export or etcdctl snapshot save (default: stdin)."),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
         ])

@@ -41,39 +41,39 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl snapshot save backup.snap")
         .subcommands([
             Command::new("save")
-                .about("Save everything that the cluster holds at one index, while it serves.")
+                .about("Save a consistent backup of the running cluster.")
                 .after_help(
                     "Examples:\n  \
                      etcdctl snapshot save backup.snap\n  \
                      etcdctl snapshot save --keep 14 /var/backups/etcd\n\
                      \n\
-                     The file is checked after it was written, and only then gets its name. It holds users and their \
+                     The file is verified before it is renamed into place. It contains users and their \
                      password hashes, so only a caller who may change the cluster can save it: run the command on the \
                      host of a member, or with --username root.",
                 )
                 .args([
-                    file("Output file, or a directory, in which a file named by the time is created."),
+                    file("Output file, or a directory in which to create a timestamped file."),
                     args::number(
                         "keep",
                         "COUNT",
-                        "In a directory, keep this number of the backups that are named by their time (default: all).",
+                        "Number of timestamped backups to keep in the directory (default: all).",
                     ),
                     args::switch(
                         "local",
-                        "Save what one member has, without a quorum, for a cluster that has lost its quorum.",
+                        "Save the local state of one member, for a cluster that has lost its quorum.",
                     ),
                 ]),
             Command::new("status")
-                .about("Check a backup, and print what it holds.")
+                .about("Verify a backup, and print its index, key count and size.")
                 .after_help("Example: etcdctl snapshot status backup.snap")
                 .arg(file("Backup.")),
             Command::new("restore")
-                .about("Make the data directory of a new cluster from a backup.")
+                .about("Create the data directory of a new cluster from a backup.")
                 .after_help(
                     "Example: etcdctl snapshot restore backup.snap --data-dir /var/lib/etcd --name n1\n\
                      \n\
-                     Run it as the user of the daemon, while that is stopped. The member that is started with the \
-                     directory is the only one of a new cluster; others join it with empty directories and -peers.",
+                     Stop etcd first, and run this command as the user of etcd. The member that starts with the directory \
+                     founds a new cluster; others join it with empty directories and -peers.",
                 )
                 .args([
                     file("Backup."),
@@ -85,8 +85,8 @@ pub(crate) fn command() -> Command {
                     args::option(
                         "bump-revision",
                         "COUNT",
-                        "Continue more than this number above the v3 revision of the backup; give the highest revision that \
-                         clients may know (default: continue at a revision that follows the clock).",
+                        "Raise the v3 revision of the backup by more than COUNT; give the highest revision that clients may \
+                         have seen (default: derive the new revision from the clock).",
                     )
                     .allow_negative_numbers(true)
                     .value_parser(value_parser!(u64)),

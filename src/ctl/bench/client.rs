@@ -54,7 +54,7 @@ pub(super) struct Shared {
 }
 
 /// One client.
-pub(super) struct Worker {
+pub(super) struct LoadClient {
     pub(super) shared: Arc<Shared>,
     pub(super) requests: Requests,
     /// Shared by the clients of a thread.
@@ -117,7 +117,7 @@ impl Shared {
     }
 }
 
-impl Worker {
+impl LoadClient {
     pub(super) fn new(shared: &Arc<Shared>, outcome: &Rc<RefCell<Outcome>>, number: usize) -> Self {
         Self {
             shared: Arc::clone(shared),

@@ -10,7 +10,7 @@ use std::time::Instant;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use super::client::{Security, Shared, Worker};
+use super::client::{LoadClient, Security, Shared};
 use super::failure::Failure;
 use super::outcome::Outcome;
 use super::{Plan, Workload, progress, watch};
@@ -65,15 +65,15 @@ fn run_clients(
     tasks.block_on(&runtime, async {
         let mut running = Vec::new();
         for number in clients {
-            let worker = Worker::new(shared, &outcome, number);
+            let client = LoadClient::new(shared, &outcome, number);
             if shared.plan.workload == Workload::Watch {
                 if number == 0 {
-                    let writer = Worker::new(shared, &outcome, shared.plan.clients);
+                    let writer = LoadClient::new(shared, &outcome, shared.plan.clients);
                     running.push(tokio::task::spawn_local(watch::write(writer)));
                 }
-                running.push(tokio::task::spawn_local(watch::watch(worker)));
+                running.push(tokio::task::spawn_local(watch::watch(client)));
             } else {
-                running.push(tokio::task::spawn_local(worker.run()));
+                running.push(tokio::task::spawn_local(client.run()));
             }
         }
         for task in running {
@@ -93,7 +93,7 @@ fn fill(plan: &Plan, security: &Security) -> Result<(), Exit> {
     LocalSet::new().block_on(&runtime, async {
         let mut running = Vec::new();
         for number in 0..CLIENTS.min(plan.keys) {
-            let mut worker = Worker::new(
+            let mut client = LoadClient::new(
                 &shared,
                 &Rc::default(),
                 usize::try_from(number).unwrap_or(0),
@@ -101,7 +101,7 @@ fn fill(plan: &Plan, security: &Security) -> Result<(), Exit> {
             let keys = (number..plan.keys).step_by(usize::try_from(CLIENTS).unwrap_or(1));
             running.push(tokio::task::spawn_local(async move {
                 for key in keys {
-                    worker.fill(key).await?;
+                    client.fill(key).await?;
                 }
                 Ok::<(), Failure>(())
             }));

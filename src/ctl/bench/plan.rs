@@ -105,7 +105,7 @@ pub fn command() -> Command {
         )
         .args([
             Arg::new("workload")
-                .long("workload")
+                .long("workload").value_name("KIND")
                 .value_parser(Workload::ALL.map(Workload::name))
                 .default_value("put")
                 .help("Requests to send; mixed is nine reads for each write."),

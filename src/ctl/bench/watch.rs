@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Limit;
-use super::client::Worker;
+use super::client::LoadClient;
 use super::failure::Failure;
 
 /// The number in the value of a write that is not measured.
@@ -15,17 +15,17 @@ const UNMEASURED: u64 = 0;
 const LAST: u64 = u64::MAX;
 
 /// A watcher: the latency of every event counts from the start of its write, until the last event.
-pub(super) async fn watch(mut worker: Worker) {
-    let shared = Arc::clone(&worker.shared);
-    let mut since = match write_stamp(&mut worker, UNMEASURED).await {
+pub(super) async fn watch(mut client: LoadClient) {
+    let shared = Arc::clone(&client.shared);
+    let mut since = match write_stamp(&mut client, UNMEASURED).await {
         Ok(index) => index + 1,
         Err(failure) => {
-            worker.outcome.borrow_mut().fail(&failure);
+            client.outcome.borrow_mut().fail(&failure);
             return;
         }
     };
     loop {
-        let result = worker
+        let result = client
             .request(|requests, member| requests.watch(member, since))
             .await;
         match result {
@@ -36,16 +36,16 @@ pub(super) async fn watch(mut worker: Worker) {
                     None | Some(UNMEASURED) => {}
                     Some(stamp) => {
                         let sent_at = shared.start + Duration::from_nanos(stamp);
-                        worker.count(sent_at, Ok(())).await;
+                        client.count(sent_at, Ok(())).await;
                     }
                 }
             }
             // The last write may have been missed.
             Err(_) if shared.is_over() => break,
             Err(failure) => {
-                worker.count(Instant::now(), Err(failure)).await;
+                client.count(Instant::now(), Err(failure)).await;
                 // The event history may be cleared: continue at the current index.
-                if let Ok(index) = write_stamp(&mut worker, UNMEASURED).await {
+                if let Ok(index) = write_stamp(&mut client, UNMEASURED).await {
                     since = index + 1;
                 }
             }
@@ -54,8 +54,8 @@ pub(super) async fn watch(mut worker: Worker) {
 }
 
 /// The writer of the watched key. Its own requests are not counted.
-pub(super) async fn write(mut worker: Worker) {
-    let shared = Arc::clone(&worker.shared);
+pub(super) async fn write(mut client: LoadClient) {
+    let shared = Arc::clone(&client.shared);
     loop {
         let due = match shared.plan.rate {
             Some(_) => shared.next_due().await,
@@ -66,8 +66,8 @@ pub(super) async fn write(mut worker: Worker) {
         };
         let stamp = due.saturating_duration_since(shared.start).as_nanos();
         let stamp = u64::try_from(stamp).unwrap_or(LAST).clamp(1, LAST - 1);
-        if let Err(failure) = write_stamp(&mut worker, stamp).await {
-            worker
+        if let Err(failure) = write_stamp(&mut client, stamp).await {
+            client
                 .outcome
                 .borrow_mut()
                 .fail(&Failure::Write(Box::new(failure)));
@@ -79,8 +79,8 @@ pub(super) async fn write(mut worker: Worker) {
         tokio::time::sleep(duration.saturating_sub(shared.start.elapsed())).await;
     }
     shared.stop.store(true, Ordering::Relaxed);
-    if let Err(failure) = write_stamp(&mut worker, LAST).await {
-        worker
+    if let Err(failure) = write_stamp(&mut client, LAST).await {
+        client
             .outcome
             .borrow_mut()
             .fail(&Failure::Write(Box::new(failure)));
@@ -91,8 +91,8 @@ pub(super) async fn write(mut worker: Worker) {
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// Write the watched key; returns the index of the change.
-async fn write_stamp(worker: &mut Worker, stamp: u64) -> Result<u64, Failure> {
-    worker
+async fn write_stamp(client: &mut LoadClient, stamp: u64) -> Result<u64, Failure> {
+    client
         .request(|requests, member| requests.put_stamp(member, stamp))
         .await
         .map(|summary| summary.index)

@@ -14,19 +14,19 @@ const PAGE: &str = "/v2/alarms";
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("alarm")
-        .about("List the alarms that stop writes, or end them.")
+        .about("List or disarm the alarms that stop writes.")
         .subcommand_required(true)
         .after_help(
             "Example: etcdctl alarm list\n\
              \n\
-             NOSPACE ends by itself when there is room again, on the disk or below -quota-backend-bytes.",
+             NOSPACE clears by itself once the disk has free space and the store is below -quota-backend-bytes.",
         )
         .subcommands([
             Command::new("list")
                 .about("List the active alarms.")
                 .after_help("Example: etcdctl alarm list"),
             Command::new("disarm")
-                .about("End all alarms; a member raises an alarm again if its cause remains.")
+                .about("Clear all alarms; a member raises an alarm again if its cause remains.")
                 .after_help("Example: etcdctl alarm disarm"),
         ])
 }

@@ -28,11 +28,13 @@ const SETTINGS: [(&str, &str); 3] = [
 
 /// The command line.
 pub(crate) fn command() -> Command {
+    let meanings = SETTINGS.map(|(name, meaning)| format!("{name}: {meaning}."));
     let setting = || {
         Arg::new("setting")
             .value_name("SETTING")
             .value_parser(PossibleValuesParser::new(SETTINGS.map(|(name, _)| name)))
-            .help("Name of the setting.")
+            .hide_possible_values(true)
+            .help(format!("Name of the setting. {}", meanings.join(" ")))
     };
     Command::new("config")
         .about("Print or change the settings of the cluster.")

@@ -23,7 +23,7 @@ pub(crate) fn command() -> Command {
                 )
                 .args([
                     args::option("url", "URL", "URL of the discovery service.").required(true),
-                    args::number("size", "N", "Number of members of the new cluster.")
+                    args::number("size", "N", "Maximum number of members of the new cluster (its activeSize).")
                         .value_parser(clap::value_parser!(u64).range(1..)),
                 ]),
         )

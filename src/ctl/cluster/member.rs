@@ -33,7 +33,7 @@ pub(crate) fn command() -> Command {
                     Arg::new("name")
                         .value_name("NAME")
                         .required(true)
-                        .help("Name or id of the member, as printed by member list."),
+                        .help("Name or ID of the member, as printed by member list."),
                     args::rest(),
                 ]),
         ])

@@ -14,9 +14,10 @@ use crate::ctl::{Exit, GlobalOptions, args};
 use crate::host::stderr;
 
 const EXAMPLE: &str = "\
-Example, on the member that has the latest data:
+Examples:
+  # On the member that has the latest data:
   etcdctl recover
-Then on each other host, with the peer address of that member:
+  # Then on each other host, with the peer address of that member:
   etcdctl recover --join 10.0.0.1:7001
 
 Describes each step and asks for confirmation. Must be run as root.";
@@ -35,7 +36,7 @@ const DROP_IN: &str = "/run/systemd/system/etcd.service.d/99-recover.conf";
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("recover")
-        .about("Continue with one member after a majority of members was lost for good.")
+        .about("Rebuild the cluster from one member after a permanent loss of quorum.")
         .after_help(EXAMPLE)
         .args([
             args::option(

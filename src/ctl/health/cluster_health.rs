@@ -13,7 +13,7 @@ use crate::ctl::{Exit, GlobalOptions, Output, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("cluster-health")
-        .about("Check the health of each member; the exit code is 5 unless all are healthy.")
+        .about("Check the health of each member; exit with 5 unless all are healthy.")
         .after_help("Example: etcdctl cluster-health")
 }
 

@@ -41,13 +41,13 @@ const SECRET_DIGITS: usize = 24;
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("debug")
-        .about("Collect the state of the cluster and of this host in a file, without secrets.")
+        .about("Collect diagnostics for a bug report in a file, without secrets.")
         .after_help(
             "Example: etcdctl debug etcd-debug.txt\n\
              \n\
              The file has the findings of etcdctl doctor, the statistics and metrics of each member, and the log of \
              etcd on this host. It has no keys and no values; discovery tokens, passwords in URLs and other secrets \
-             are left out. Look through it before you publish it: it has names and addresses.",
+             are left out. Review it before you publish it: it contains host names and addresses.",
         )
         .arg(
             Arg::new("file")

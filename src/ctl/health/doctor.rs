@@ -15,11 +15,11 @@ use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("doctor")
-        .about("Check the members, and the hooks and backups of this host, and print what to do.")
+        .about("Diagnose the cluster and this host's hooks and backups, and suggest fixes.")
         .after_help(
             "Example: etcdctl doctor\n\
              \n\
-             The exit code is 5 if there is a problem; warnings do not change it.",
+             The exit status is 5 if there is a problem; warnings do not change it.",
         )
         .arg(
             args::option("state-dir", "DIRECTORY", "State directory of the hooks.")

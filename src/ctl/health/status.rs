@@ -21,17 +21,17 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("status")
-        .about("Print the state of each member.")
+        .about("Print the Raft state, size and version of each member.")
         .after_help(
             "Examples:\n  etcdctl status\n  etcdctl status --watch\n\
              \n\
-             LAG is the number of entries that a member has not applied yet, compared with the others; STORE the \
-             length of all keys and values; FREE the space left on the disk with its data directory; \
-             CLUSTER-VERSION the version in effect, and the highest that the member supports.",
+             LAG is the number of entries by which a member trails the most advanced one. STORE is the size of all keys and \
+             values. FREE is the free space on the disk of its data directory. VERSION is its release of oxetcd. \
+             CLUSTER-VERSION is the cluster version in effect, then the highest that the member supports.",
         )
         .arg(args::switch(
             "watch",
-            "Print it again every 2 seconds, until interrupted.",
+            "Refresh every 2 seconds, until interrupted.",
         ))
 }
 

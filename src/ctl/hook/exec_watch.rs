@@ -30,8 +30,8 @@ pub(crate) fn command() -> Command {
     Command::new("exec-watch")
         .about("Run a command for each change of a key.")
         .long_about(
-            "Run a command for each change of a key, in order and once for each change, across slow commands, \
-             lost connections and members.\n\n\
+            "Run a command once for each change of a key, in order. No change is lost if the command is slow, the \
+             connection breaks or a member fails.\n\n\
              The change is in the command's environment: ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE, \
              ETCD_WATCH_MODIFIED_INDEX, ETCD_WATCH_PREV_VALUE, ETCD_WATCH_TTL (seconds, empty without a TTL) \
              and ETCD_WATCH_DIR (true or false). If changes are no longer in the server's event history, all \
@@ -69,13 +69,13 @@ pub(crate) fn command() -> Command {
             ),
             args::option("timeout", "SECONDS", "Timeout for the command, in seconds (default: none).")
                 .value_parser(value_parser!(f64)),
-            args::number("retry", "COUNT", "Number of times a failed command is run again.")
+            args::number("retry", "COUNT", "Number of retries of a failed command.")
                 .default_value("0")
                 .value_parser(value_parser!(u32)),
             args::option(
                 "on-failure",
                 "ACTION",
-                "Action after the last failed attempt: continue, or stop and return the command's exit code (default: \
+                "Action after the last failed attempt: continue, or stop and exit with the command's status (default: \
                  continue, but stop if the command cannot be started).",
             )
             .value_parser(["continue", "stop"]),

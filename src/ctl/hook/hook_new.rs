@@ -16,7 +16,7 @@ use crate::hook::Api;
 /// The text of a new file; `NAME` stands for the name of the hook.
 const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
 #
-#   etcdctl hook check NAME         renders the template from the present keys, and reports errors
+#   etcdctl hook check NAME         renders the template from the current keys, and reports errors
 #   etcdctl hook run --once NAME    shows how the file would change
 #   systemctl enable --now etcd-hooks
 #
@@ -41,7 +41,7 @@ templates:
     # Runs before the file is replaced; if it fails, the old one is kept.
     # check: [/usr/sbin/NAME, --check, "{{path}}"]
 
-# Runs once after the file has changed. A failure is tried again until it succeeds.
+# Runs once after the file has changed. After a failure it retries until it succeeds.
 # command: [systemctl, reload, NAME.service]
 
 # Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
@@ -54,7 +54,7 @@ wait: {min: 1, max: 10}
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("new")
-        .about("Write a commented file for a new hook.")
+        .about("Create a hook file from a commented example.")
         .after_help("Example: etcdctl hook new proxy")
         .args([
             Arg::new("name")
@@ -62,7 +62,7 @@ pub(crate) fn command() -> Command {
                 .required(true)
                 .help("Name of the hook."),
             args::switch("print", "Print the file instead of writing it."),
-            api_option("Keyspace that the hook follows."),
+            api_option("Keyspace that the hook watches."),
         ])
 }
 

@@ -14,10 +14,10 @@ use crate::hook::status::{self, HookStatus, Statuses};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("status")
-        .about("Show what the hooks of this host do, and why some fail.")
+        .about("Print the status of the hooks of this host, with the causes of failures.")
         .long_about(
-            "Show what the hooks of this host do, and why some fail. The first line is the one of systemctl status. \
-             With -o json the times are in seconds since 1970.",
+            "Print the status of the hooks of this host, with the causes of failures. The first line is the summary that \
+             systemctl status shows. With -o json, times are Unix timestamps.",
         )
         .after_help("Example: etcdctl hook status -o json")
 }

@@ -42,9 +42,9 @@ pub(super) fn describe_file() -> String {
     };
     format!(
         "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
-         example):\n\n{}\nThe command runs for each change, with the same environment variables as one of \
-         exec-watch:\n\n{}\nOr the hook renders files from the keys, and runs its command once if one has \
-         changed:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
+         example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
+         exec-watch. Such a hook also takes:\n\n{}\nWith templates or once, the hook acts on the current state of the keys \
+         instead:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
          writable by root only.",
         describe(HOOK_KEYS, HookKind::Any),
         describe(HOOK_KEYS, HookKind::Events),
@@ -86,7 +86,7 @@ fn wrap(text: &str) -> Vec<String> {
 pub(super) fn command() -> Command {
     let directory = directory_option();
     let names = Arg::new("name").value_name("NAME").num_args(0..);
-    let about = "Run commands and keep files of this host up to date when keys change.";
+    let about = "Manage the hooks that rewrite files and reload services when keys change.";
     Command::new("hook")
         .about(about)
         .long_about(format!("{about}\n\n{}", describe_file()))
@@ -95,7 +95,7 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("check")
-                .about("Check hooks, render their templates from the present keys, and print their errors.")
+                .about("Check hooks, render their templates from the current keys, and print their errors.")
                 .after_help("Example: etcdctl hook check proxy")
                 .args([
                     directory.clone(),
@@ -124,7 +124,7 @@ pub(super) fn command() -> Command {
                     args::switch("all", "Run all hooks; invalid ones are reported and skipped."),
                     args::switch(
                         "once",
-                        "Only print what the templates would change in their files, and exit.",
+                        "Dry run: print what the templates would change in their files, and exit.",
                     ),
                     state_option(),
                 ]),

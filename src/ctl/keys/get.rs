@@ -18,7 +18,7 @@ pub(crate) fn command() -> Command {
             args::switch("sort", "Accepted for compatibility; has no effect."),
             args::switch(
                 "consistent",
-                "Read the current value through the leader, not an older one from another member.",
+                "Make the read linearizable; without this flag, a member may return a stale value.",
             )
             // As in etcdctl 2.
             .alias("quorum"),

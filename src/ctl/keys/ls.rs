@@ -22,7 +22,7 @@ pub(crate) fn command() -> Command {
         .args([
             args::key("Directory to list (default: /)."),
             args::rest(),
-            args::switch("recursive", "Also list all directories below."),
+            args::switch("recursive", "Also list the content of all subdirectories."),
             args::switch("sort", "Sort by key."),
             Arg::new("p")
                 .short('p')

@@ -8,7 +8,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("mk")
-        .about("Create a key with a value; it must not exist.")
+        .about("Create a key; fail if it exists.")
         .override_usage("etcdctl mk [OPTIONS] KEY [VALUE]")
         .after_help("Example: etcdctl mk /lock mine --ttl 30")
         .args(args::writing(

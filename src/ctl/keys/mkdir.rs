@@ -8,7 +8,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("mkdir")
-        .about("Create a directory; it must not exist.")
+        .about("Create a directory; fail if it exists.")
         .override_usage("etcdctl mkdir [OPTIONS] KEY")
         .after_help("Example: etcdctl mkdir /services --ttl 120")
         .args([

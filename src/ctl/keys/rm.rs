@@ -8,7 +8,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("rm")
-        .about("Remove a key, or with --recursive a directory and its content.")
+        .about("Remove a key, or a directory with --dir or --recursive.")
         .override_usage("etcdctl rm [OPTIONS] KEY")
         .after_help(
             "Examples:\n  \

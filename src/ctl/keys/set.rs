@@ -8,14 +8,14 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("set")
-        .about("Write a key; it is created if it does not exist.")
+        .about("Create or overwrite a key.")
         .override_usage("etcdctl set [OPTIONS] KEY [VALUE]")
         .after_help(
             "Examples:\n  \
              etcdctl set /message Hello\n  \
              etcdctl set /lease mine --ttl 30\n  \
              etcdctl set /message new --swap-with-value Hello\n  \
-             etcdctl set -- /number -5      (after -- a value may begin with a dash)\n  \
+             etcdctl set -- /number -5      # after --, a value may begin with a dash\n  \
              etcdctl set /motd < /etc/motd",
         )
         .args(args::writing(

@@ -27,9 +27,10 @@ struct Transacted {
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("txn")
-        .about("Apply several operations in one step, if all comparisons hold.")
+        .about("Run a transaction: compare keys, then apply several operations atomically.")
         .after_help(
-            "Example, which moves a value unless it was changed:\n  \
+            "Examples:\n  \
+             # Move a value unless it has changed.\n  \
              etcdctl txn <<'END'\n  \
              {\"compare\": [{\"key\": \"/a\", \"value\": \"1\"}],\n   \
              \"then\": [{\"action\": \"delete\", \"key\": \"/a\"}, {\"action\": \"create\", \"key\": \"/b\", \"value\": \"1\"}],\n   \

@@ -8,7 +8,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("update")
-        .about("Write an existing key.")
+        .about("Overwrite a key; fail if it does not exist.")
         .override_usage("etcdctl update [OPTIONS] KEY [VALUE]")
         .after_help("Example: etcdctl update /message bye")
         .args(args::writing("Key to write."))

@@ -35,7 +35,7 @@ pub(crate) fn command() -> Command {
             args::key("Key to watch; it need not exist."),
             args::rest(),
             args::switch("recursive", "Also watch all keys below the key."),
-            args::switch("forever", "Print changes until interrupted, across lost connections and members."),
+            args::switch("forever", "Print changes until interrupted; reconnects and fails over to other members."),
             args::number("exit-after", "N", "Exit after this number of changes."),
             args::number("after-index", "INDEX", "Start with the first change after this index."),
         ])

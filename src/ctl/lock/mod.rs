@@ -42,17 +42,17 @@ pub(super) fn command() -> Command {
              process group have ended.\n\n\
              Locks are granted in the order of the requests. If the lock can no longer be renewed, or its node is \
              removed, the command gets SIGTERM, and SIGKILL at the latest when the lock may expire.\n\n\
-             A lock cannot prevent a command that was paused from writing after its lock was granted to another one. \
-             ETCD_LOCK_INDEX in the command's environment grows with each holder: let what the lock protects refuse \
-             writes with a lower number than the highest it has seen.",
+             A command that was paused may still write after the lock has passed to another holder. ETCD_LOCK_INDEX in the \
+             command's environment is a fencing token that grows with each holder: the protected resource should refuse writes \
+             with a lower token than the highest it has seen.",
         )
         .override_usage("etcdctl lock [OPTIONS] KEY -- COMMAND [ARGUMENT]...")
         .after_help(
             "Example: etcdctl lock /locks/backup --ttl 30 -- sh -c 'backup --fence \"$ETCD_LOCK_INDEX\"'\n\n\
              Signals are passed on to the process group; Ctrl-Z is refused. As the main process of a systemd unit, \
              etcdctl reports whether it waits or holds the lock, and exits with 0 on a stop.\n\n\
-             The exit status is that of the command, 128 and the signal's number \
-             if a signal ended it or the wait for the lock, and 4 if the lock was lost.",
+             The exit status is that of the command; 128 plus the signal number if a signal ended the command or the wait; \
+             4 if the lock was lost.",
         )
         .args([
             args::key("Directory of the lock; it is created if it does not exist."),
@@ -60,7 +60,7 @@ pub(super) fn command() -> Command {
             args::option(
                 "ttl",
                 "SECONDS",
-                "Time to live of the lock, in seconds: after the loss of this host the next one waits this long.",
+                "Time to live of the lock, in seconds: if this host fails, the next holder waits up to this long.",
             )
             .value_parser(parse_ttl)
             .default_value(TTL),

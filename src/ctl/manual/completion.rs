@@ -21,7 +21,7 @@ pub(crate) fn command() -> Command {
                 .value_name("SHELL")
                 .required(true)
                 .value_parser(value_parser!(Shell))
-                .help("Shell: bash, zsh, fish, elvish or powershell."),
+                .help("Shell to print the script for."),
         )
 }
 

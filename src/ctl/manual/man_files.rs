@@ -172,7 +172,7 @@ fn write_option(page: &mut Roff, option: &OptionSpec, key: &FileKey) {
 
 fn hooks() -> String {
     let synopsis = format!("{DIRECTORY}/NAME.yaml");
-    let about = "hooks: commands and files that follow keys";
+    let about = "hooks that rewrite files and reload services when keys change";
     let mut page = start("etcd-hooks", about, &synopsis);
     paragraphs(
         &mut page,
@@ -180,9 +180,9 @@ fn hooks() -> String {
             "A hook watches a key and runs a command for each change. Changes of one key run in order and once \
              each, across lost connections and restarts. If changes are no longer in the event history of the \
              server, all keys are read and the command runs for the differences, with the action set or delete.",
-            "A hook with templates keeps files in line with the keys instead: when nothing has changed for a while, it \
+            "A hook with templates keeps files in sync with the keys instead: after a quiet period (wait), it \
              renders all templates, checks the new files, replaces the old ones, and runs its command once; it does \
-             nothing if no byte has changed. A failure is tried again until it succeeds. With once: true and no \
+             nothing if no byte has changed. After a failure it retries until it succeeds. With once: true and no \
              templates, only the command runs.",
             "Each hook is a YAML file. etcdctl-hook-check(1) checks hooks, etcdctl-hook-run(1) runs them; \
              etcd-hooks.service runs all hooks of the host, and etcd-hook@NAME.service a single one.",
@@ -196,7 +196,7 @@ fn hooks() -> String {
     paragraph(
         &mut page,
         "The command has the environment of the service, the variables of the hook, ETCD_HOOK_NAME, ETCDCTL_PEERS (the \
-         members), ETCD_CLUSTER_ID (empty if the server does not tell it), and for each change:",
+         members), ETCD_CLUSTER_ID (empty if the server does not report it), and for each change:",
     );
     for (name, meaning) in VARIABLES {
         entry(&mut page, name, meaning);
@@ -220,11 +220,11 @@ fn hooks() -> String {
         ),
         (
             rendered.as_str(),
-            "What a hook with templates has written last.",
+            "The record of the files that a hook with templates wrote last.",
         ),
         (
             status.as_str(),
-            "What the hook does, for etcdctl-hook-status(1).",
+            "The status of the hook, for etcdctl-hook-status(1).",
         ),
     ] {
         page.control("TP", []);

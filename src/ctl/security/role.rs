@@ -51,7 +51,7 @@ pub(crate) fn command() -> Command {
                 args::option(
                     "path",
                     "PATH",
-                    "Key of the tree, or prefix of keys if it ends with *, such as /web/*.",
+                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*.",
                 ),
                 args::switch("read", "Permission to read."),
                 args::switch("write", "Permission to write."),
@@ -60,7 +60,7 @@ pub(crate) fn command() -> Command {
             .args(role_ranges::options())
     };
     Command::new("role")
-        .about("Manage the roles of access control.")
+        .about("Manage roles and their permissions.")
         .subcommand_required(true)
         .after_help("Example: etcdctl role grant web --path '/web/*' --readwrite")
         .subcommands([

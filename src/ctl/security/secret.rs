@@ -16,7 +16,7 @@ first line of every copy, reload the members, and remove the old line once all h
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("secret")
-        .about("Make the secret that hosts need to join a cluster.")
+        .about("Create the secret that hosts need to join a cluster.")
         .subcommand_required(true)
         .after_help(EXAMPLE)
         .subcommand(

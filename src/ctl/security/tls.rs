@@ -14,10 +14,10 @@ const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
 
 Writes ca.crt and ca.key, and for each host and client a directory with etcd.cert, etcd.key and etcd.ca. Copy the \
-directory of a host to its /etc/credstore, where etcd.service finds the files, or name them by options of etcd.
+directory of a host to its /etc/credstore, where etcd.service finds the files, or name them in etcd's TLS options.
 
 All files are readable by their owner only. Files that exist are kept: run the command again with more hosts to add \
-members. Keep ca.key where no member runs: its holder can impersonate any client.
+members. Keep ca.key off the hosts of the members: its holder can impersonate any client.
 
 For the console, add --browser. In the browser, import ca.crt as an authority and the etcd.p12 of a client as your \
 certificate; its password is in etcd.p12.password.";
@@ -68,7 +68,7 @@ pub(crate) fn command() -> Command {
                         .long("renew")
                         .action(ArgAction::SetTrue)
                         .help(
-                            "Replace the certificates of these hosts and clients by new ones for the same keys; the old \
+                            "Reissue the certificates of these hosts and clients with the same keys; the old \
                              ones are kept as NAME.old.crt.",
                         ),
                 ]),

@@ -46,19 +46,19 @@ pub(crate) fn command() -> Command {
             .after_help(format!("Example: etcdctl user {example}"))
     };
     Command::new("user")
-        .about("Manage the users of access control.")
+        .about("Manage users and their roles.")
         .subcommand_required(true)
         .after_help("Example: etcdctl user add root")
         .subcommands([
-            verb("add", "Create a user; asks for the password.", "add alice").arg(name(
+            verb("add", "Create a user; prompts for the password unless it is given.", "add alice").arg(name(
                 "USER[:PASSWORD]",
-                "Name of the user, and the password.",
+                "Name of the user, optionally with the password.",
             )).arg(args::switch(
                 "no-password",
                 "Create a user for a certificate or the unix socket, with a random password that is not shown. The name \
                  may have colons.",
             )),
-            verb("get", "Print a user with the roles.", "get alice").arg(user()),
+            verb("get", "Print a user and their roles.", "get alice").arg(user()),
             verb("list", "List all users.", "list"),
             verb("remove", "Remove a user.", "remove alice").arg(user()),
             verb(
@@ -75,7 +75,7 @@ pub(crate) fn command() -> Command {
             .args([user(), roles()]),
             verb(
                 "passwd",
-                "Change the password of a user; asks for it.",
+                "Change the password of a user; prompts for the new one.",
                 "passwd alice",
             )
             .arg(user()),

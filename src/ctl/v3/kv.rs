@@ -39,7 +39,7 @@ pub(super) fn put_command() -> Command {
             args::option(
                 "lease",
                 "ID",
-                "Lease that the key ends with, in hexadecimal (default: none).",
+                "ID of the lease to attach the key to, in hexadecimal (default: none).",
             )
             .value_parser(parse_lease),
             args::switch("prev-kv", "Print the previous key and value."),
@@ -82,19 +82,19 @@ pub(super) fn get_command() -> Command {
         .args(range_args())
         .args([
             number_arg("rev", "REVISION", "Revision to read (default: the current one)."),
-            number_arg("limit", "COUNT", "Highest number of keys (default: all)."),
+            number_arg("limit", "COUNT", "Maximum number of keys (default: all)."),
             choice(args::option("order", "ORDER", "Order of the keys (default: ASCEND)."), &ORDERS),
             choice(args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."), &SORT_TARGETS),
             args::option(
                 "consistency",
                 "MODE",
-                "l is linearizable (default); s is serializable, which needs no quorum and may be outdated.",
+                "l is linearizable (default); s is serializable, which needs no quorum and may be stale.",
             )
             .value_parser(PossibleValuesParser::new(["l", "s"])),
-            args::switch("keys-only", "Read no values."),
+            args::switch("keys-only", "Read only the keys, without their values."),
             args::switch("count-only", "Read only the number of keys; needs --write-out=fields.")
                 .conflicts_with("keys-only"),
-            args::switch("print-value-only", "Print no keys; needs the simple format."),
+            args::switch("print-value-only", "Print only the values; needs the simple format."),
         ])
 }
 
@@ -142,12 +142,12 @@ pub(super) fn get(
 
 pub(super) fn del_command() -> Command {
     Command::new("del")
-        .about("Delete a key or a range of keys, and print their number.")
+        .about("Delete a key or a range of keys, and print how many were deleted.")
         .after_help("Example: etcdctl v3 del --prefix /service/")
         .args(range_args())
         .args([
             args::switch("prev-kv", "Print the deleted keys and values."),
-            args::switch("range", "Require RANGE_END.").requires("end"),
+            args::switch("range", "Fail unless RANGE_END is given.").requires("end"),
         ])
 }
 
@@ -170,7 +170,7 @@ pub(super) fn del(
 pub(super) fn compact_command() -> Command {
     Command::new("compact")
         .visible_alias("compaction")
-        .about("Drop the versions of keys that were replaced or deleted before a revision.")
+        .about("Discard the history of the keys before a revision.")
         .after_help("Example: etcdctl v3 compact 1234")
         .args([
             Arg::new("revision")

@@ -31,10 +31,10 @@ pub(super) fn command() -> Command {
         Command::new(name)
             .about(about)
             .after_help(format!("Example: etcdctl v3 lease {name} 694d77aa9e38260f"))
-            .arg(id.help("Id of the lease, in hexadecimal."))
+            .arg(id.help("ID of the lease, in hexadecimal."))
     };
     Command::new("lease")
-        .about("Manage leases, which delete their keys when they end.")
+        .about("Manage leases. The keys attached to a lease are deleted when it expires.")
         .subcommand_required(true)
         .after_help("Example: etcdctl v3 lease grant 60")
         .subcommands([
@@ -48,14 +48,14 @@ pub(super) fn command() -> Command {
                         .value_parser(value_parser!(i64))
                         .help("Time to live, in seconds."),
                 ),
-            with_id("revoke", "End a lease, and delete its keys."),
+            with_id("revoke", "Revoke a lease, and delete its keys."),
             with_id(
                 "timetolive",
-                "Print the granted and the remaining time of a lease.",
+                "Print the granted and the remaining TTL of a lease.",
             )
             .arg(args::switch("keys", "Also print its keys.")),
             Command::new("list")
-                .about("List the ids of all leases.")
+                .about("List the IDs of all leases.")
                 .after_help("Example: etcdctl v3 lease list"),
             with_id(
                 "keep-alive",

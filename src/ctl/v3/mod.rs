@@ -25,14 +25,14 @@ pub(super) const ZERO: Bytes = Bytes::from_static(b"\0");
 /// Returns the command line.
 pub(crate) fn command() -> Command {
     Command::new("v3")
-        .about("Use the keys and leases of the v3 API.")
+        .about("Read, write and watch v3 keys, and manage leases.")
         .subcommand_required(true)
         .after_help(
             "Examples:\n  \
              etcdctl v3 put /service/leader node1\n  \
              etcdctl v3 get --prefix /service/\n\
              \n\
-             The v3 keys are separate from the tree of the other commands. Flags and output are those of etcd's \
+             The v3 keyspace is separate from the v2 keys of the other commands. Flags and output are those of etcd's \
              etcdctl 3.5; the global options and the exit status are those of this program. Also works with etcd 3.4 \
              and later.",
         )
@@ -40,12 +40,12 @@ pub(crate) fn command() -> Command {
             args::option(
                 "write-out",
                 "FORMAT",
-                "Output format (default: that of --output, with fields for extended).",
+                "Output format (default: follows --output, where extended means fields).",
             )
             .short('w')
             .value_parser(PossibleValuesParser::new(["simple", "json", "fields"]))
-            .global(true),
-            args::switch("hex", "Print keys and values as \\xNN in the simple format.").global(true),
+            .global(true).help_heading("Output options"),
+            args::switch("hex", "Print keys and values as \\xNN in the simple format.").global(true).help_heading("Output options"),
         ])
         .subcommands([
             kv::put_command(),

@@ -1,5 +1,7 @@
 //! The diagnosis of a cluster from the metrics of its members. Pure.
 
+use std::collections::BTreeMap;
+
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
 use crate::cluster::ClusterVersion;
@@ -256,26 +258,27 @@ fn clocks(members: &[Member<'_>]) -> Finding {
     }
 }
 
+/// Checks that all members run the same release, and names the members of each if they do not.
 fn versions(members: &[Member<'_>]) -> Finding {
-    let version = |report: &Report| report.metrics.label("oxetcd_build_info", "version");
-    let mut versions: Vec<String> = members.iter().map(|(_, report)| version(report)).collect();
-    versions.sort();
-    versions.dedup();
-    if versions.len() > 1 {
-        finding(
-            Level::Warning,
-            "versions",
-            format!("members run {}", versions.join(" and ")),
-            "complete the upgrade",
-        )
-    } else {
-        finding(
+    let mut releases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (name, report) in members {
+        let version = report.metrics.label("oxetcd_build_info", "version");
+        releases.entry(version).or_default().push(name);
+    }
+    if releases.len() <= 1 {
+        let version: String = releases.into_keys().collect();
+        return finding(
             Level::Good,
             "versions",
-            format!("all members run {}", versions.join("")),
+            format!("all members run {version}"),
             "",
-        )
+        );
     }
+    let parts = releases
+        .iter()
+        .map(|(version, names)| format!("{version} ({})", names.join(", ")));
+    let text = format!("members run {}", Vec::from_iter(parts).join(" and "));
+    finding(Level::Warning, "versions", text, "complete the upgrade")
 }
 
 fn cluster_version(members: &[Member<'_>]) -> Finding {

@@ -112,6 +112,18 @@ fn each_check_finds_what_it_is_for() {
         answered("n3", Ok(GOOD)),
     ];
     assert_eq!(found(&all, Level::Warning), ["versions"]);
+    let is_named = |finding: &Finding| finding.text == "members run 0 (n1) and 1 (n2, n3)";
+    assert!(diagnose(&all).iter().any(is_named));
+}
+
+#[test]
+fn a_single_member_is_counted_in_the_singular() {
+    let findings = diagnose(&[answered("n1", Ok(GOOD))]);
+    assert!(
+        findings
+            .iter()
+            .any(|finding| finding.text.starts_with("1 of 1 member is up;"))
+    );
 }
 
 /// A reload does not read the credential store on every version of systemd.

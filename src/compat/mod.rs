@@ -9,6 +9,7 @@ pub(crate) mod config;
 pub(crate) mod server;
 
 // The driver.
+pub(crate) mod driver;
 
 // The command line and hooks.
 pub(crate) mod ctl;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::answer::Position;
 use super::core::clock::Clock;
 use super::metrics::Metrics;
+use super::response::Position;
 use crate::cluster::MemberId;
 use crate::store::{ClusterTime, Store};
 use crate::wal::{Configuration, SnapshotMeta};

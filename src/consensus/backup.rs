@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::answer::Position;
 use super::applied_state::AppliedState;
+use super::response::Position;
 use crate::store::{Store, image};
 use crate::wal::snapshot::digest::{append_digest, length_with_digest};
 use crate::wal::{SnapshotMeta, encode_snapshot};

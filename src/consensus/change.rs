@@ -9,9 +9,11 @@ use crate::cluster::{
 use crate::store::{Command, Store};
 use crate::wal::Configuration;
 
+pub use crate::compat::driver::Change;
+
 /// A change of the membership or of the cluster's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum ClusterChange {
     /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
     /// its name and addresses. A dead member with the same name is removed by the same entry.
     Join(JoinRequest),
@@ -57,18 +59,18 @@ pub(super) fn read_settings(store: &Store) -> Settings {
 ///
 /// # Errors
 ///
-/// - For [`Change::Join`] and [`Change::MayJoin`]: those of [`admit`].
-/// - For [`Change::Remove`] and [`Change::MayStop`]: [`Refusal::UnknownMember`], or [`Refusal::CannotRemove`] where the
+/// - For [`ClusterChange::Join`] and [`ClusterChange::MayJoin`]: those of [`admit`].
+/// - For [`ClusterChange::Remove`] and [`ClusterChange::MayStop`]: [`Refusal::UnknownMember`], or [`Refusal::CannotRemove`] where the
 ///   quorum would be lost.
 pub(super) fn plan(
-    change: &Change,
+    change: &ClusterChange,
     cluster: ClusterId,
     store: &Store,
     configuration: &Configuration,
     liveness: &Liveness,
 ) -> Result<Plan, Refusal> {
     match change {
-        Change::Join(request) | Change::MayJoin(request) => {
+        ClusterChange::Join(request) | ClusterChange::MayJoin(request) => {
             let members: Vec<Member> = store.members().cloned().collect();
             let removed_ids: BTreeSet<MemberId> = store.removed_ids().collect();
             let state = ClusterState {
@@ -79,12 +81,12 @@ pub(super) fn plan(
                 liveness,
             };
             let admission = admit(request, &state)?;
-            if matches!(change, Change::MayJoin(_)) {
+            if matches!(change, ClusterChange::MayJoin(_)) {
                 return Ok(Plan::Nothing);
             }
             Ok(plan_join(&request.member, admission, configuration))
         }
-        Change::Promote(id) => {
+        ClusterChange::Promote(id) => {
             let is_learner = configuration.learners.contains(&id.get());
             Ok(if is_learner {
                 Plan::Propose(Command::Tick, vec![Step::AddVoter(id.get())])
@@ -92,21 +94,21 @@ pub(super) fn plan(
                 Plan::Nothing
             })
         }
-        Change::Remove(id) if *id == liveness.leader => {
+        ClusterChange::Remove(id) if *id == liveness.leader => {
             liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
             Ok(Plan::TransferLeadership)
         }
-        Change::Remove(id) => {
+        ClusterChange::Remove(id) => {
             let name = find_name(*id, store, configuration)?;
             liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
             let command = Command::RemoveMember { id: *id, name };
             Ok(Plan::Propose(command, removal(*id, configuration)))
         }
-        Change::MayStop(id) => {
+        ClusterChange::MayStop(id) => {
             liveness.check_absence(*id).map_err(Refusal::CannotRemove)?;
             Ok(Plan::Nothing)
         }
-        Change::Configure(settings) => {
+        ClusterChange::Configure(settings) => {
             let text = settings.to_string().into();
             Ok(Plan::Propose(Command::PutSettings(text), Vec::new()))
         }

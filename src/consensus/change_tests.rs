@@ -71,7 +71,7 @@ impl Scene {
         }
     }
 
-    fn plan(&self, change: Change) -> Result<Plan, Refusal> {
+    fn plan(&self, change: ClusterChange) -> Result<Plan, Refusal> {
         let cluster = ClusterId::new(CLUSTER).expect("not zero");
         let Self {
             store,
@@ -86,7 +86,7 @@ impl Scene {
             member,
             cluster: ClusterId::new(CLUSTER),
         };
-        self.plan(Change::Join(request))
+        self.plan(ClusterChange::Join(request))
     }
 
     fn learner(&mut self, member: Member) {
@@ -149,17 +149,17 @@ fn a_dead_namesake_is_replaced_by_one_entry() {
 fn a_removed_member_never_joins_again() {
     let mut scene = Scene::new(&[3]);
     let id = |number| member(number, "x").id;
-    let leader_leaves = Scene::new(&[]).plan(Change::Remove(id(1)));
+    let leader_leaves = Scene::new(&[]).plan(ClusterChange::Remove(id(1)));
     assert_eq!(leader_leaves, Ok(Plan::TransferLeadership));
     let unknown = Err(Refusal::UnknownMember);
-    assert_eq!(scene.plan(Change::Remove(id(9))), unknown);
+    assert_eq!(scene.plan(ClusterChange::Remove(id(9))), unknown);
     let loss = QuorumLoss::NoQuorum {
         voters: 2,
         living: 1,
     };
-    let lost = scene.plan(Change::Remove(id(2)));
+    let lost = scene.plan(ClusterChange::Remove(id(2)));
     assert_eq!(lost, Err(Refusal::CannotRemove(loss)));
-    let Ok(Plan::Propose(leaves, steps)) = scene.plan(Change::Remove(id(3))) else {
+    let Ok(Plan::Propose(leaves, steps)) = scene.plan(ClusterChange::Remove(id(3))) else {
         panic!("the quorum is kept");
     };
     assert_eq!(steps, [Step::Remove(3)]);
@@ -174,7 +174,8 @@ fn settings_are_written_even_if_they_are_the_same() {
     let scene = Scene::new(&[]);
     let same = read_settings(&scene.store);
     assert_eq!(same.active_size(), 4);
-    let Ok(Plan::Propose(Command::PutSettings(text), _)) = scene.plan(Change::Configure(same))
+    let Ok(Plan::Propose(Command::PutSettings(text), _)) =
+        scene.plan(ClusterChange::Configure(same))
     else {
         panic!("it is written");
     };

@@ -1,20 +1,18 @@
 //! The way to the driver for requests: writes, barriers before reads, watches and membership changes.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use super::answer::{Refused, Written};
 use super::applied_state::AppliedState;
 use super::backup::Backup;
-use super::change::Change;
-use super::driver::submissions::{submit, wake_driver};
-use super::input::{DriverHealth, Input, Inputs, Request, StartedWatch};
+use super::change::ClusterChange;
+use super::driver::submissions::submit;
+use super::input::{DriverHealth, DriverInput, DriverRequest, InputSender, StartedWatch, Write};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
-use super::v3::{QueuedWrite, StopDelay, V3Link, V3Write, V3Written};
+use super::response::{Refused, Responder, V3Written, Written};
 use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
@@ -22,23 +20,39 @@ use crate::store::{Command, Interest, SCAN_MAX, codec};
 /// Number of writes that may be pending at one member; another one is refused with [`Refused::Busy`].
 pub const PENDING_WRITES_MAX: usize = 4096;
 
+/// A guard for work that has to commit something before the member stops.
+pub(crate) type StopDelay = watch::Receiver<()>;
+
 /// A handle on the driver; cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
-    inputs: Arc<Inputs>,
+    inputs: Arc<InputSender>,
     write_permits: Arc<Semaphore>,
     applied: Arc<RwLock<AppliedState>>,
-    v3: Arc<V3Link>,
+    shared: Arc<Shared>,
+}
+
+/// The state that all handles of a member share, besides the applied state.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The v3 watches, which the driver advances.
+    pub(super) watches: Arc<WatchIndex>,
+    /// Has a receiver for each [`StopDelay`].
+    stop_delays: watch::Sender<()>,
 }
 
 impl Handle {
     /// A handle that sends to `inputs` and reads `applied`.
-    pub(super) fn new(inputs: Inputs, applied: Arc<RwLock<AppliedState>>, v3: Arc<V3Link>) -> Self {
+    pub(super) fn new(
+        inputs: InputSender,
+        applied: Arc<RwLock<AppliedState>>,
+        shared: Arc<Shared>,
+    ) -> Self {
         Self {
             inputs: Arc::new(inputs),
             write_permits: Arc::new(Semaphore::new(PENDING_WRITES_MAX)),
             applied,
-            v3,
+            shared,
         }
     }
 
@@ -56,18 +70,12 @@ impl Handle {
 
     /// Commits an encoded command, as [`Handle::write`] does.
     pub(crate) async fn write_encoded(&self, command: Bytes) -> Result<Written, Refused> {
-        let permit = self.write_permit()?;
-        let (answer, answered) = oneshot::channel();
-        let request = Request::Write {
-            command,
-            answer,
-            permit,
-        };
-        submit(&self.inputs, request);
-        answered.await.unwrap_or(Err(Refused::Stopping))
+        let (response, result) = oneshot::channel();
+        self.submit_write(command, Responder::V2(response), None)?;
+        result.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Submits an encoded v3 command at once, and returns its result as [`Handle::write`] does.
+    /// Submits an encoded v3 command, even if the future is never polled, and returns its result as [`Handle::write`] does.
     ///
     /// With `overdue`, a command that may still be applied at its timeout reports that there. It stays pending until this
     /// member has applied it, so that its caller can undo it.
@@ -76,45 +84,50 @@ impl Handle {
         command: Bytes,
         overdue: Option<mpsc::Sender<Refused>>,
     ) -> impl Future<Output = Result<V3Written, Refused>> + use<> {
-        let answered = self.write_permit().map(|permit| {
-            let (answer, answered) = oneshot::channel();
-            let write = V3Write {
-                command,
-                answer,
-                permit,
-            };
-            // After the driver has stopped, the write is dropped.
-            let _ = self.v3.writes.send(QueuedWrite { write, overdue });
-            wake_driver(&self.inputs);
-            answered
-        });
-        async { answered?.await.unwrap_or(Err(Refused::Stopping)) }
+        let (response, result) = oneshot::channel();
+        let submitted = self.submit_write(command, Responder::V3(response), overdue);
+        async move {
+            submitted?;
+            result.await.unwrap_or(Err(Refused::Stopping))
+        }
+    }
+
+    fn submit_write(
+        &self,
+        command: Bytes,
+        responder: Responder,
+        overdue: Option<mpsc::Sender<Refused>>,
+    ) -> Result<(), Refused> {
+        let permit = self.write_permits.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| Refused::Busy)?;
+        let write = Write {
+            command,
+            responder,
+            permit,
+            overdue,
+        };
+        submit(&self.inputs, DriverRequest::Write(write));
+        Ok(())
     }
 
     /// Returns a guard for which a member that stops waits briefly.
     pub(crate) fn delay_stop(&self) -> StopDelay {
-        self.v3.stop_delays.subscribe()
+        self.shared.stop_delays.subscribe()
     }
 
     /// Waits until all those guards are dropped.
     pub(crate) async fn wait_for_stop_delays(&self) {
-        self.v3.stop_delays.closed().await;
+        self.shared.stop_delays.closed().await;
     }
 
     /// Asks once for a leadership transfer to `member`: any voter if this member leads, otherwise this member itself.
     pub(crate) fn request_leader(&self, member: MemberId) {
-        self.v3.transferee.store(member.get(), Ordering::Relaxed);
-        wake_driver(&self.inputs);
-    }
-
-    fn write_permit(&self) -> Result<OwnedSemaphorePermit, Refused> {
-        let permit = self.write_permits.clone().try_acquire_owned();
-        permit.map_err(|_| Refused::Busy)
+        submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
 
     /// Returns the index of the v3 watches, which the driver advances.
     pub(crate) fn watch_index(&self) -> &Arc<WatchIndex> {
-        &self.v3.watches
+        &self.shared.watches
     }
 
     /// Wait until this member has applied everything that was committed in the cluster at the time of the
@@ -127,7 +140,7 @@ impl Handle {
     /// - [`Refused::Stopping`]: the driver has stopped.
     pub async fn barrier(&self) -> Result<(), Refused> {
         let (answer, answered) = oneshot::channel();
-        submit(&self.inputs, Request::Barrier(answer));
+        submit(&self.inputs, DriverRequest::Barrier(answer));
         answered.await.unwrap_or(Err(Refused::Stopping))
     }
 
@@ -149,11 +162,11 @@ impl Handle {
             return Ok(found);
         }
         let (answer, answered) = oneshot::channel();
-        let request = Request::Watch {
+        let request = DriverRequest::Watch {
             interest,
             stream,
             since,
-            answer,
+            response: answer,
         };
         submit(&self.inputs, request);
         answered.await.map_err(|_| Refused::Stopping)
@@ -186,9 +199,15 @@ impl Handle {
     /// - [`Refusal::NotLeader`]: this member is not the leader.
     /// - [`Refusal::Busy`]: too many changes wait.
     /// - [`Refusal::LeadershipLost`]: leadership was lost, or the driver has stopped; it may still be committed.
-    pub async fn change(&self, change: Change) -> Result<(), Refusal> {
+    pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Refusal> {
         let (answer, answered) = oneshot::channel();
-        submit(&self.inputs, Request::Change { change, answer });
+        submit(
+            &self.inputs,
+            DriverRequest::Change {
+                change,
+                response: answer,
+            },
+        );
         answered.await.unwrap_or(Err(Refusal::LeadershipLost))
     }
 
@@ -200,7 +219,7 @@ impl Handle {
     pub async fn driver_health(&self) -> Result<DriverHealth, Refused> {
         let (answer, answered) = oneshot::channel();
         // After the driver has stopped, the question is dropped.
-        let _ = self.inputs.send(Input::Health(answer));
+        let _ = self.inputs.send(DriverInput::Health(answer));
         answered.await.map_err(|_| Refused::Stopping)
     }
 
@@ -223,5 +242,52 @@ impl Handle {
     /// The number of writes that are pending.
     pub fn pending_writes(&self) -> usize {
         PENDING_WRITES_MAX.saturating_sub(self.write_permits.available_permits())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::consensus::run_batcher;
+    use crate::store::{HistoryLimits, Store};
+    use crate::wal::SnapshotMeta;
+
+    #[tokio::test]
+    async fn requests_of_both_api_versions_arrive_as_one_input_in_their_order() {
+        let (inputs, mut queue) = mpsc::unbounded_channel();
+        let store = Store::new(HistoryLimits::default());
+        let applied = AppliedState::new(
+            store,
+            &SnapshotMeta::default(),
+            1,
+            Instant::now(),
+            Duration::ZERO,
+        );
+        let handle = Handle::new(inputs, Arc::new(RwLock::new(applied)), Arc::default());
+        tokio::spawn(run_batcher());
+        tokio::task::yield_now().await;
+
+        assert!(handle.write_encoded("v2".into()).now_or_never().is_none());
+        // The caller gives up before it polls.
+        drop(handle.write_v3("v3".into(), None));
+        handle.request_leader(MemberId::new(2).expect("not zero"));
+        let last = handle.write_v3("last".into(), None);
+
+        let Some(DriverInput::Requests(requests)) = queue.recv().await else {
+            panic!("no requests");
+        };
+        assert_eq!(handle.pending_writes(), 3);
+        let kinds = requests.into_iter().map(|request| match request {
+            DriverRequest::Write(write) => write.command,
+            DriverRequest::TransferLeadership(_) => "transfer".into(),
+            _ => "other".into(),
+        });
+        assert_eq!(kinds.collect::<Vec<_>>(), ["v2", "v3", "transfer", "last"]);
+        assert!(matches!(last.await, Err(Refused::Stopping)));
+        assert_eq!(handle.pending_writes(), 0);
     }
 }

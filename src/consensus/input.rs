@@ -3,29 +3,33 @@
 //!
 //! The types of this file name neither the driver nor the handle, so both can use them.
 
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::answer::{Position, Refused, Written};
-use super::change::Change;
+use super::change::ClusterChange;
 use super::message::Message;
+use super::response::{Position, Refused, Responder};
 use crate::cluster::{MemberId, Refusal};
 use crate::store::{self, Event, Interest, Path, Store};
 use crate::wal::{SnapshotMeta, StorageError};
 
+pub use crate::compat::driver::{Input, Inputs, Request};
+
 /// The sending side of the driver's queue.
 ///
 /// The queue itself is unbounded; each kind of input is bounded where it is made: writes and messages hold a permit, a
-/// connection waits for the answer to its barrier or watch, and reports answer work that the driver ordered.
-pub type Inputs = mpsc::UnboundedSender<Input>;
+/// connection waits for the response to its barrier or watch, a leadership transfer is repeated at an interval until its
+/// timeout, and reports follow work that the driver ordered.
+pub(crate) type InputSender = mpsc::UnboundedSender<DriverInput>;
 
 /// One input of the driver.
-pub enum Input {
+pub(crate) enum DriverInput {
     /// Requests of clients of this member.
-    Requests(Vec<Request>),
+    Requests(Vec<DriverRequest>),
     /// A message of another member. The permit belongs to its connection and is released once the message
     /// is handled.
     Message(Message, Option<OwnedSemaphorePermit>),
@@ -64,16 +68,9 @@ pub enum Input {
 }
 
 /// A request of a client of this member.
-pub enum Request {
+pub(crate) enum DriverRequest {
     /// Commit and apply a command.
-    Write {
-        /// The [encoded](crate::store::codec::encode_command) command.
-        command: Bytes,
-        /// Receives the answer once the command is applied here.
-        answer: oneshot::Sender<Result<Written, Refused>>,
-        /// Held until the write is answered.
-        permit: OwnedSemaphorePermit,
-    },
+    Write(Write),
     /// Answer once everything that is committed now is applied here.
     Barrier(oneshot::Sender<Result<(), Refused>>),
     /// Start a watch.
@@ -85,20 +82,56 @@ pub enum Request {
         /// The first index to look at; none for the next event.
         since: Option<u64>,
         /// Receives the started watch.
-        answer: oneshot::Sender<StartedWatch>,
+        response: oneshot::Sender<StartedWatch>,
     },
-    /// A live watch was dropped.
-    Unwatch(WatcherId),
-    /// Continue to send an event to its watchers. The driver queues this for itself, behind the other inputs.
-    Deliver(Delivery),
+    /// Continue work on live watches.
+    WatchTask(WatchTask),
+    /// Transfer leadership to this member: any voter if this member leads, otherwise only this member itself.
+    TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.
     Change {
         /// The change.
-        change: Change,
+        change: ClusterChange,
         /// Receives the answer once the change is applied here.
-        answer: oneshot::Sender<Result<(), Refusal>>,
+        response: oneshot::Sender<Result<(), Refusal>>,
     },
 }
+
+/// A command to commit, of any API version.
+pub(crate) struct Write {
+    /// The encoded command.
+    pub(super) command: Bytes,
+    /// Receives the result once the command is applied here.
+    pub(super) responder: Responder,
+    /// Held until the write has its response, which bounds the queue.
+    #[expect(dead_code, reason = "it is only held")]
+    pub(super) permit: OwnedSemaphorePermit,
+    /// With it, a write that may be applied outlasts its timeout, which is reported here, and still gets its result.
+    pub(super) overdue: Option<mpsc::Sender<Refused>>,
+}
+
+impl Write {
+    /// Returns a write that is refused at its timeout.
+    pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
+        Self {
+            command,
+            responder,
+            permit,
+            overdue: None,
+        }
+    }
+}
+
+/// Work on live watches that waits behind the other inputs.
+pub(crate) enum WatchTask {
+    /// Remove a watch that was dropped.
+    Remove(WatcherId),
+    /// Send an event to the next slice of its watchers.
+    Deliver(Delivery),
+}
+
+/// Queues a [`WatchTask`] for the core; drops it after the driver has stopped.
+pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
 
 /// The lag of the driver. An answer at all shows that the driver is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +193,7 @@ pub struct LiveWatch {
     /// Whether the driver has ended it.
     is_over: bool,
     events: mpsc::Receiver<WatchNotice>,
-    inputs: Inputs,
+    tasks: WatchTasks,
     resume_at: u64,
 }
 
@@ -169,7 +202,7 @@ impl LiveWatch {
     pub(super) fn new(
         (id, stream): (WatcherId, bool),
         events: mpsc::Receiver<WatchNotice>,
-        inputs: Inputs,
+        tasks: WatchTasks,
         resume_at: u64,
     ) -> Self {
         Self {
@@ -177,7 +210,7 @@ impl LiveWatch {
             stream,
             is_over: false,
             events,
-            inputs,
+            tasks,
             resume_at,
         }
     }
@@ -215,10 +248,7 @@ impl LiveWatch {
 impl Drop for LiveWatch {
     fn drop(&mut self) {
         if !self.is_over {
-            // After the driver has stopped there is no watcher left to remove.
-            let _ = self
-                .inputs
-                .send(Input::Requests(vec![Request::Unwatch(self.id.clone())]));
+            (self.tasks)(WatchTask::Remove(self.id.clone()));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Raft, and the one task that runs it.
 //!
-//! This level is the interface: [`Handle`] for requests, [`Input`] for the driver, [`AppliedState`] for readers.
+//! This level is the interface: [`Handle`] for requests, `DriverInput` for the driver, [`AppliedState`] for readers.
 //!
 //! - `core`: the Raft logic, without I/O.
 //! - `pending`: requests and work that wait.
@@ -8,7 +8,6 @@
 //! - `adapter`: glue for the raft crate, whose types stay inside this module.
 
 mod adapter;
-mod answer;
 mod applied_state;
 mod backup;
 pub mod change;
@@ -20,17 +19,17 @@ pub mod input;
 pub mod message;
 mod metrics;
 mod pending;
+mod response;
 pub mod settings;
-mod v3;
 
 pub use self::core::clock;
 pub use self::core::snapshot_schedule;
 pub use self::driver::outbox;
 pub use self::driver::start;
-pub use answer::{Position, Refused, Written};
 pub use applied_state::{AppliedState, DiskStatus, RaftStatus, Role};
 pub use backup::Backup;
 pub use change::Change;
+pub(crate) use change::ClusterChange;
 pub use driver::start::{Running, Start};
 pub use driver::submissions::{run_batcher, run_batcher as submit_together};
 pub use driver::wakes::Wakes;
@@ -38,10 +37,16 @@ pub use driver::wal_thread::{commit, gather};
 pub use driver::{End, wall_clock};
 pub use error::{DriverError, StartError};
 pub use handle::Handle;
+pub(crate) use handle::StopDelay;
+pub(crate) use input::{DriverInput, InputSender};
 pub use input::{Input, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::command_of;
-pub use settings::Settings;
-pub(crate) use v3::StopDelay;
+pub(crate) use response::Responder;
 #[doc(hidden)]
-pub use v3::{V3Write, V3Written};
+pub use response::V3Written;
+pub use response::{Position, Refused, Written};
+pub use settings::Settings;
+
+#[doc(hidden)]
+pub use crate::compat::driver::V3Write;

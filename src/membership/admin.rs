@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::client::ask_leader;
 use super::requests::AdminRequest;
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, Settings};
-use crate::consensus::{Change, Handle, Refused, Role};
+use crate::consensus::{ClusterChange, Handle, Refused, Role};
 use crate::transport::Local;
 use crate::transport::timeouts::scaled;
 
@@ -94,7 +94,9 @@ impl Administration {
                     let settings = settings
                         .with_changes(&json)
                         .map_err(|error| Refusal::Invalid(error.to_string()))?;
-                    self.handle.change(Change::Configure(settings)).await?;
+                    self.handle
+                        .change_cluster(ClusterChange::Configure(settings))
+                        .await?;
                     Ok(Ok(settings))
                 }
                 Leader::Other(leader) => {
@@ -116,7 +118,7 @@ impl Administration {
                 return Ok(());
             };
             match self.find_leader(is_forwarded)? {
-                Leader::ThisMember => self.handle.change(Change::Remove(id)).await,
+                Leader::ThisMember => self.handle.change_cluster(ClusterChange::Remove(id)).await,
                 Leader::Other(leader) => {
                     let request = AdminRequest::Remove(member.name);
                     match ask_leader(&self.local, &leader, &request).await {

@@ -15,7 +15,7 @@ use crate::cluster::{
     Address, ClusterId, JoinAnswer, JoinRequest, Member, MemberId, MemberList, Refusal,
     RefusalKind, Succession, peer_address,
 };
-use crate::consensus::{Change, Handle, Role};
+use crate::consensus::{ClusterChange, Handle, Role};
 use crate::net::staggered_race;
 use crate::transport::timeouts::scaled;
 use crate::transport::{KnownMembers, Local};
@@ -64,8 +64,8 @@ impl Membership {
             cluster: Some(self.cluster),
         };
         // A host that will not be admitted is not looked for.
-        self.decide(Change::MayJoin(request.clone())).await?;
-        let join = self.decide(Change::Join(request.clone()));
+        self.decide(ClusterChange::MayJoin(request.clone())).await?;
+        let join = self.decide(ClusterChange::Join(request.clone()));
         version::admit_if_supported(&self.handle, &self.local, &request.member, join).await?;
         let admitted = (request.member.id, request.member.key);
         let Local {
@@ -110,13 +110,13 @@ impl Membership {
     ///
     /// [`Refusal::CannotRemove`], and those of [`Handle::change`].
     pub(super) async fn check_absence(&self, id: MemberId) -> Result<(), Refusal> {
-        self.handle.change(Change::MayStop(id)).await
+        self.handle.change_cluster(ClusterChange::MayStop(id)).await
     }
 
-    async fn decide(&self, change: Change) -> Result<(), Refusal> {
+    async fn decide(&self, change: ClusterChange) -> Result<(), Refusal> {
         let started = Instant::now();
         loop {
-            let Err(refusal) = self.handle.change(change.clone()).await else {
+            let Err(refusal) = self.handle.change_cluster(change.clone()).await else {
                 return Ok(());
             };
             // The member of that name may have died a moment ago, and the leader not know yet.

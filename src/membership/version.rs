@@ -5,7 +5,7 @@ use tracing::info;
 
 use super::Administration;
 use crate::cluster::{ClusterVersion, Member, Refusal, RefusalKind, peer_address};
-use crate::consensus::{Change, Handle};
+use crate::consensus::{ClusterChange, Handle};
 use crate::store::{VersionRaise, codec};
 use crate::transport::{Local, Purpose, dial};
 
@@ -64,7 +64,9 @@ pub(super) async fn admit_if_supported(
             return Ok(());
         }
         // A raise was committed just ahead of the admission.
-        handle.change(Change::Remove(member.id)).await?;
+        handle
+            .change_cluster(ClusterChange::Remove(member.id))
+            .await?;
     }
     let too_old = too_old(member, supported);
     Err(conflict(format!(

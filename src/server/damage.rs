@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::consensus::{Handle, Input, Inputs, Role};
+use crate::consensus::{DriverInput, Handle, InputSender, Role};
 use crate::membership::Membership;
 
 /// What is wrong with such a member.
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn watch_for_damage(
     handle: &Handle,
     membership: &Membership,
-    inputs: Inputs,
+    inputs: InputSender,
 ) -> JoinSet<String> {
     let mut watching = JoinSet::new();
     watching.spawn(wait_for_damage(handle.clone(), membership.clone(), inputs));
@@ -28,7 +28,7 @@ pub(super) fn watch_for_damage(
 
 /// Wait until the member is damaged, and the others keep the quorum without it. Returns the damage. Until then it goes on:
 /// a damaged member that votes is better than a cluster without a quorum.
-async fn wait_for_damage(handle: Handle, membership: Membership, inputs: Inputs) -> String {
+async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSender) -> String {
     let mut last_reason = String::new();
     loop {
         sleep(INTERVAL).await;
@@ -38,7 +38,7 @@ async fn wait_for_damage(handle: Handle, membership: Membership, inputs: Inputs)
         }
         let reason = if status.role == Role::Leader {
             // A driver that has ended takes no inputs.
-            let _ = inputs.send(Input::TransferLeadership);
+            let _ = inputs.send(DriverInput::TransferLeadership);
             "it leads, and no other member has taken over".to_owned()
         } else {
             match membership.may_stop().await {

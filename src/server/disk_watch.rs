@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::consensus::{Input, Inputs, Metrics};
+use crate::consensus::{DriverInput, InputSender, Metrics};
 use crate::host::block_device::BlockDevice;
 
 /// The time between two looks at the kernel's counters.
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// Watches the log and the disk with this directory until the driver has stopped.
-pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: Inputs) {
+pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: InputSender) {
     let mut device = BlockDevice::of(&directory);
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -28,12 +28,12 @@ pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: Inp
         ticks.tick().await;
         if let Some(Err(vanished)) = metrics.clone().probe_log().await {
             // A driver that has ended takes no inputs.
-            let _ = inputs.send(Input::DiskFailed(vanished.into()));
+            let _ = inputs.send(DriverInput::DiskFailed(vanished.into()));
             return;
         }
         let stuck_for = device.as_mut().map(BlockDevice::stuck_for);
         let is_stuck = stuck_for >= Some(STUCK_AFTER);
-        if is_stuck != was_stuck && inputs.send(Input::DiskStuck(is_stuck)).is_err() {
+        if is_stuck != was_stuck && inputs.send(DriverInput::DiskStuck(is_stuck)).is_err() {
             return;
         }
         was_stuck = is_stuck;

@@ -18,7 +18,7 @@ use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusa
 use crate::config::{Console, MemberConfig};
 use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::message::{Body, Message, RaftKind};
-use crate::consensus::{End, Handle, Input, Inputs, Running, Settings, Start};
+use crate::consensus::{DriverInput, End, Handle, InputSender, Running, Settings, Start};
 use crate::host::Failure;
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::{
@@ -114,7 +114,7 @@ impl Member {
         let policy = admission_policy(config, &directory, access);
         let members: Vec<_> = store.members().chain(&named_members).cloned().collect();
         let start = Start::new(store, &recovered);
-        let (handle, inputs) = (start.handle(), start.inputs());
+        let (handle, inputs) = (start.handle(), start.input_sender());
         let inbox = inbox(inputs.clone(), disk.clone(), HistoryLimits::from(config));
         let known = KnownMembers::new(start.removed_ids());
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
@@ -138,7 +138,7 @@ impl Member {
         let handlers = handlers(inbox, &disk, &handle, answers);
         let listener = Listener::new(local, known, stats.clone(), handlers);
         let save: SaveSnapshot = Arc::new(move |meta, image| write_snapshot(&disk, meta, image));
-        let damaged = watch_for_damage(&handle, &membership, start.inputs());
+        let damaged = watch_for_damage(&handle, &membership, start.input_sender());
         let settings = settings(config, cluster, member.id, boot)?;
         let running = start
             .run(settings, recovered, wal, peers, save, thread.runtime())
@@ -478,7 +478,7 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
 
 /// Turn what peers send into inputs of the driver. A snapshot, which is on disk by now, is first read, on another
 /// thread.
-fn inbox(inputs: Inputs, disk: RealDisk, limits: HistoryLimits) -> Inbox {
+fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
     Arc::new(move |news| {
         let input = match news {
             Report::Received(received) => {
@@ -487,29 +487,31 @@ fn inbox(inputs: Inputs, disk: RealDisk, limits: HistoryLimits) -> Inbox {
                     let (inputs, disk) = (inputs.clone(), disk.clone());
                     thread::spawn(move || match read_snapshot(&disk, &message, limits) {
                         Ok(store) => {
-                            let _ = inputs.send(Input::Snapshot(message, Box::new(store)));
+                            let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
                             drop(room);
                         }
                         Err(SnapshotError::Storage(error)) if !error.is_missing() => {
-                            let _ = inputs.send(Input::DiskFailed(error));
+                            let _ = inputs.send(DriverInput::DiskFailed(error));
                         }
                         // The file is missing if a newer snapshot was received meanwhile.
                         Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
                     });
                     return;
                 }
-                Input::Message(message, Some(room))
+                DriverInput::Message(message, Some(room))
             }
-            Report::Unreachable(member) => Input::Unreachable(member),
-            Report::AddressChanged { from, peer_url } => Input::AddressChanged(from, peer_url),
-            Report::Removed(by) => Input::Removed(by),
-            Report::IsCopy { by, sentence } => Input::IsCopy(by, sentence),
-            Report::SnapshotDamaged(index) => Input::SnapshotDamaged(index),
+            Report::Unreachable(member) => DriverInput::Unreachable(member),
+            Report::AddressChanged { from, peer_url } => {
+                DriverInput::AddressChanged(from, peer_url)
+            }
+            Report::Removed(by) => DriverInput::Removed(by),
+            Report::IsCopy { by, sentence } => DriverInput::IsCopy(by, sentence),
+            Report::SnapshotDamaged(index) => DriverInput::SnapshotDamaged(index),
             Report::SnapshotSent {
                 to,
                 delivered,
                 index: _,
-            } => Input::SnapshotSent(to, delivered),
+            } => DriverInput::SnapshotSent(to, delivered),
         };
         // A driver that has ended takes no inputs.
         let _ = inputs.send(input);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use super::Core;
-use crate::consensus::answer::Refused;
 use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
+use crate::consensus::response::Refused;
 use crate::store::{Alarm, AlarmChange, Command, codec};
 
 /// Time for which this member waits for a change of its alarms to be applied before it sends it again.

@@ -4,26 +4,20 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use raft::eraftpb::{self, EntryType};
 use raft::{RawNode, StateRole};
-use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use crate::cluster::{Member, MemberId};
 use crate::consensus::adapter::raft_log::RaftLog;
-use crate::consensus::answer::{Position, Refused, Written};
 use crate::consensus::applied_state::{AppliedState, RaftStatus};
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
-use crate::consensus::pending::writes::{PendingWrites, Responder};
-use crate::consensus::v3::V3Written;
+use crate::consensus::pending::writes::PendingWrites;
+use crate::consensus::response::{Position, Refused, Responder, Response, V3Written, Written};
 use crate::store::mvcc::{Operation, WatchIndex};
 use crate::store::{Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
-
-/// The answer to a pending write.
-type Answer = Result<Written, Refused>;
-type V3Answer = Result<V3Written, Refused>;
 
 /// The writing side of the applied state: nothing else locks it for writing.
 pub(crate) struct Applier {
@@ -35,8 +29,7 @@ pub(crate) struct Applier {
     applied_index: u64,
     hash_every: u64,
     events: Vec<Arc<Event>>,
-    answers: Vec<(oneshot::Sender<Answer>, Answer)>,
-    v3_answers: Vec<(oneshot::Sender<V3Answer>, V3Answer)>,
+    responses: Vec<Response>,
 }
 
 /// The outcome of applying a batch of entries.
@@ -55,21 +48,20 @@ impl Applier {
     pub(crate) fn new(
         applied: Arc<RwLock<AppliedState>>,
         subscriptions: Subscriptions,
+        watches: Arc<WatchIndex>,
         applied_index: u64,
         configuration: Configuration,
         hash_every: u64,
     ) -> Self {
-        let (events, answers) = (Vec::new(), Vec::new());
         Self {
             applied,
             subscriptions,
-            watches: Arc::default(),
+            watches,
             configuration,
             applied_index,
             hash_every,
-            events,
-            answers,
-            v3_answers: Vec::new(),
+            events: Vec::new(),
+            responses: Vec::new(),
         }
     }
 
@@ -261,19 +253,20 @@ impl Applier {
                 self.watches.retain_before_sweep(store.keyspace());
             }
             let result = store.apply_v3(*stamp, *id, logged.term, command);
-            if let Some(Responder::V3(answer, _)) = responder {
+            if let Some(Responder::V3(sender)) = responder {
                 let revision = store.keyspace().revision();
                 let written = result.map(|result| V3Written {
                     result,
                     revision,
                     term,
                 });
-                (self.v3_answers).push((answer, written.ok_or(Refused::Unanswered)));
+                let written = written.ok_or(Refused::Unanswered);
+                self.responses.push(Response::V3(sender, written));
             }
             return;
         }
         let result = store.apply_entry(entry, logged.term, &mut self.events);
-        let Some(Responder::V2(answer)) = responder else {
+        let Some(Responder::V2(sender)) = responder else {
             return;
         };
         let store_index = match &result {
@@ -298,24 +291,18 @@ impl Applier {
             // The store took it for a command that was applied long ago, and no longer has its result.
             Ok(None) => Err(Refused::Unanswered),
         };
-        self.answers.push((answer, written));
+        self.responses.push(Response::V2(sender, written));
     }
 
     /// Send the answers and the events of what was applied. No watch may start between [`Applier::apply`] and this.
     pub(crate) fn deliver(&mut self) {
-        if self.answers.is_empty() && self.v3_answers.is_empty() && self.events.is_empty() {
+        if self.responses.is_empty() && self.events.is_empty() {
             return;
         }
         // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
         // thread, so after these events.
         batch_wakeups(Waiter::Request, || {
-            for (answer, written) in self.answers.drain(..) {
-                // The client may have disconnected.
-                let _ = answer.send(written);
-            }
-            for (answer, written) in self.v3_answers.drain(..) {
-                let _ = answer.send(written);
-            }
+            self.responses.drain(..).for_each(Response::send);
         });
         self.subscriptions.deliver(self.events.drain(..));
     }

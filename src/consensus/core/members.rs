@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::Core;
 use crate::cluster::quorum::is_removal_confirmed;
 use crate::cluster::{Liveness, Member, MemberId, Refusal, Settings};
-use crate::consensus::change::{self, Change};
+use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, Next};
 use crate::store::codec;
 
@@ -170,7 +170,7 @@ impl Core {
             .filter_map(|id| MemberId::new(*id))
             .collect::<Vec<_>>()
         {
-            self.changes.add(Change::Promote(id), None, now);
+            self.changes.add(ClusterChange::Promote(id), None, now);
         }
     }
 
@@ -191,7 +191,7 @@ impl Core {
         };
         let name = self.applier.member(id).map(|member| member.name);
         info!(%id, name = name.unwrap_or_default(), reason, "removing member");
-        self.changes.add(Change::Remove(id), None, now);
+        self.changes.add(ClusterChange::Remove(id), None, now);
     }
 
     /// Propose the next change of the membership, unless one is in progress.

@@ -37,16 +37,17 @@ use super::adapter::message_check::{self, InvalidMessage, LocalLogState};
 use super::adapter::raft_log::RaftLog;
 use super::applied_state::{AppliedState, RaftStatus, Role};
 use super::error::StartError;
-use super::input::{Inputs, Request};
+use super::input::{DriverRequest, WatchTask, WatchTasks};
 use super::message::{Body, Message, RaftKind};
 use super::metrics::Metrics;
 use super::pending::member_changes::{Changes, not_leader};
 use super::pending::reads::PendingReads;
 use super::pending::ready::PendingReadies;
 use super::pending::subscriptions::Subscriptions;
-use super::pending::writes::{PendingWrites, Responder};
+use super::pending::writes::PendingWrites;
 use super::settings::Settings;
 use crate::cluster::MemberId;
+use crate::store::mvcc::WatchIndex;
 use crate::store::{ClusterTime, CommandId, Store, WallTime};
 use crate::wal::{HardState, SnapshotMeta};
 use apply::Applier;
@@ -118,11 +119,12 @@ impl Core {
     /// # Errors
     ///
     /// [`StartError::Raft`]: the raft crate refused the settings or the recovered state.
-    pub fn start(
+    pub(crate) fn new(
         settings: Settings,
         recovered: Recovered,
         applied: Arc<RwLock<AppliedState>>,
-        inputs: Inputs,
+        watches: Arc<WatchIndex>,
+        watch_tasks: WatchTasks,
         now: Duration,
     ) -> Result<Self, StartError> {
         let Recovered {
@@ -140,7 +142,7 @@ impl Core {
             .map_err(StartError::Raft)?;
         let removed_ids = read(&applied).store.removed_ids().collect();
         let metrics = read(&applied).metrics.clone();
-        let subscriptions = Subscriptions::new(inputs, metrics.clone());
+        let subscriptions = Subscriptions::new(watch_tasks, metrics.clone());
         let raft_status = read(&applied).raft_status;
         let mut core = Self {
             ticked_until: now,
@@ -177,6 +179,7 @@ impl Core {
             applier: Applier::new(
                 applied,
                 subscriptions,
+                watches,
                 applied_index,
                 configuration,
                 settings.hash_every,
@@ -191,33 +194,32 @@ impl Core {
     }
 
     /// Accept a request of a client of this member.
-    pub fn request(&mut self, request: Request, now: Duration) {
+    pub(crate) fn accept(&mut self, request: DriverRequest, now: Duration) {
         match request {
-            Request::Write {
-                command,
-                answer,
-                permit,
-            } => self.write(command, Responder::V2(answer), permit, now),
-            Request::Barrier(answer) => self.reads.add(answer, now),
-            Request::Watch {
+            DriverRequest::Write(write) => self.write(write, now),
+            DriverRequest::Barrier(answer) => self.reads.add(answer, now),
+            DriverRequest::Watch {
                 interest,
                 stream,
                 since,
-                answer,
+                response,
             } => {
                 // The client may have disconnected; dropping the answer ends the watch.
-                let _ = answer.send(self.applier.watch(interest, stream, since));
+                let _ = response.send(self.applier.watch(interest, stream, since));
             }
-            Request::Unwatch(id) => self.applier.unwatch(&id),
-            Request::Deliver(delivery) => self.applier.continue_delivery(delivery),
-            Request::Change { change, answer } => {
+            DriverRequest::WatchTask(WatchTask::Remove(id)) => self.applier.unwatch(&id),
+            DriverRequest::WatchTask(WatchTask::Deliver(delivery)) => {
+                self.applier.continue_delivery(delivery)
+            }
+            DriverRequest::TransferLeadership(member) => self.request_leader(member),
+            DriverRequest::Change { change, response } => {
                 if self.leads() {
-                    self.changes.add(change, Some(answer), now);
+                    self.changes.add(change, Some(response), now);
                     // Who answers is alive.
                     self.raft.ping();
                 } else {
                     let leader = self.leader().and_then(|id| self.applier.member(id));
-                    let _ = answer.send(Err(not_leader(leader.as_ref())));
+                    let _ = response.send(Err(not_leader(leader.as_ref())));
                 }
             }
         }

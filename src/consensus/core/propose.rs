@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
-use tokio::sync::OwnedSemaphorePermit;
 use tracing::debug;
 
 use super::Core;
 use super::pipeline::Batch;
 use crate::access::Caller;
+use crate::consensus::input::Write;
 use crate::consensus::message::{Body, Forwarded, Message};
-use crate::consensus::pending::writes::Responder;
-use crate::consensus::v3::{QueuedWrite, V3Write};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
@@ -21,31 +18,11 @@ use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
-    /// Accepts a v3 write of a client of this member.
-    #[doc(hidden)]
-    pub fn request_v3(&mut self, write: V3Write, now: Duration) {
-        let overdue = None;
-        self.request_queued(QueuedWrite { write, overdue }, now);
-    }
-
-    /// Accepts a v3 write from the driver's queue.
-    pub(in crate::consensus) fn request_queued(&mut self, queued: QueuedWrite, now: Duration) {
-        let QueuedWrite { write, overdue } = queued;
-        let answer = Responder::V3(write.answer, overdue);
-        self.write(write.command, answer, write.permit, now);
-    }
-
     /// Accepts a write, unless the disk is full.
-    pub(super) fn write(
-        &mut self,
-        command: Bytes,
-        answer: Responder,
-        permit: OwnedSemaphorePermit,
-        now: Duration,
-    ) {
-        match self.refusal_of(&command) {
-            Some(refused) => answer.refuse(refused),
-            None => self.writes.add(command, answer, permit, now),
+    pub(super) fn write(&mut self, write: Write, now: Duration) {
+        match self.refusal_of(&write.command) {
+            Some(refused) => write.responder.refuse(refused),
+            None => self.writes.add(write, now),
         }
     }
 

@@ -7,9 +7,9 @@ use raft::ReadState;
 
 use super::Core;
 use crate::cluster::MemberId;
-use crate::consensus::answer::Refused;
 use crate::consensus::applied_state::DiskStatus;
 use crate::consensus::message::{Body, Message, RaftMessage};
+use crate::consensus::response::Refused;
 
 impl Core {
     /// Starts a query if one is due.

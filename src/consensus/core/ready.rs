@@ -1,6 +1,5 @@
 //! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to apply.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft::eraftpb::{self, EntryType, MessageType};
@@ -13,7 +12,6 @@ use crate::consensus::core::snapshot_schedule::SnapshotJob;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
 use crate::store::Store;
-use crate::store::mvcc::WatchIndex;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
@@ -53,11 +51,6 @@ impl Core {
     /// and writes are on their way, because the workers that they wake compete for the processor.
     pub fn deliver(&mut self) {
         self.applier.deliver();
-    }
-
-    /// Makes `index` the index of this member's v3 watches.
-    pub(in crate::consensus) fn set_watches(&mut self, index: Arc<WatchIndex>) {
-        self.applier.watches = index;
     }
 
     /// Wakes the v3 watches that the applied changes concern.

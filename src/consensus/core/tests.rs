@@ -7,7 +7,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
 use crate::cluster::{ClusterId, JoinRequest, Member, PublicKey, Refusal};
-use crate::consensus::{Change, Input, LiveWatch, Refused, WatchRest, Written};
+use crate::consensus::input::Write;
+use crate::consensus::response::Responder;
+use crate::consensus::start::watch_tasks;
+use crate::consensus::{
+    ClusterChange, DriverInput, InputSender, LiveWatch, Refused, WatchRest, Written,
+};
 use crate::store::{Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
 
@@ -17,7 +22,7 @@ const NOW: Duration = Duration::from_secs(1);
 struct Cluster {
     cores: Vec<Core>,
     /// Inputs that the cores queue for themselves.
-    inputs: mpsc::UnboundedReceiver<Input>,
+    inputs: mpsc::UnboundedReceiver<DriverInput>,
 }
 
 impl Cluster {
@@ -65,7 +70,7 @@ impl Cluster {
     }
 }
 
-fn start(id: u64, size: u64, inputs: Inputs) -> Core {
+fn start(id: u64, size: u64, inputs: InputSender) -> Core {
     let configuration = Configuration {
         voters: (1..=size).collect(),
         ..Configuration::default()
@@ -90,11 +95,12 @@ fn start(id: u64, size: u64, inputs: Inputs) -> Core {
     };
     let (cluster, id) = ClusterId::new(7).zip(MemberId::new(id)).expect("not zero");
     let applied = Arc::new(RwLock::new(applied));
-    Core::start(
+    Core::new(
         Settings::new(cluster, id, 1),
         recovered,
         applied,
-        inputs,
+        Arc::default(),
+        watch_tasks(inputs),
         NOW,
     )
     .expect("valid settings")
@@ -126,12 +132,13 @@ fn write(core: &mut Core) -> oneshot::Receiver<Result<Written, Refused>> {
     let permit = Arc::new(Semaphore::new(1))
         .try_acquire_owned()
         .expect("a permit");
-    core.request(
-        Request::Write {
+    core.accept(
+        DriverRequest::Write(Write {
             command: codec::encode_command(&command),
-            answer,
+            responder: Responder::V2(answer),
             permit,
-        },
+            overdue: None,
+        }),
         NOW,
     );
     answered
@@ -143,12 +150,12 @@ fn long_poll(core: &mut Core) -> LiveWatch {
         path: Path::root(),
         recursive: true,
     };
-    core.request(
-        Request::Watch {
+    core.accept(
+        DriverRequest::Watch {
             interest,
             stream: false,
             since: None,
-            answer,
+            response: answer,
         },
         NOW,
     );
@@ -168,7 +175,7 @@ fn a_linearizable_read_at_a_follower_needs_a_majority() {
     for (size, connected) in [(3, 2), (4, 2), (4, 3), (5, 2), (5, 3)] {
         let mut cluster = Cluster::new(size);
         let (answer, mut answered) = oneshot::channel();
-        cluster.cores[1].request(Request::Barrier(answer), NOW);
+        cluster.cores[1].accept(DriverRequest::Barrier(answer), NOW);
         cluster.run(connected);
         let expected = (connected > size / 2).then_some(Ok(()));
         assert_eq!(answered.try_recv().ok(), expected, "{connected} of {size}");
@@ -209,10 +216,10 @@ fn writes_overtake_the_delivery_to_many_long_polls_and_each_gets_its_own_event()
         (received(&mut early[999]), received(&mut late)),
         (None, Some(2))
     );
-    while let Ok(Input::Requests(requests)) = inputs.try_recv() {
+    while let Ok(DriverInput::Requests(requests)) = inputs.try_recv() {
         requests
             .into_iter()
-            .for_each(|request| core.request(request, NOW));
+            .for_each(|request| core.accept(request, NOW));
     }
     assert!(early.iter_mut().all(|watch| received(watch) == Some(1)));
 }
@@ -223,11 +230,17 @@ fn a_new_leader_does_not_record_a_member_whose_removal_it_inherited() {
     let request = |core: &mut Core, change| {
         let (answer, answered) = oneshot::channel();
         // A removal needs messages of the others from after its request.
-        core.request(Request::Change { change, answer }, NOW / 2);
+        core.accept(
+            DriverRequest::Change {
+                change,
+                response: answer,
+            },
+            NOW / 2,
+        );
         answered
     };
     let id = cluster.cores[2].settings.member;
-    let _removal = request(&mut cluster.cores[0], Change::Remove(id));
+    let _removal = request(&mut cluster.cores[0], ClusterChange::Remove(id));
     // The second member gets the entry, and takes over before it is committed.
     cluster.run_once(0, 2);
     finish_work(&mut cluster.cores[1]);
@@ -244,7 +257,7 @@ fn a_new_leader_does_not_record_a_member_whose_removal_it_inherited() {
         client_url: "http://moved:4001".to_owned(),
         peer_url: "http://moved:7001".to_owned(),
     };
-    let change = Change::Join(JoinRequest {
+    let change = ClusterChange::Join(JoinRequest {
         member,
         cluster: None,
     });
@@ -252,4 +265,16 @@ fn a_new_leader_does_not_record_a_member_whose_removal_it_inherited() {
     cluster.run(2);
     assert_eq!(moved.try_recv(), Ok(Err(Refusal::Removed)));
     assert_eq!(cluster.cores[1].applier.member(id), None);
+}
+
+#[test]
+fn leadership_goes_to_the_requested_member() {
+    // The member that gets the request, the requested one, and the leader afterwards.
+    for (asked, target, expected) in [(1, 2, 2), (1, 3, 3), (3, 3, 3), (2, 3, 1)] {
+        let mut cluster = Cluster::new(3);
+        let target = MemberId::new(target).expect("not zero");
+        cluster.cores[asked - 1].accept(DriverRequest::TransferLeadership(target), NOW);
+        cluster.run(3);
+        assert!(cluster.cores[expected - 1].leads(), "{target} at {asked}");
+    }
 }

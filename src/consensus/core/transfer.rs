@@ -12,7 +12,7 @@ impl Core {
     }
 
     /// Transfers leadership to `member` if it is reachable; or asks the leader for it, if it is this follower.
-    pub(in crate::consensus) fn request_leader(&mut self, member: MemberId) {
+    pub(super) fn request_leader(&mut self, member: MemberId) {
         if self.leads() {
             self.transfer_leadership_if(|id, _| id == member.get());
         } else if member == self.settings.member && self.may_campaign() {

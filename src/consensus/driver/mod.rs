@@ -10,7 +10,6 @@ pub(super) mod wal_thread;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -21,9 +20,8 @@ use tracing::{error, info, warn};
 use super::core::snapshot_schedule::SnapshotJob;
 use super::core::{Core, Work};
 use super::error::DriverError;
-use super::input::{DriverHealth, Input, Inputs};
+use super::input::{DriverHealth, DriverInput, InputSender};
 use super::metrics::{LineLimit, Metrics, SLOW_APPLY};
-use super::v3::QueuedWrite;
 use crate::cluster::MemberId;
 use crate::store::mvcc::WatchIndex;
 use crate::store::{WallTime, image};
@@ -39,7 +37,7 @@ const BATCH_MAX: usize = 512;
 /// The reason why a member's part in the cluster ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It received [`Input::Stop`].
+    /// It was told to stop.
     Stopped,
     /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
     Removed,
@@ -50,13 +48,10 @@ pub enum End {
 /// The driver: owns the core, and passes its work on to the WAL thread and the transport.
 pub(super) struct Driver<O> {
     pub(super) core: Core,
-    pub(super) inputs: UnboundedReceiver<Input>,
-    /// An input follows each of these, to wake the driver.
-    pub(super) v3_writes: UnboundedReceiver<QueuedWrite>,
+    pub(super) inputs: UnboundedReceiver<DriverInput>,
     pub(super) watches: Arc<WatchIndex>,
-    pub(super) transferee: Arc<AtomicU64>,
     /// Receives the results of the jobs the driver starts.
-    pub(super) reports: Inputs,
+    pub(super) reports: InputSender,
     pub(super) wal: WalQueue,
     pub(super) outbox: O,
     /// The ids of removed members, as far as the removal is on this disk.
@@ -99,26 +94,16 @@ impl<O: Outbox> Driver<O> {
         let mut timer = Timer::new(self.origin).map_err(DriverError::Timer)?;
         self.core.campaign_if_alone();
         self.do_work(now).await;
-        let (mut is_busy, mut v3_writes) = (false, Vec::new());
+        let mut is_busy = false;
         loop {
             let first = self.wait(&mut next_tick, &mut timer).await;
             let first = first.map_err(DriverError::Timer)?;
-            if is_busy && matches!(first, Input::Message(..)) {
+            if is_busy && matches!(first, DriverInput::Message(..)) {
                 // Messages of the other members may have arrived as well: they are read before this one is handled.
                 tokio::task::yield_now().await;
             }
-            let (batch, now) = take_batch(first, &mut self.inputs, || {
-                // After the inputs that announce them, and before the clock is read.
-                v3_writes.extend(std::iter::from_fn(|| self.v3_writes.try_recv().ok()));
-                self.origin.elapsed()
-            });
+            let (batch, now) = take_batch(first, &mut self.inputs, || self.origin.elapsed());
             is_busy = batch.len() > 1;
-            for write in v3_writes.drain(..) {
-                self.core.request_queued(write, now);
-            }
-            if let Some(member) = MemberId::new(self.transferee.swap(0, Ordering::Relaxed)) {
-                self.core.request_leader(member);
-            }
             for input in batch {
                 if let Some(end) = self.accept(input, now) {
                     return end;
@@ -136,7 +121,11 @@ impl<O: Outbox> Driver<O> {
     ///
     /// A leader ticks on time. The others may tick half a period early or late, so that they tick when the
     /// leader's heartbeat, which arrives once per period, wakes them anyway. Later would look like a pause of the process.
-    async fn wait(&mut self, next_tick: &mut Duration, timer: &mut Timer) -> io::Result<Input> {
+    async fn wait(
+        &mut self,
+        next_tick: &mut Duration,
+        timer: &mut Timer,
+    ) -> io::Result<DriverInput> {
         loop {
             let slack = if self.core.leads() {
                 Duration::ZERO
@@ -168,7 +157,7 @@ impl<O: Outbox> Driver<O> {
                 self.tick(next_tick, now).await;
             }
             // There is always one: the driver holds a sender itself.
-            return Ok(input.unwrap_or(Input::Stop));
+            return Ok(input.unwrap_or(DriverInput::Stop));
         }
     }
 
@@ -187,16 +176,18 @@ impl<O: Outbox> Driver<O> {
     }
 
     /// Handle an input. Returns the result of [`Driver::run`] if the input ends it.
-    fn accept(&mut self, input: Input, now: Duration) -> Option<Result<End, DriverError>> {
+    fn accept(&mut self, input: DriverInput, now: Duration) -> Option<Result<End, DriverError>> {
         match input {
-            Input::Requests(requests) => {
+            DriverInput::Requests(requests) => {
                 for request in requests {
-                    self.core.request(request, now);
+                    self.core.accept(request, now);
                 }
             }
-            Input::Message(message, _permit) => self.core.step(message, now),
-            Input::Snapshot(message, store) => self.core.snapshot_received(message, *store, now),
-            Input::Persisted(number) => {
+            DriverInput::Message(message, _permit) => self.core.step(message, now),
+            DriverInput::Snapshot(message, store) => {
+                self.core.snapshot_received(message, *store, now)
+            }
+            DriverInput::Persisted(number) => {
                 while self
                     .unsynced
                     .pop_front_if(|(write, _)| *write <= number)
@@ -205,32 +196,34 @@ impl<O: Outbox> Driver<O> {
                 self.publish_unsynced();
                 self.core.persisted(number);
             }
-            Input::DiskStuck(is_stuck) => self.core.disk_stuck(is_stuck),
-            Input::LogSpace(left) => self.core.log_space(left),
-            Input::Health(answer) => {
+            DriverInput::DiskStuck(is_stuck) => self.core.disk_stuck(is_stuck),
+            DriverInput::LogSpace(left) => self.core.log_space(left),
+            DriverInput::Health(answer) => {
                 let since = self.unsynced.front().map_or(now, |(_, since)| *since);
                 let unsynced = now.saturating_sub(since);
                 // The caller may have stopped waiting.
                 let _ = answer.send(DriverHealth { unsynced });
             }
-            Input::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
-            Input::Unreachable(member) => self.core.unreachable(member),
-            Input::SnapshotSent(member, ok) => self.core.snapshot_sent(member, ok),
-            Input::SnapshotDamaged(index) => self.core.snapshot_damaged(index),
-            Input::TransferLeadership => self.core.transfer_leadership(),
-            Input::AddressChanged(member, peer_url) => self.core.address_changed(member, peer_url),
-            Input::Removed(by) => {
+            DriverInput::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
+            DriverInput::Unreachable(member) => self.core.unreachable(member),
+            DriverInput::SnapshotSent(member, ok) => self.core.snapshot_sent(member, ok),
+            DriverInput::SnapshotDamaged(index) => self.core.snapshot_damaged(index),
+            DriverInput::TransferLeadership => self.core.transfer_leadership(),
+            DriverInput::AddressChanged(member, peer_url) => {
+                self.core.address_changed(member, peer_url)
+            }
+            DriverInput::Removed(by) => {
                 if self.core.removed(by) {
                     return Some(Ok(End::Removed));
                 }
             }
-            Input::IsCopy(by, sentence) => {
+            DriverInput::IsCopy(by, sentence) => {
                 if self.core.is_copy(by, now) {
                     return Some(Ok(End::IsCopy(sentence)));
                 }
             }
-            Input::Stop => return Some(Ok(End::Stopped)),
-            Input::DiskFailed(error) => return Some(Err(DriverError::Disk(error))),
+            DriverInput::Stop => return Some(Ok(End::Stopped)),
+            DriverInput::DiskFailed(error) => return Some(Err(DriverError::Disk(error))),
         }
         None
     }
@@ -267,7 +260,7 @@ impl<O: Outbox> Driver<O> {
             if let Some(write) = write {
                 self.unsynced.push_back((write.number, now));
                 self.publish_unsynced();
-                // The WAL thread ends only after it sent `Input::DiskFailed`.
+                // The WAL thread ends only after it sent `DriverInput::DiskFailed`.
                 let _ = self.wal.send(write);
             }
             if let Some(job) = snapshot {
@@ -334,7 +327,7 @@ impl<O: Outbox> Driver<O> {
                 }
             }
             // After the driver has stopped nobody waits for the report.
-            let _ = reports.send(Input::SnapshotWritten(meta, saved.ok()));
+            let _ = reports.send(DriverInput::SnapshotWritten(meta, saved.ok()));
         };
         if let Err(error) = thread::Builder::new()
             .name("snapshot".to_owned())
@@ -342,7 +335,7 @@ impl<O: Outbox> Driver<O> {
         {
             warn!(%error, "cannot start the thread that writes a snapshot; trying again later");
             // Another one is tried later.
-            let _ = self.reports.send(Input::SnapshotWritten(meta, None));
+            let _ = self.reports.send(DriverInput::SnapshotWritten(meta, None));
         }
     }
 
@@ -370,10 +363,10 @@ async fn run_others() {
 /// In this order: the TTL of a key must not begin before its write arrived, and a message may say what time it is. Time that
 /// was read earlier would let keys expire early if the host interrupts this thread.
 fn take_batch(
-    first: Input,
-    inputs: &mut UnboundedReceiver<Input>,
+    first: DriverInput,
+    inputs: &mut UnboundedReceiver<DriverInput>,
     clock: impl FnOnce() -> Duration,
-) -> (Vec<Input>, Duration) {
+) -> (Vec<DriverInput>, Duration) {
     let all = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
     let batch = all.take(BATCH_MAX).collect();
     (batch, clock())
@@ -389,17 +382,17 @@ mod tests {
     fn the_clock_is_read_after_the_inputs_were_taken() {
         let (sender, mut inputs) = unbounded_channel();
         for _ in 0..BATCH_MAX {
-            sender.send(Input::Stop).expect("the receiver lives");
+            sender.send(DriverInput::Stop).expect("the receiver lives");
         }
         let read = Duration::from_secs(7);
         for taken in [BATCH_MAX, 3] {
             let before = sender.clone();
             // What arrives while the clock is read is for the next batch.
             let clock = || {
-                before.send(Input::Stop).expect("the receiver lives");
+                before.send(DriverInput::Stop).expect("the receiver lives");
                 read
             };
-            let (batch, now) = take_batch(Input::Stop, &mut inputs, clock);
+            let (batch, now) = take_batch(DriverInput::Stop, &mut inputs, clock);
             assert_eq!(now, read);
             assert_eq!(batch.len(), taken);
         }

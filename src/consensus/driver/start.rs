@@ -16,11 +16,10 @@ use crate::cluster::MemberId;
 use crate::consensus::applied_state::AppliedState;
 use crate::consensus::core::{Core, Recovered};
 use crate::consensus::error::{DriverError, StartError};
-use crate::consensus::handle::Handle;
-use crate::consensus::input::{Input, Inputs};
+use crate::consensus::handle::{Handle, Shared};
+use crate::consensus::input::{DriverInput, DriverRequest, InputSender, WatchTasks};
 use crate::consensus::metrics::LineLimit;
 use crate::consensus::settings::Settings;
-use crate::consensus::v3::{QueuedWrite, V3Link};
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
 
@@ -30,18 +29,17 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A member's part in the cluster before it runs: its queue of inputs exists, so that the transport and the
 /// HTTP pages can be connected to it.
 pub struct Start {
-    inputs: Inputs,
-    received: UnboundedReceiver<Input>,
+    inputs: InputSender,
+    received: UnboundedReceiver<DriverInput>,
     applied: Arc<RwLock<AppliedState>>,
     origin: Instant,
     removed_ids: watch::Sender<BTreeSet<MemberId>>,
-    v3: Arc<V3Link>,
-    v3_writes: UnboundedReceiver<QueuedWrite>,
+    shared: Arc<Shared>,
 }
 
 /// The running driver. Dropping this does not stop it.
 pub struct Running {
-    inputs: Inputs,
+    inputs: InputSender,
     ended: oneshot::Receiver<Result<End, DriverError>>,
 }
 
@@ -49,8 +47,6 @@ impl Start {
     /// Prepare a member whose `store` was decoded from the recovered snapshot.
     pub fn new(store: Store, recovered: &Recovered) -> Self {
         let (inputs, received) = unbounded_channel();
-        let (writes, v3_writes) = unbounded_channel();
-        let watches = Arc::default();
         let origin = Instant::now();
         let term = recovered.hard_state.term;
         let applied = AppliedState::new(store, &recovered.snapshot, term, origin, Duration::ZERO);
@@ -60,29 +56,27 @@ impl Start {
             applied: Arc::new(RwLock::new(applied)),
             origin,
             removed_ids: watch::Sender::default(),
-            v3: Arc::new(V3Link {
-                writes,
-                watches,
-                transferee: Arc::default(),
-                stop_delays: watch::Sender::default(),
-            }),
-            v3_writes,
+            shared: Arc::default(),
         }
     }
 
     /// The ids of removed members, as far as the removal is on this member's disk. The transport reports
-    /// the removal to a peer that connects with such an id; there it arrives as [`Input::Removed`].
+    /// the removal to a peer that connects with such an id.
     pub fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.subscribe()
     }
 
     /// A handle for requests.
     pub fn handle(&self) -> Handle {
-        Handle::new(self.inputs.clone(), self.applied.clone(), self.v3.clone())
+        Handle::new(
+            self.inputs.clone(),
+            self.applied.clone(),
+            self.shared.clone(),
+        )
     }
 
     /// The driver's queue, for messages of other members and reports of the transport.
-    pub fn inputs(&self) -> Inputs {
+    pub(crate) fn input_sender(&self) -> InputSender {
         self.inputs.clone()
     }
 
@@ -104,22 +98,20 @@ impl Start {
         let tick = settings.heartbeat;
         let inputs = self.inputs.clone();
         let metrics = self.handle().metrics();
-        let mut core = Core::start(
+        let core = Core::new(
             settings,
             recovered,
             self.applied,
-            inputs.clone(),
+            self.shared.watches.clone(),
+            watch_tasks(inputs.clone()),
             self.origin.elapsed(),
         )?;
-        core.set_watches(self.v3.watches.clone());
         let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
             .map_err(StartError::Thread)?;
         let driver = Driver {
             core,
             inputs: self.received,
-            v3_writes: self.v3_writes,
-            watches: self.v3.watches.clone(),
-            transferee: self.v3.transferee.clone(),
+            watches: self.shared.watches.clone(),
             reports: inputs.clone(),
             wal,
             outbox,
@@ -145,6 +137,14 @@ impl Start {
     }
 }
 
+/// Returns the function with which the core and its watches queue tasks in `inputs`.
+pub(in crate::consensus) fn watch_tasks(inputs: InputSender) -> WatchTasks {
+    Arc::new(move |task| {
+        // After the driver has stopped, all watches have ended.
+        let _ = inputs.send(DriverInput::Requests(vec![DriverRequest::WatchTask(task)]));
+    })
+}
+
 /// Waits until the WAL thread has ended.
 async fn wait_for_log(closed: WalClosed) -> Result<(), DriverError> {
     match tokio::time::timeout(CLOSE_WAIT_MAX, closed).await {
@@ -159,7 +159,7 @@ async fn wait_for_log(closed: WalClosed) -> Result<(), DriverError> {
 impl Running {
     /// Ask the driver to transfer leadership, if this member leads and another can take over.
     pub fn transfer_leadership(&self) {
-        self.send(Input::TransferLeadership);
+        self.send(DriverInput::TransferLeadership);
     }
 
     /// Stop the driver. Pending proposals may still be committed by the other members.
@@ -168,7 +168,7 @@ impl Running {
     ///
     /// As [`Running::ended`], if the driver failed before.
     pub async fn stop(&mut self) -> Result<End, DriverError> {
-        self.send(Input::Stop);
+        self.send(DriverInput::Stop);
         self.ended().await
     }
 
@@ -183,7 +183,7 @@ impl Running {
         ended.unwrap_or(Err(DriverError::Panicked))
     }
 
-    fn send(&self, input: Input) {
+    fn send(&self, input: DriverInput) {
         // The reason why a driver has ended is the result of `ended`.
         let _ = self.inputs.send(input);
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::consensus::input::{Input, Inputs, Request};
+use crate::consensus::input::{DriverInput, DriverRequest, InputSender};
 
 thread_local! {
     /// The requests of this thread that are not sent yet; none if each is sent at once.
@@ -17,8 +17,8 @@ thread_local! {
 
 struct RequestBatch {
     /// The queue of the driver that they are for, if there are any.
-    inputs: Option<Arc<Inputs>>,
-    requests: Vec<Request>,
+    inputs: Option<Arc<InputSender>>,
+    requests: Vec<DriverRequest>,
     first: Arc<Notify>,
 }
 
@@ -26,7 +26,7 @@ impl RequestBatch {
     fn send(&mut self) {
         if let Some(inputs) = self.inputs.take() {
             // After the driver has stopped, dropping the requests answers them.
-            let _ = inputs.send(Input::Requests(std::mem::take(&mut self.requests)));
+            let _ = inputs.send(DriverInput::Requests(std::mem::take(&mut self.requests)));
         }
     }
 }
@@ -47,16 +47,7 @@ pub async fn run_batcher() {
 }
 
 /// Send a request to a driver. It is dropped without an answer if the driver has stopped.
-pub(crate) fn submit(inputs: &Arc<Inputs>, request: Request) {
-    submit_any(inputs, Some(request));
-}
-
-/// Makes a driver look at its queue of v3 writes, once for all requests of this turn.
-pub(crate) fn wake_driver(inputs: &Arc<Inputs>) {
-    submit_any(inputs, None);
-}
-
-fn submit_any(inputs: &Arc<Inputs>, request: Option<Request>) {
+pub(crate) fn submit(inputs: &Arc<InputSender>, request: DriverRequest) {
     BATCH.with_borrow_mut(|batch| match batch {
         Some(batch) => {
             // A member that was removed may have been followed by another one in this process.
@@ -69,10 +60,10 @@ fn submit_any(inputs: &Arc<Inputs>, request: Option<Request>) {
                 batch.inputs = Some(inputs.clone());
                 batch.first.notify_one();
             }
-            batch.requests.extend(request);
+            batch.requests.push(request);
         }
         None => {
-            let _ = inputs.send(Input::Requests(Vec::from_iter(request)));
+            let _ = inputs.send(DriverInput::Requests(vec![request]));
         }
     });
 }
@@ -88,7 +79,7 @@ mod tests {
     async fn the_requests_of_a_turn_arrive_together_at_their_driver() {
         let [(first, at_first), (second, at_second)] = [unbounded_channel(), unbounded_channel()];
         let [first, second] = [first, second].map(Arc::new);
-        let request = || Request::Barrier(oneshot::channel().0);
+        let request = || DriverRequest::Barrier(oneshot::channel().0);
         submit(&first, request());
         tokio::spawn(run_batcher());
         tokio::task::yield_now().await;
@@ -98,7 +89,7 @@ mod tests {
         tokio::task::yield_now().await;
         for (mut inputs, expected) in [(at_first, vec![1, 2, 1]), (at_second, vec![3])] {
             let requests = std::iter::from_fn(|| inputs.try_recv().ok()).map(|input| {
-                if let Input::Requests(requests) = input {
+                if let DriverInput::Requests(requests) = input {
                     requests.len()
                 } else {
                     0

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::consensus::core::WalWrite;
-use crate::consensus::input::{Input, Inputs};
+use crate::consensus::input::{DriverInput, InputSender};
 use crate::consensus::metrics::{LineLimit, Metrics, SLOW_WRITE};
 use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
 
@@ -38,7 +38,7 @@ pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 /// by those of their connections, and the raft crate by the size of what is uncommitted.
 pub(crate) type WalQueue = Sender<WalWrite>;
 
-/// Start the thread. It ends when the driver drops the queue, or with [`Input::DiskFailed`]. It measures its writes in
+/// Start the thread. It ends when the driver drops the queue, or with [`DriverInput::DiskFailed`]. It measures its writes in
 /// `metrics`, in time since `origin`.
 ///
 /// # Errors
@@ -46,7 +46,7 @@ pub(crate) type WalQueue = Sender<WalWrite>;
 /// When the operating system refuses to start a thread.
 pub(crate) fn spawn<D: Disk>(
     mut wal: Wal<D>,
-    inputs: Inputs,
+    inputs: InputSender,
     metrics: Arc<Metrics>,
     origin: Instant,
 ) -> std::io::Result<(WalQueue, WalClosed)>
@@ -68,7 +68,7 @@ where
             // Nobody may wait for either report any more.
             match run(&mut wal, &receiver, &inputs, &mut meter) {
                 Ok(()) => drop(close.send(write_witness(&mut wal))),
-                Err(error) => drop(inputs.send(Input::DiskFailed(error))),
+                Err(error) => drop(inputs.send(DriverInput::DiskFailed(error))),
             }
         })?;
     Ok((sender, closed))
@@ -77,7 +77,7 @@ where
 fn run<D: Disk>(
     wal: &mut Wal<D>,
     queue: &Receiver<WalWrite>,
-    inputs: &Inputs,
+    inputs: &InputSender,
     meter: &mut Meter,
 ) -> Result<(), StorageError> {
     let mut has_maintenance = true;
@@ -92,7 +92,7 @@ fn run<D: Disk>(
                 let left = wal.bytes_left();
                 if std::mem::replace(&mut reported, left) != left {
                     // After the driver has stopped the queue ends too.
-                    let _ = inputs.send(Input::LogSpace(left));
+                    let _ = inputs.send(DriverInput::LogSpace(left));
                 }
                 continue;
             }
@@ -121,7 +121,7 @@ fn run<D: Disk>(
             if !is_full {
                 return Err(error);
             }
-            if inputs.send(Input::LogSpace(Some(0))).is_err() {
+            if inputs.send(DriverInput::LogSpace(Some(0))).is_err() {
                 return Ok(());
             }
             reported = Some(0);
@@ -131,7 +131,7 @@ fn run<D: Disk>(
         }
         presence.check()?;
         meter.add(&batch, wal.size(), started.elapsed());
-        if inputs.send(Input::Persisted(number)).is_err() {
+        if inputs.send(DriverInput::Persisted(number)).is_err() {
             return Ok(());
         }
         has_maintenance = true;

@@ -9,7 +9,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, Entry
 use tokio::sync::oneshot;
 
 use crate::cluster::{ClusterId, Liveness, Member, MemberId, QuorumLoss, Refusal};
-use crate::consensus::change::{Change, Plan, Step, plan};
+use crate::consensus::change::{ClusterChange, Plan, Step, plan};
 use crate::consensus::settings::scale_timeout;
 use crate::store::{Command, CommandId, Store};
 use crate::wal::Configuration;
@@ -34,7 +34,7 @@ pub(crate) struct Changes {
 
 /// A change that waits for its turn.
 struct Waiting {
-    change: Change,
+    change: ClusterChange,
     answer: Option<Answer>,
     /// When it was requested: the members that are heard from later are alive for certain.
     since: Duration,
@@ -43,7 +43,7 @@ struct Waiting {
 /// The change whose entry is in the log and not applied yet.
 struct Proposed {
     id: CommandId,
-    change: Change,
+    change: ClusterChange,
     answer: Option<Answer>,
     /// The index at which its entry was proposed. If another entry is applied there, this one was overwritten.
     index: u64,
@@ -53,7 +53,7 @@ struct Proposed {
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(in crate::consensus) steps: Vec<Step>,
-    change: Change,
+    change: ClusterChange,
     answer: Option<Answer>,
 }
 
@@ -79,7 +79,7 @@ impl Changes {
     }
 
     /// Add a change. One of the leader's own, which has no answer, is added once.
-    pub(crate) fn add(&mut self, change: Change, answer: Option<Answer>, now: Duration) {
+    pub(crate) fn add(&mut self, change: ClusterChange, answer: Option<Answer>, now: Duration) {
         let known = self
             .waiting
             .iter()
@@ -113,7 +113,7 @@ impl Changes {
             let Some(waiting) = self.waiting.pop_front() else {
                 return Next::Wait;
             };
-            if let Change::MayStop(id) = waiting.change
+            if let ClusterChange::MayStop(id) = waiting.change
                 && self.is_other_stopping(id, configuration, liveness, now)
             {
                 let reason = "another member is being replaced".to_owned();
@@ -133,7 +133,7 @@ impl Changes {
             let (command, steps) = match planned {
                 Ok(Plan::Propose(command, steps)) => (command, steps),
                 Ok(Plan::Nothing) => {
-                    if let Change::MayStop(id) = change {
+                    if let ClusterChange::MayStop(id) = change {
                         self.stopping = Some((id, now));
                     }
                     respond(answer, Ok(()));
@@ -178,7 +178,7 @@ impl Changes {
         })
     }
 
-    fn put_back(&mut self, change: Change, answer: Option<Answer>, since: Duration) {
+    fn put_back(&mut self, change: ClusterChange, answer: Option<Answer>, since: Duration) {
         self.waiting.push_front(Waiting {
             change,
             answer,

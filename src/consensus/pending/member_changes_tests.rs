@@ -63,9 +63,9 @@ fn queue() -> Changes {
     Changes::new(ClusterId::new(9).expect("not zero"))
 }
 
-fn join(member: Member) -> Change {
+fn join(member: Member) -> ClusterChange {
     let cluster = None;
-    Change::Join(JoinRequest { member, cluster })
+    ClusterChange::Join(JoinRequest { member, cluster })
 }
 
 fn command_id(sequence: u64) -> CommandId {
@@ -89,7 +89,7 @@ fn a_replacement_is_one_entry() {
     let (answer, mut answered) = oneshot::channel();
     changes.add(join(member(4, "b")), Some(answer), Duration::ZERO);
     let (later, mut later_answered) = oneshot::channel();
-    changes.add(Change::Remove(id(9)), Some(later), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(9)), Some(later), Duration::ZERO);
     let replaces = proposed(changes.next(&store, &configuration, &liveness, LATER));
     assert_eq!(replaces.steps, [Step::Remove(2), Step::AddLearner(4)]);
     changes.set_proposed(command_id(1), replaces, 7);
@@ -112,7 +112,11 @@ fn one_member_at_a_time_may_stop() {
     let mut changes = queue();
     let mut ask = |configuration: &Configuration, who| {
         let (answer, mut answered) = oneshot::channel();
-        changes.add(Change::MayStop(id(who)), Some(answer), Duration::ZERO);
+        changes.add(
+            ClusterChange::MayStop(id(who)),
+            Some(answer),
+            Duration::ZERO,
+        );
         changes.next(&store, configuration, &liveness, LATER);
         answered.try_recv().expect("answered")
     };
@@ -135,7 +139,7 @@ fn a_removal_waits_until_it_is_known_who_lives() {
     liveness.last_heard = [(id(2), ago(5)), (id(3), ago(50))].into();
     let mut changes = queue();
     let (answer, mut answered) = oneshot::channel();
-    changes.add(Change::Remove(id(2)), Some(answer), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
     let next = changes.next(&store, &configuration, &liveness, ago(40));
     assert!(matches!(next, Next::Wait));
     assert!(answered.try_recv().is_err(), "not decided");
@@ -146,7 +150,7 @@ fn a_removal_waits_until_it_is_known_who_lives() {
 
     let mut changes = queue();
     let (answer, mut answered) = oneshot::channel();
-    changes.add(Change::Remove(id(2)), Some(answer), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
     liveness.last_heard.insert(id(3), ago(1_050));
     let next = changes.next(&store, &configuration, &liveness, LATER);
     assert!(matches!(next, Next::Wait));
@@ -160,7 +164,7 @@ fn an_overwritten_entry_and_a_lost_leadership_are_reported() {
     let mut changes = queue();
     let ask = |changes: &mut Changes| {
         let (answer, answered) = oneshot::channel();
-        changes.add(Change::Remove(id(2)), Some(answer), Duration::ZERO);
+        changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
         answered
     };
     let mut replaced = ask(&mut changes);
@@ -186,8 +190,8 @@ fn a_leader_that_is_to_be_removed_waits_for_a_successor() {
     let (store, configuration, liveness) = scene();
     let mut changes = queue();
     let (answer, mut answered) = oneshot::channel();
-    changes.add(Change::Remove(id(3)), None, Duration::ZERO);
-    changes.add(Change::Remove(id(1)), Some(answer), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(3)), None, Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(1)), Some(answer), Duration::ZERO);
     // With member 2 dead, no other can be removed.
     for _ in 0..2 {
         let next = changes.next(&store, &configuration, &liveness, LATER);
@@ -201,7 +205,7 @@ fn a_leader_that_is_to_be_removed_waits_for_a_successor() {
     let mut well = liveness;
     well.last_heard.insert(id(2), Duration::ZERO);
     let (answer, mut answered) = oneshot::channel();
-    changes.add(Change::Remove(id(1)), Some(answer), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(1)), Some(answer), Duration::ZERO);
     for _ in 0..2 {
         let next = changes.next(&store, &configuration, &well, LATER);
         assert!(matches!(next, Next::TransferLeadership));

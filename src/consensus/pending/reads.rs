@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 
 use super::round_trip::RoundTrip;
 use crate::cluster::MemberId;
-use crate::consensus::answer::Refused;
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
+use crate::consensus::response::Refused;
 use crate::consensus::settings::Settings;
 
 /// Heartbeat intervals after which an unanswered query is followed by another: queries are dropped silently.

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use crate::consensus::answer::Position;
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{
-    Delivery, Input, Inputs, LiveWatch, Request, StartedWatch, WatchNotice, WatchRest, WatcherId,
+    Delivery, LiveWatch, StartedWatch, WatchNotice, WatchRest, WatchTask, WatchTasks, WatcherId,
 };
 use crate::consensus::metrics::Metrics;
+use crate::consensus::response::Position;
 use crate::store::{Event, Interest, Store, WatcherIndex};
 
 /// Number of events of the history that one answer carries at most; a stream asks again for more.
@@ -30,7 +30,7 @@ const SLICE: usize = 128;
 pub(crate) struct Subscriptions {
     index: WatcherIndex<Subscriber>,
     next_id: u64,
-    inputs: Inputs,
+    tasks: WatchTasks,
     metrics: Arc<Metrics>,
 }
 
@@ -40,12 +40,12 @@ struct Subscriber {
 }
 
 impl Subscriptions {
-    /// No watches yet. A dropped watch reports itself to `inputs`.
-    pub(crate) fn new(inputs: Inputs, metrics: Arc<Metrics>) -> Self {
+    /// No watches yet. A dropped watch reports itself to `tasks`.
+    pub(crate) fn new(tasks: WatchTasks, metrics: Arc<Metrics>) -> Self {
         Self {
             index: WatcherIndex::default(),
             next_id: 0,
-            inputs,
+            tasks,
             metrics,
         }
     }
@@ -145,9 +145,7 @@ impl Subscriptions {
         }
         if delivery.watchers.len() > 0 {
             // If the driver stops, the watches end without the event, and their clients resume before it.
-            let _ = self
-                .inputs
-                .send(Input::Requests(vec![Request::Deliver(delivery)]));
+            (self.tasks)(WatchTask::Deliver(delivery));
         }
     }
 
@@ -167,7 +165,7 @@ impl Subscriptions {
             number,
             path: interest.path,
         };
-        LiveWatch::new((id, stream), receiver, self.inputs.clone(), since)
+        LiveWatch::new((id, stream), receiver, self.tasks.clone(), since)
     }
 }
 

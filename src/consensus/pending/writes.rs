@@ -6,15 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-
 use crate::cluster::MemberId;
-use crate::consensus::answer::{Refused, Written};
 use crate::consensus::applied_state::DiskStatus;
+use crate::consensus::input::Write;
 use crate::consensus::message::Forwarded;
+use crate::consensus::response::{Refused, Responder};
 use crate::consensus::settings::Settings;
-use crate::consensus::v3::V3Written;
 use crate::store::CommandId;
 
 /// Minimum time after which a follower forwards a write again. With slow heartbeats it is ten intervals, up to the election
@@ -34,35 +31,13 @@ pub(crate) struct PendingWrites {
     first_new: u64,
 }
 
-/// The way to the client of a write.
-pub(crate) enum Responder {
-    V2(oneshot::Sender<Result<Written, Refused>>),
-    /// With the receiver of timeouts, if the write stays pending until its result is known.
-    V3(
-        oneshot::Sender<Result<V3Written, Refused>>,
-        Option<mpsc::Sender<Refused>>,
-    ),
-}
-
-impl Responder {
-    /// Sends a refusal, unless the client has disconnected.
-    pub(crate) fn refuse(self, refused: Refused) {
-        match self {
-            Self::V2(answer) => drop(answer.send(Err(refused))),
-            Self::V3(answer, _) => drop(answer.send(Err(refused))),
-        }
-    }
-}
-
 struct PendingWrite {
-    command: Bytes,
-    answer: Responder,
+    write: Write,
     since: Duration,
     /// The term and the time at which it was last sent to the leader.
     sent: Option<(u64, Duration)>,
     /// Whether it was sent before that: then it may be applied even if the last attempt failed.
     sent_before: bool,
-    _permit: OwnedSemaphorePermit,
 }
 
 impl PendingWrites {
@@ -92,23 +67,15 @@ impl PendingWrites {
     }
 
     /// Add a write.
-    pub(crate) fn add(
-        &mut self,
-        command: Bytes,
-        answer: Responder,
-        permit: OwnedSemaphorePermit,
-        now: Duration,
-    ) {
+    pub(crate) fn add(&mut self, write: Write, now: Duration) {
         let id = self.next_id();
-        let write = PendingWrite {
-            command,
-            answer,
+        let pending = PendingWrite {
+            write,
             since: now,
             sent: None,
             sent_before: false,
-            _permit: permit,
         };
-        self.pending.insert(id.sequence, write);
+        self.pending.insert(id.sequence, pending);
     }
 
     /// The writes that were never sent to a leader; they count as sent in `term` from now on.
@@ -151,28 +118,30 @@ impl PendingWrites {
         if id.member != self.member {
             return None;
         }
-        self.pending.remove(&id.sequence).map(|write| write.answer)
+        self.pending
+            .remove(&id.sequence)
+            .map(|pending| pending.write.responder)
     }
 
     /// Refuse the writes that timed out. Returns their number.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
-        let is_refused = |_: &u64, write: &mut PendingWrite| {
-            if now.saturating_sub(write.since) < self.timeout {
+        let is_refused = |_: &u64, pending: &mut PendingWrite| {
+            if now.saturating_sub(pending.since) < self.timeout {
                 return false;
             }
-            match &write.answer {
-                Responder::V3(_, Some(overdue)) if write.may_be_applied() => {
+            match &pending.write.overdue {
+                Some(overdue) if pending.may_be_applied() => {
                     // The first report is enough.
-                    let _ = overdue.try_send(write.refusal(disk));
+                    let _ = overdue.try_send(pending.refusal(disk));
                     false
                 }
-                Responder::V2(_) | Responder::V3(..) => true,
+                Some(_) | None => true,
             }
         };
-        for (_, write) in self.pending.extract_if(.., is_refused) {
-            let refused = write.refusal(disk);
-            write.answer.refuse(refused);
+        for (_, pending) in self.pending.extract_if(.., is_refused) {
+            let refused = pending.refusal(disk);
+            pending.write.responder.refuse(refused);
             expired += 1;
         }
         expired
@@ -204,7 +173,7 @@ impl PendingWrite {
         self.sent = Some((term, now));
         Forwarded {
             id,
-            command: self.command.clone(),
+            command: self.write.command.clone(),
         }
     }
 }
@@ -213,28 +182,61 @@ impl PendingWrite {
 mod tests {
     use std::sync::Arc;
 
-    use tokio::sync::Semaphore;
+    use bytes::Bytes;
+    use tokio::sync::{Semaphore, mpsc, oneshot};
 
     use super::*;
     use crate::cluster::ClusterId;
+    use crate::consensus::Written;
 
     const MS: Duration = Duration::from_millis(1);
 
+    fn settings() -> Settings {
+        let (cluster, member) = ClusterId::new(1).zip(MemberId::new(7)).expect("not zero");
+        Settings::new(cluster, member, 1)
+    }
+
+    fn write(responder: Responder, overdue: Option<mpsc::Sender<Refused>>) -> Write {
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
+        Write {
+            command: Bytes::new(),
+            responder,
+            permit: permit.expect("a permit"),
+            overdue,
+        }
+    }
+
+    #[test]
+    fn an_overdue_write_stays_pending_only_if_it_may_be_applied() {
+        let mut writes = PendingWrites::new(&settings());
+        let (report, mut reports) = mpsc::channel(2);
+        let (sent, mut sent_result) = oneshot::channel();
+        writes.add(write(Responder::V3(sent), Some(report.clone())), MS);
+        let id = writes.take_new(1, MS)[0].id;
+        let (unsent, mut unsent_result) = oneshot::channel();
+        writes.add(write(Responder::V3(unsent), Some(report)), MS);
+        assert_eq!(
+            writes.expire(settings().request_timeout() + MS, DiskStatus::Working),
+            1
+        );
+        assert!(matches!(
+            unsent_result.try_recv(),
+            Ok(Err(Refused::NoLeader))
+        ));
+        assert_eq!(reports.try_recv(), Ok(Refused::Unanswered));
+        assert!(reports.is_empty() && sent_result.try_recv().is_err());
+        assert!(writes.take(id).is_some());
+    }
+
     #[test]
     fn a_write_that_was_ever_sent_may_be_applied() {
-        let settings = Settings::new(
-            ClusterId::new(1).expect("not zero"),
-            MemberId::new(7).expect("not zero"),
-            1,
-        );
+        let settings = settings();
         let mut writes = PendingWrites::new(&settings);
-        let permits = Arc::new(Semaphore::new(2));
-        let permit = || permits.clone().try_acquire_owned().expect("one is left");
         let (first, mut first_answer) = oneshot::channel();
-        writes.add(Bytes::new(), Responder::V2(first), permit(), MS);
+        writes.add(write(Responder::V2(first), None), MS);
         let new = writes.take_new(1, MS);
         let (second, mut second_answer) = oneshot::channel();
-        writes.add(Bytes::new(), Responder::V2(second), permit(), MS);
+        writes.add(write(Responder::V2(second), None), MS);
         // Both are sent to another leader, which drops them.
         let retries = writes.take_retries(2, true, 2 * MS);
         assert_eq!((new.len(), retries.len()), (1, 2));

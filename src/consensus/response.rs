@@ -1,5 +1,8 @@
 //! The driver's responses: the result of a write, or a refusal.
 
+use tokio::sync::oneshot;
+
+use crate::store::mvcc::{self, Reply, Revision};
 use crate::store::{self, Outcome};
 
 /// A write that was committed and applied at this member.
@@ -9,6 +12,55 @@ pub struct Written {
     pub result: Result<Outcome, store::Error>,
     /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
     pub position: Position,
+}
+
+/// A v3 command that was committed and applied at this member.
+#[derive(Debug)]
+pub struct V3Written {
+    /// The store's result.
+    pub result: Result<Reply, mvcc::Error>,
+    /// The revision right after it.
+    pub revision: Revision,
+    /// This member's term.
+    pub term: u64,
+}
+
+/// The channel on which a write gets its result; one variant for each type of result.
+pub(crate) enum Responder {
+    V2(oneshot::Sender<Result<Written, Refused>>),
+    V3(oneshot::Sender<Result<V3Written, Refused>>),
+}
+
+impl Responder {
+    /// Sends a refusal, unless the client has disconnected.
+    pub(super) fn refuse(self, refused: Refused) {
+        match self {
+            Self::V2(sender) => drop(sender.send(Err(refused))),
+            Self::V3(sender) => drop(sender.send(Err(refused))),
+        }
+    }
+}
+
+/// The result of an applied write and its channel, until the driver sends it.
+pub(super) enum Response {
+    V2(
+        oneshot::Sender<Result<Written, Refused>>,
+        Result<Written, Refused>,
+    ),
+    V3(
+        oneshot::Sender<Result<V3Written, Refused>>,
+        Result<V3Written, Refused>,
+    ),
+}
+
+impl Response {
+    /// Sends the result, unless the client has disconnected.
+    pub(super) fn send(self) {
+        match self {
+            Self::V2(sender, result) => drop(sender.send(result)),
+            Self::V3(sender, result) => drop(sender.send(result)),
+        }
+    }
 }
 
 /// The indices of store and log that the headers `X-Etcd-Index`, `X-Raft-Index` and `X-Raft-Term` carry.

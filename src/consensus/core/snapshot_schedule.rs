@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::apply::Applier;
+use crate::backoff::Backoff;
 use crate::consensus::settings::Settings;
 use crate::store::Store;
 use crate::wal::SnapshotMeta;
@@ -15,12 +16,9 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// restart applies them again, and each snapshot encodes the whole store.
 const LOG_SHARE: u64 = 4;
 
-/// The time between two attempts to shorten the log by a snapshot while the disk is full; doubled after each, up to
-/// [`SPACE_PAUSE_MAX`]. New entries, such as deletes, start again with the shortest.
-const SPACE_PAUSE_MIN: Duration = Duration::from_secs(5);
-
-/// The longest time between two such attempts.
-const SPACE_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The delay between two attempts to shorten the log by a snapshot while the disk is full. New entries, such as deletes,
+/// reset it.
+const DISK_FULL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
 /// The pause after a snapshot that could not be written; longer after each further one, up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -56,19 +54,20 @@ pub(crate) struct SnapshotSchedule {
     wanted: bool,
     /// The file of the last one is damaged.
     is_damaged: bool,
-    /// The next attempt to make space.
-    for_space: DiskFullBackoff,
+    /// The last attempt to make space.
+    for_space: Option<SpaceAttempt>,
     /// Durable, and not yet noted in the write-ahead log.
     to_note: Option<SnapshotMeta>,
 }
 
-/// When a snapshot is tried next because the disk is full.
-#[derive(Default)]
-struct DiskFullBackoff {
-    /// The time of the last attempt, and the pause after it.
-    last: Option<(Duration, Duration)>,
+/// An attempt to make space on a full disk.
+#[derive(Clone, Copy)]
+struct SpaceAttempt {
+    at: Duration,
     /// The applied index at that time.
     index: u64,
+    /// Consecutive attempts at that index, this one included.
+    count: u32,
 }
 
 impl SnapshotSchedule {
@@ -87,7 +86,7 @@ impl SnapshotSchedule {
             is_needed: false,
             wanted: false,
             is_damaged: false,
-            for_space: DiskFullBackoff::default(),
+            for_space: None,
             to_note: None,
         }
     }
@@ -109,19 +108,19 @@ impl SnapshotSchedule {
 
     /// Note that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
-        let DiskFullBackoff {
-            last,
-            index: before,
-        } = self.for_space;
-        let pause = match last {
-            Some((_, pause)) if before == index => SPACE_PAUSE_MAX.min(pause * 2),
-            Some(_) | None => SPACE_PAUSE_MIN,
-        };
-        let is_early = last.is_some_and(|(at, _)| now.saturating_sub(at) < pause);
+        let repeated = self.for_space.filter(|last| last.index == index);
+        let earlier = repeated.map_or(0, |last| last.count);
+        let delay = DISK_FULL_BACKOFF.delay_after(earlier);
+        let is_early = self
+            .for_space
+            .is_some_and(|last| now.saturating_sub(last.at) < delay);
         if !is_early && !self.running && index > self.durable_index {
             self.wanted = true;
-            let last = Some((now, pause));
-            self.for_space = DiskFullBackoff { last, index };
+            self.for_space = Some(SpaceAttempt {
+                at: now,
+                index,
+                count: earlier.saturating_add(1),
+            });
         }
     }
 

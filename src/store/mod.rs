@@ -9,11 +9,12 @@
 //! - `watch`: the event history, and the watchers of an event.
 //! - `mvcc`: the second keyspace, that of the v3 API.
 //! - `recovery`: the indices and revisions after a restore.
-//! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store.
+//! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store. `encoding`: their primitives.
 
 mod apply;
 pub mod codec;
 pub mod command;
+pub(crate) mod encoding;
 pub mod error;
 pub mod event;
 pub mod image;
@@ -34,9 +35,9 @@ pub use self::tree::path;
 pub use self::tree::reserved;
 pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
-pub use codec::binary::Malformed;
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
 pub(crate) use command::{LogEntry, VersionRaise};
+pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
 pub(crate) use recovery::BumpError;
@@ -189,7 +190,7 @@ impl Store {
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
-            self.access_hash = codec::hash::numbers([self.access_hash, grants]);
+            self.access_hash = encoding::hash::numbers([self.access_hash, grants]);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The module graph has no circle: neither between rooms (the folders of `src/`) nor inside one.
 //!
-//! The graph is read from the text: `use` lines, and paths that begin with `crate`, `super`, `self` or the
-//! name of a child module. A name is followed through re-exports to the file that defines it. A file that
+//! The graph is read from the text: `use` lines, and paths that begin with `crate`, `super`, `self`, an
+//! imported name or that of a child module. A name is followed through re-exports to the file that defines it. A file that
 //! names what its own folder's `mod.rs` defines is no arrow: a parent declares its children, and `impl`
 //! blocks of one type may be spread over them. Unit tests are left out.
 
@@ -87,9 +87,9 @@ impl Modules {
             }
         }
         for path in paths(&rest) {
-            let first_is_import = imports.contains_key(&path[0]);
-            if !first_is_import && let Some(path) = self.absolute(&module, &path) {
-                named.insert(path);
+            match imports.get(&path[0]) {
+                Some(imported) => named.extend([[imported, &path[1..]].concat()]),
+                None => named.extend(self.absolute(&module, &path)),
             }
         }
         self.imports.insert(module.clone(), imports);
@@ -394,6 +394,20 @@ mod can_fail {
             ),
         ]);
         assert!(line.is_empty(), "{line:?}");
+    }
+
+    #[test]
+    fn a_circle_is_found_through_an_imported_module() {
+        let circle = found(&[
+            ("src/a/mod.rs", "mod one;\nmod two;"),
+            (
+                "src/a/one.rs",
+                "use super::two;\nfn f() { two::inner::g(); }",
+            ),
+            ("src/a/two/mod.rs", "pub mod inner;"),
+            ("src/a/two/inner.rs", "use crate::a::one::f;"),
+        ]);
+        assert_eq!(circle.len(), 1, "{circle:?}");
     }
 
     #[test]

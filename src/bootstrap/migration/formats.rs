@@ -7,7 +7,7 @@ use super::keys::Keys;
 use super::rules;
 use crate::cluster::{MemberList, PublicKey};
 use crate::membership::api;
-use crate::store::codec::binary::{Reader, put_bytes};
+use crate::store::encoding::binary::{Reader, put_bytes};
 use crate::store::{Malformed, Store, codec};
 use crate::wal::{Entry, EntryKind};
 

@@ -26,7 +26,7 @@ use crate::consensus::StopDelay;
 use crate::service::Refused;
 use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
-use crate::store::{Command, Content, Path, codec};
+use crate::store::{Command, Content, Path, encoding};
 
 /// The time for which a shared key may be first in its queue without a call that takes its turn.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
@@ -199,7 +199,7 @@ impl Queue {
 
 /// Returns the key in the tree for a record of a v3 key.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
-    let (created, key) = (kv.create_revision, codec::hash::bytes(&kv.key));
+    let (created, key) = (kv.create_revision, encoding::hash::bytes(&kv.key));
     let fact = match record {
         Record::Withdrawn(version) => version.to_string(),
         Record::Waiting(version) => format!("{version}-waiting"),

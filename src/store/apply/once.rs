@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::{Code, Command, Error, Event, Outcome, Store, codec, image};
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
 /// The start of the cause for a repeated request whose response was evicted.

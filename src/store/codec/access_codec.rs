@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::binary::{Malformed, Reader, put_bytes, put_length, put_number};
-use super::hash;
 use crate::access::{Change, Permissions, Rules, User};
+use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
+use crate::store::encoding::hash;
 
 /// The first byte of a change.
 mod kind {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::binary::{Malformed, Reader, put_bytes, put_number, put_path};
+use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_number, put_path};
 use crate::store::{Content, Path};
 
 /// Append a kind, and the fields of a new node.

@@ -4,55 +4,26 @@
 //! [`entry`] around a body.
 
 pub(super) mod access_codec;
-pub(crate) mod binary;
 pub(super) mod field_codec;
-pub(crate) mod hash;
 pub(super) mod transaction_codec;
+pub(super) mod v3_entry;
 
 use bytes::Bytes;
 
+pub use super::encoding::binary::Malformed;
+use super::encoding::binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
+use super::encoding::{USUAL_BYTES, kind};
 use super::{
     Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, LogEntry, Path,
     Stamped, VersionRaise, WallTime, mvcc,
 };
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
-pub use binary::Malformed;
-use binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
 use transaction_codec::{put_transaction, transaction};
 
-/// The first byte of a command's body.
-pub(super) mod kind {
-    pub(super) const SET: u8 = 1;
-    pub(super) const CREATE: u8 = 2;
-    pub(super) const CREATE_IN_ORDER: u8 = 3;
-    pub(super) const UPDATE: u8 = 4;
-    pub(super) const REFRESH: u8 = 5;
-    pub(super) const COMPARE_AND_SWAP: u8 = 6;
-    pub(super) const DELETE: u8 = 7;
-    pub(super) const COMPARE_AND_DELETE: u8 = 8;
-    pub(super) const EXPIRE: u8 = 9;
-    pub(super) const TICK: u8 = 10;
-    pub(super) const PUT_MEMBER: u8 = 11;
-    pub(super) const REMOVE_MEMBER: u8 = 12;
-    pub(super) const PUT_SETTINGS: u8 = 13;
-    pub(super) const SET_WALL_CLOCK: u8 = 14;
-    pub(super) const CHANGE_ACCESS: u8 = 15;
-    pub(super) const SET_ALARM: u8 = 16;
-    pub(super) const TRANSACTION: u8 = 17;
-    pub(super) const ONCE: u8 = 18;
-    pub(super) const REPLACE_MEMBER: u8 = 19;
-    pub(super) const CHECKED: u8 = 20;
-    pub(super) const RAISE_VERSION: u8 = 21;
-    pub(in crate::store) const V3: u8 = 22;
-}
-
 /// The longest stamp and id, in bytes.
 const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
-
-/// The room for a command before its length is known, in bytes.
-pub(super) const USUAL_BYTES: usize = 512;
 
 /// Encode the body of a command.
 pub fn encode_command(command: &Command) -> Bytes {

@@ -1,7 +1,9 @@
 //! The encoding of a transaction.
 
-use super::binary::{Malformed, Reader, put_bytes, put_length, put_number, put_path};
 use super::field_codec::{content, put_new, ttl};
+use crate::store::encoding::binary::{
+    Malformed, Reader, put_bytes, put_length, put_number, put_path,
+};
 use crate::store::transaction::{Comparison, OPERATIONS_MAX, Operation, Test, Transaction};
 
 /// The first byte of a comparison, after its key.

@@ -10,7 +10,7 @@ use super::hash::hash_request;
 use super::idempotency::{receipt, request};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
-use crate::store::codec::binary::{Malformed, Reader, SHORT};
+use crate::store::encoding::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
 use crate::store::state::counters::COUNTERS;
 use crate::store::tree::node::Node;

@@ -8,7 +8,7 @@ use super::MAGIC;
 use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
 use crate::store::codec::access_codec::put_rules;
-use crate::store::codec::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
+use crate::store::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::{Receipt, Receipts};
 use crate::store::tree::node::Node;

@@ -1,7 +1,9 @@
 //! Events, in an image.
 
 use super::super::{Action, ClusterTime, Event, NodeView, Path};
-use crate::store::codec::binary::{Malformed, Reader, put_bytes, put_length, put_number, put_path};
+use crate::store::encoding::binary::{
+    Malformed, Reader, put_bytes, put_length, put_number, put_path,
+};
 
 /// Append an event.
 pub(super) fn put_event(out: &mut Vec<u8>, event: &Event) {

@@ -2,7 +2,7 @@
 
 use super::super::Store;
 use super::encode::{encode_head, encode_request};
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {

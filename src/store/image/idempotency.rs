@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::transaction::{OPERATIONS_MAX, TransactionResult};
 use super::super::{ClusterTime, Code, Error, Outcome};
 use super::event::{event, put_event};
-use crate::store::codec::binary::{Malformed, Reader, put_bytes, put_length, put_number};
+use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::Receipt;
 

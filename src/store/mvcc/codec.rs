@@ -7,11 +7,10 @@ use super::{
     SortOrder, SortTarget, Txn,
 };
 use crate::access::Caller;
-use crate::store::codec::binary::{
+use crate::store::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
 };
-use crate::store::codec::{self, USUAL_BYTES};
-use crate::store::{ClusterTime, CommandId, LogEntry};
+use crate::store::encoding::{self, USUAL_BYTES};
 
 /// Maximum nesting of transactions: more than validation allows.
 const DEPTH_MAX: usize = 130;
@@ -35,7 +34,7 @@ mod kind {
 pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let out = &mut body;
-    out.push(codec::kind::V3);
+    out.push(encoding::kind::V3);
     match caller {
         Caller::Anonymous => out.push(0),
         Caller::Root => out.push(1),
@@ -73,14 +72,6 @@ pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
         Operation::Maintain => out.push(kind::MAINTAIN),
     }
     body.into()
-}
-
-/// Decodes an entry into its stamp, id and command; `None` unless it is a valid v3 entry.
-pub fn decode_entry(entry: &Bytes) -> Option<(ClusterTime, Option<CommandId>, Command)> {
-    match codec::decode_entry(entry).ok()? {
-        LogEntry::V3 { stamp, id, command } => Some((stamp, id, command)),
-        LogEntry::Command(_) | LogEntry::Raise { .. } => None,
-    }
 }
 
 /// Decodes the body of a command, which has to end with the reader's bytes.

@@ -12,10 +12,10 @@ use super::codec::{integer, permission, put_integer, put_range, range};
 use super::lease::{Lease, TTL_MAX, TTL_MIN};
 use super::{KeyValue, LeaseId, Revision, State};
 use crate::store::ClusterTime;
-use crate::store::codec::binary::{
+use crate::store::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
 };
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 
 /// The highest valid revision: far from an overflow.
 const REVISION_MAX: Revision = Revision::MAX / 2;

@@ -9,7 +9,7 @@ use imbl::{OrdMap, Vector};
 
 use super::{Error, KeyRange, LeaseId};
 use crate::store::ClusterTime;
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 
 /// A revision of the keyspace. It is signed, as in the API.
 pub type Revision = i64;

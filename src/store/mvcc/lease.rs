@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::Error;
 use crate::store::ClusterTime;
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 
 /// The id of a lease; 0 stands for none.
 pub type LeaseId = i64;

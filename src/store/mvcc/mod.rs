@@ -29,7 +29,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 pub use crate::access::ranges::{KeyRange, Permission};
-pub use codec::{decode_entry, encode};
+pub use crate::store::codec::v3_entry::decode_entry;
+pub use codec::encode;
 pub use command::{
     Command, Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Reply, Txn,
 };

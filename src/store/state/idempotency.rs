@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 
 use super::receipts::{AGE_MAX, Receipt, Receipts};
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 use crate::store::watch::history::cost;
 use crate::store::{ClusterTime, Error, Outcome};
 

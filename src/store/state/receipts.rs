@@ -5,7 +5,7 @@ use std::time::Duration;
 use imbl::{OrdMap, Vector};
 
 use crate::store::ClusterTime;
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 
 /// Lifetime of an idempotency key, on the cluster's clock.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(600);

@@ -1,6 +1,6 @@
 //! A node of the tree: a file or a directory.
 
-use crate::store::codec::hash;
+use crate::store::encoding::hash;
 use crate::store::{ClusterTime, Content, NodeView, Path, Value};
 
 /// A file or a directory. It is small, because it is copied when a shared part of the tree changes.

@@ -5,12 +5,14 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{HELLO_BYTES_MAX, Hello};
-use super::kind::Kind;
-use super::snapshot::{self, IDLE_MAX};
-use super::stream::{Ended, FrameStream};
-use super::{Handlers, Identity, message, refusal};
+use super::handshake::hello::{HELLO_BYTES_MAX, Hello};
+use super::handshake::refusal;
+use super::snapshot::transfer::{self, IDLE_MAX};
+use super::wire::frame::{self, FRAME_BYTES_MAX};
+use super::wire::kind::Kind;
+use super::wire::message;
+use super::wire::stream::{Ended, FrameStream};
+use super::{Handlers, Identity};
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message};
 
@@ -85,7 +87,7 @@ where
     Io: AsyncRead + AsyncWrite + Unpin,
 {
     let mut stream = FrameStream::new(io, IDLE_MAX, FRAME_BYTES_MAX);
-    let received = snapshot::receive(&mut stream, (from, to), handlers).await;
+    let received = transfer::receive(&mut stream, (from, to), handlers).await;
     received.map_err(|ended| match ended {
         Ended::Broken(error) => error,
         Ended::Closed | Ended::ProtocolError(_) => io::Error::other(ended.to_string()),

@@ -6,42 +6,26 @@
 //! A link is a TLS connection on which both sides first say who they are, signed with their members' keys (`hello`).
 //! Only members get further. Then it carries frames: messages in one direction, answers to pings in the other.
 //!
-//! - [`Peers`]: the sending side, owned by the driver; one task per peer.
-//! - [`PeerPort`]: takes the links that arrive at the peer port, and passes them to the [`Listener`] of a member.
-//! - [`UnauthenticatedConnections`]: the budget for connections of hosts that are not known to be members.
-//! - [`dial`]: opens a link, for requests.
-//! - [`KnownMembers`]: whom a member accepts as a peer.
+//! - `wire`: frames and messages. [`codec`] encodes them without a link.
+//! - `handshake`: [`dial`] opens a link; [`KnownMembers`] says whom a member accepts as a peer.
+//! - `outbound`: [`Peers`], owned by the driver; one task per peer.
+//! - `inbound`: the [`PeerPort`] passes links to the [`Listener`] of a member. [`UnauthenticatedConnections`] limits those of
+//!   hosts that are not known to be members.
+//! - `snapshot`: the transfer of snapshots.
 //! - [`stats`]: what was sent and received, for the statistics endpoints.
-//! - [`codec`]: what is sent, without a link.
 //!
 //! An invalid frame closes its link and has no other effect.
 
 pub mod codec;
+mod handshake;
 pub mod http;
-pub mod snapshot_files;
-pub mod stats;
-pub(crate) mod timeouts;
-
-mod active_link;
-mod caller;
-mod dial;
-mod frame;
-mod hello;
-mod kind;
-mod known_members;
-mod listener;
-mod message;
-mod peer;
-mod peers;
-mod port;
-mod queue;
-mod refusal;
+mod inbound;
+mod outbound;
 mod snapshot;
-mod stream;
+pub mod stats;
 #[cfg(test)]
 pub(crate) mod tests;
-mod unproved;
-mod version;
+pub(crate) mod timeouts;
 mod wire;
 
 use std::io;
@@ -52,16 +36,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-pub use dial::{DialError, Link, dial};
-pub use known_members::KnownMembers;
-pub use listener::Listener;
-pub(crate) use peer::redial_interval;
-pub use peers::Peers;
-pub(crate) use port::ForeignMember;
-pub use port::PeerPort;
-pub use snapshot::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
+pub use handshake::dial::{DialError, Link, dial};
+pub use handshake::known_members::KnownMembers;
+pub use inbound::listener::Listener;
+pub(crate) use inbound::port::ForeignMember;
+pub use inbound::port::PeerPort;
+pub use inbound::unauthenticated::{
+    Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved,
+};
+pub(crate) use outbound::peer::redial_interval;
+pub use outbound::peers::Peers;
+pub use snapshot::files as snapshot_files;
+pub use snapshot::transfer::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 pub use stats::Stats;
-pub use unproved::{Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved};
 
 use crate::cluster::{AdmissionChain, ClusterId, MemberId, MemberKey, PublicKey};
 use crate::consensus::message::Message;

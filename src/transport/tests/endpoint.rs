@@ -11,13 +11,13 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::super::{
-    Answer, Handlers, Inbox, KnownMembers, Listener, Local, OpenSnapshot, PeerPort, Peers,
-    ReceiveSnapshot, Received, Report, Stats, UnauthenticatedConnections,
-};
 use crate::cluster::{AdmissionChain, ClusterId, Member, MemberId, MemberKey};
 use crate::consensus::message::{Body, Message};
 use crate::net::links::{LinkTls, read_client_hello};
+use crate::transport::{
+    Answer, Handlers, Inbox, KnownMembers, Listener, Local, OpenSnapshot, PeerPort, Peers,
+    ReceiveSnapshot, Received, Report, Stats, UnauthenticatedConnections,
+};
 
 /// A timeout that is much longer than any step.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,9 +1,9 @@
 //! Connections between well-behaved members.
 
-use super::super::Report;
 use super::endpoint::Endpoint;
 use super::{append, heartbeat};
 use crate::consensus::message::Body;
+use crate::transport::Report;
 
 #[tokio::test]
 async fn three_members_receive_from_each_other() {
@@ -159,11 +159,12 @@ async fn an_unreachable_peer_is_reported() {
 /// A driver that is stuck stops its peers from filling the memory, and no message is lost.
 #[tokio::test]
 async fn a_slow_driver_limits_its_peers() {
-    use super::super::{Purpose, dial, frame};
     use super::endpoint::{Stored, local};
+    use crate::transport::wire::frame;
+    use crate::transport::{Purpose, dial};
 
     let store = Stored::default();
-    let none: super::super::OpenSnapshot =
+    let none: crate::transport::OpenSnapshot =
         std::sync::Arc::new(|_| Err(std::io::Error::other("none")));
     let mut slow = Endpoint::with(7, 1, none, store.receive(), 64).await;
     let address = crate::cluster::peer_address(&format!("127.0.0.1:{}", slow.port)).expect("fits");

@@ -7,15 +7,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::super::caller::HELLO_TIMEOUT;
-use super::super::frame::{self, put_message};
-use super::super::kind::Kind;
-use super::super::stream::Ended;
-use super::super::{DialError, Link, Local, Purpose, Report, dial};
 use super::endpoint::{Endpoint, local};
 use super::{append, heartbeat};
 use crate::cluster::{Member, MemberId, MemberKey, peer_address};
 use crate::consensus::message::Body;
+use crate::transport::handshake::caller::HELLO_TIMEOUT;
+use crate::transport::wire::frame::{self, put_message};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::stream::Ended;
+use crate::transport::{DialError, Link, Local, Purpose, Report, dial};
 use crate::wal::SnapshotMeta;
 
 /// Longer than a closed connection takes to be noticed.

@@ -3,10 +3,10 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::super::{OpenSnapshot, Report, SnapshotBody};
 use super::endpoint::{Endpoint, Stored};
 use super::{heartbeat, raft};
 use crate::consensus::message::{Body, RaftKind, RaftMessage};
+use crate::transport::{OpenSnapshot, Report, SnapshotBody};
 use crate::wal::{Configuration, SnapshotMeta};
 
 const LENGTH: usize = 3_000_000;
@@ -145,7 +145,7 @@ async fn a_truncated_snapshot_is_not_stored() {
 
 #[tokio::test]
 async fn a_full_disk_is_reported() {
-    let full: super::super::ReceiveSnapshot = Arc::new(|_, _, bytes| {
+    let full: crate::transport::ReceiveSnapshot = Arc::new(|_, _, bytes| {
         let mut piece = [0; 1000];
         bytes.read_exact(&mut piece)?;
         Err(io::ErrorKind::StorageFull.into())

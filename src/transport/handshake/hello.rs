@@ -14,16 +14,16 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::refusal::Refusal;
-use super::wire::{Cursor, Malformed};
-use super::{Identity, Local, PROTOCOL_VERSION, Purpose};
 use crate::cluster::key::{SIGNATURE_BYTES, Signature};
 use crate::cluster::{
     AdmissionChain, ClusterId, MemberId, PublicKey, SignedAdmission, peer_address,
 };
 use crate::net::links::Binding;
+use crate::transport::wire::cursor::{Cursor, Malformed};
+use crate::transport::{Identity, Local, PROTOCOL_VERSION, Purpose};
 
 /// The longest body of a hello, in bytes.
-pub(super) const HELLO_BYTES_MAX: usize = 16 << 10;
+pub(in crate::transport) const HELLO_BYTES_MAX: usize = 16 << 10;
 
 /// The longest name and the longest URL, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -33,7 +33,7 @@ const ADMISSION_BYTES: usize = 8 + PublicKey::BYTES + SIGNATURE_BYTES;
 
 /// The side that sends a hello. A signature of one side is not valid as that of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(in crate::transport) enum Side {
     /// The side that opened the connection.
     Caller,
     /// The side that accepted it.
@@ -51,20 +51,20 @@ impl Side {
 
 /// A hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Hello {
+pub(in crate::transport) struct Hello {
     /// The purpose of the link.
-    pub(super) purpose: Purpose,
+    pub(in crate::transport) purpose: Purpose,
     /// The sender.
-    pub(super) identity: Identity,
+    pub(in crate::transport) identity: Identity,
     /// The member that the sender expects; none for any.
-    pub(super) to: Option<MemberId>,
+    pub(in crate::transport) to: Option<MemberId>,
     /// The admissions that lead to the sender.
-    pub(super) admissions: AdmissionChain,
+    pub(in crate::transport) admissions: AdmissionChain,
 }
 
 impl Hello {
     /// Append the hello of `local`, signed for the connection of `binding`.
-    pub(super) fn put(
+    pub(in crate::transport) fn put(
         local: &Local,
         purpose: Purpose,
         to: Option<MemberId>,
@@ -90,7 +90,7 @@ impl Hello {
     }
 
     /// Append what the signature covers.
-    pub(super) fn put_content(&self, out: &mut BytesMut) {
+    pub(in crate::transport) fn put_content(&self, out: &mut BytesMut) {
         let sender = &self.identity;
         out.put_u8(PROTOCOL_VERSION);
         out.put_u8(self.purpose.to_number());
@@ -116,7 +116,10 @@ impl Hello {
     /// - [`Refusal::Version`]: it is of another version.
     /// - [`Refusal::Malformed`]: it is not valid.
     /// - [`Refusal::Signature`]: the sender does not hold the key, or signed for another connection.
-    pub(super) fn read(body: &Bytes, (side, binding): (Side, &Binding)) -> Result<Self, Refusal> {
+    pub(in crate::transport) fn read(
+        body: &Bytes,
+        (side, binding): (Side, &Binding),
+    ) -> Result<Self, Refusal> {
         let (hello, signature) = Self::read_unverified(body)?;
         let content = &body[..body.len() - SIGNATURE_BYTES];
         let message = signed(side, binding, content);
@@ -132,7 +135,9 @@ impl Hello {
     /// # Errors
     ///
     /// [`Refusal::Version`] and [`Refusal::Malformed`], as for [`Hello::read`].
-    pub(super) fn read_unverified(body: &Bytes) -> Result<(Self, Signature), Refusal> {
+    pub(in crate::transport) fn read_unverified(
+        body: &Bytes,
+    ) -> Result<(Self, Signature), Refusal> {
         match body.first() {
             None => return Err(Malformed::Short.into()),
             Some(&PROTOCOL_VERSION) => {}
@@ -203,8 +208,8 @@ fn put_text(text: &str, out: &mut BytesMut) {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::tests::endpoint::local;
     use super::*;
+    use crate::transport::tests::endpoint::local;
 
     const HERE: (Side, &Binding) = (Side::Caller, &[7; 32]);
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::mpsc;
 
-use super::message;
 use crate::consensus::message::{Body, RaftKind};
+use crate::transport::wire::message;
 
 /// Number of messages that each of the two channels holds; further ones are dropped.
 const MESSAGES_MAX: usize = 1024;
@@ -15,14 +15,14 @@ const MESSAGES_MAX: usize = 1024;
 const BYTES_MAX: usize = 16 << 20;
 
 /// The driver's end of the queue.
-pub(super) struct Sender {
+pub(in crate::transport) struct Sender {
     urgent: mpsc::Sender<Body>,
     bulk: mpsc::Sender<Body>,
     bulk_bytes: Arc<AtomicUsize>,
 }
 
 /// The peer task's end of the queue.
-pub(super) struct Queue {
+pub(in crate::transport) struct Queue {
     urgent: mpsc::Receiver<Body>,
     bulk: mpsc::Receiver<Body>,
     bulk_bytes: Arc<AtomicUsize>,
@@ -31,7 +31,7 @@ pub(super) struct Queue {
 /// Creates a priority queue of two channels. Heartbeats, votes and answers overtake entries and forwarded commands, so that a
 /// long append does not delay a heartbeat. Raft allows any order between them. If a channel is full, the message
 /// is dropped; Raft repeats it if necessary.
-pub(super) fn queue() -> (Sender, Queue) {
+pub(in crate::transport) fn queue() -> (Sender, Queue) {
     let (urgent, urgent_out) = mpsc::channel(MESSAGES_MAX);
     let (bulk, bulk_out) = mpsc::channel(MESSAGES_MAX);
     let bulk_bytes = Arc::new(AtomicUsize::new(0));
@@ -50,7 +50,7 @@ pub(super) fn queue() -> (Sender, Queue) {
 
 impl Sender {
     /// Add `body` to its channel. Returns false if the channel is full; the message is then dropped.
-    pub(super) fn push(&self, body: Body) -> bool {
+    pub(in crate::transport) fn push(&self, body: Body) -> bool {
         if is_urgent(&body) {
             return self.urgent.try_send(body).is_ok();
         }
@@ -67,7 +67,7 @@ impl Sender {
 
 impl Queue {
     /// The next message; none if the driver's end was dropped and the queue is empty. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Body> {
+    pub(in crate::transport) async fn next(&mut self) -> Option<Body> {
         let body = tokio::select! {
             biased;
             Some(body) = self.urgent.recv() => return Some(body),
@@ -78,7 +78,7 @@ impl Queue {
     }
 
     /// The next message, if the queue is not empty.
-    pub(super) fn try_next(&mut self) -> Option<Body> {
+    pub(in crate::transport) fn try_next(&mut self) -> Option<Body> {
         if let Ok(body) = self.urgent.try_recv() {
             return Some(body);
         }
@@ -104,8 +104,8 @@ fn is_urgent(body: &Body) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{append, heartbeat};
     use super::*;
+    use crate::transport::tests::{append, heartbeat};
 
     #[test]
     fn heartbeats_overtake_appends() {

@@ -10,23 +10,23 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use super::active_link::{self, ActiveLink, Place};
-use super::caller::{Caller, HELLO_TIMEOUT};
-use super::frame::{FRAME_BYTES_MAX, Frame, FrameError};
-use super::hello::Hello;
-use super::kind::Kind;
-use super::known_members::KnownMembers;
-use super::message;
-use super::refusal::{Refusal, TwoProcesses};
-use super::snapshot;
-use super::stream::Ended;
-use super::timeouts::scaled;
-use super::unproved::Ticket;
-use super::wire::Malformed;
-use super::{Handlers, Identity, Local, Purpose, Received, Report, Request, Stats};
+use super::active_link::{self, ActiveLink};
+use super::unauthenticated::Ticket;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::host::log_limit::{LogLimit, network};
+use crate::transport::handshake::caller::{Caller, HELLO_TIMEOUT};
+use crate::transport::handshake::hello::Hello;
+use crate::transport::handshake::known_members::KnownMembers;
+use crate::transport::handshake::refusal::{Place, Refusal, TwoProcesses};
+use crate::transport::snapshot::transfer;
+use crate::transport::timeouts::scaled;
+use crate::transport::wire::cursor::Malformed;
+use crate::transport::wire::frame::{FRAME_BYTES_MAX, Frame, FrameError};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::message;
+use crate::transport::wire::stream::Ended;
+use crate::transport::{Handlers, Identity, Local, Purpose, Received, Report, Request, Stats};
 
 /// Time for which a link for messages may be silent before it is closed; peers send a ping every second.
 const IDLE_MAX: Duration = Duration::from_secs(4);
@@ -82,7 +82,7 @@ impl Listener {
     }
 
     /// As [`Listener::new`], with another limit on the unhandled messages of each peer.
-    pub(super) fn with_unhandled_max(
+    pub(in crate::transport) fn with_unhandled_max(
         local: Local,
         known: Arc<KnownMembers>,
         stats: Arc<Stats>,
@@ -121,7 +121,7 @@ impl Listener {
     /// # Errors
     ///
     /// The refusal, which was answered.
-    pub(super) async fn serve(
+    pub(in crate::transport) async fn serve(
         self: Arc<Self>,
         mut caller: Caller,
         ticket: Ticket,
@@ -344,7 +344,7 @@ impl Listener {
         let mut stream = caller.stream;
         stream.set_frame_bytes_max(FRAME_BYTES_MAX);
         let peer = &caller.hello.identity;
-        let received = snapshot::receive(&mut stream, (peer, self.local.id), &self.handlers).await;
+        let received = transfer::receive(&mut stream, (peer, self.local.id), &self.handlers).await;
         let message = received.inspect_err(|ended| {
             warn!(peer = %peer.name, error = %ended, "snapshot not received");
         })?;
@@ -361,7 +361,7 @@ impl Listener {
         let receiving = timeout(scaled(HELLO_TIMEOUT), stream.next(scaled(HELLO_TIMEOUT)));
         let frame = tokio::select! {
             frame = receiving => {
-                frame.map_err(|_| super::timed_out("receiving the request"))??
+                frame.map_err(|_| crate::transport::timed_out("receiving the request"))??
             }
             () = ticket.closed() => return Ok(()),
         };

@@ -9,18 +9,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
-use super::dial::{DialError, dial};
-use super::frame::{self, FrameError, TooLarge};
-use super::kind::Kind;
 use super::queue::Queue;
-use super::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
-use super::timeouts::scaled;
-use super::wire::Malformed;
-use super::{Inbox, Local, Purpose, Report, Stats, stats};
 use crate::backoff::Backoff;
-use crate::cluster::{Address, MemberId, PublicKey};
+use crate::cluster::{Address, MemberId};
 use crate::consensus::message::Body;
 use crate::host::log_limit::RepeatFilter;
+use crate::transport::handshake::dial::{DialError, Target, dial};
+use crate::transport::timeouts::scaled;
+use crate::transport::wire::cursor::Malformed;
+use crate::transport::wire::frame::{self, FrameError, TooLarge};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
+use crate::transport::{Inbox, Local, Purpose, Report, Stats, stats};
 
 /// The pause after a connection is lost; doubled after each further failure. It is short compared with the
 /// heartbeat interval, so that a restarted peer misses few heartbeats.
@@ -46,19 +46,8 @@ pub(crate) fn redial_interval(address: &Address) -> Duration {
     Duration::from_millis(if address.is_loopback() { 100 } else { 500 })
 }
 
-/// The name, the address and the key of a peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Target {
-    /// Its name.
-    pub(super) name: String,
-    /// The address of its peer port.
-    pub(super) address: Address,
-    /// The key that it must hold.
-    pub(super) key: PublicKey,
-}
-
 /// The task's state.
-pub(super) struct Peer {
+pub(in crate::transport) struct Peer {
     local: Arc<Local>,
     id: MemberId,
     target: watch::Receiver<Target>,
@@ -90,7 +79,7 @@ impl From<Ended> for End {
 
 impl Peer {
     /// The task of a new peer.
-    pub(super) fn new(
+    pub(in crate::transport) fn new(
         local: Arc<Local>,
         id: MemberId,
         target: watch::Receiver<Target>,
@@ -110,7 +99,7 @@ impl Peer {
     }
 
     /// Connect, send, and reconnect, until the peer is removed.
-    pub(super) async fn run(mut self) {
+    pub(in crate::transport) async fn run(mut self) {
         // The limit depends on the address, which may change.
         let mut backoff = Backoff::new(PAUSE_MIN, Duration::MAX);
         loop {
@@ -282,7 +271,7 @@ impl Peer {
     }
 }
 
-fn only_pong(frame: super::frame::Frame) -> Result<(), Ended> {
+fn only_pong(frame: crate::transport::wire::frame::Frame) -> Result<(), Ended> {
     if frame.kind == Kind::Pong {
         return Ok(());
     }

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
-use super::Link;
-use super::frame::{self, TooLarge};
-use super::http::Failure;
-use super::kind::Kind;
-use super::stream::Ended;
 use crate::cluster::ClusterVersion;
+use crate::transport::Link;
+use crate::transport::http::Failure;
+use crate::transport::wire::frame::{self, TooLarge};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::stream::Ended;
 
 /// Timeout for the frame or the end of the link. Both are sent with the verdict, so no round trip is involved.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Appends the frame with the version that this program supports.
-pub(super) fn put_supported(out: &mut BytesMut) -> Result<(), TooLarge> {
+pub(in crate::transport) fn put_supported(out: &mut BytesMut) -> Result<(), TooLarge> {
     frame::put(Kind::Answer, out, |out| {
         out.put_u32_le(ClusterVersion::LATEST.0)
     })

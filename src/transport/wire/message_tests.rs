@@ -158,7 +158,7 @@ fn every_kind_has_its_number() {
 #[test]
 fn a_large_value_is_not_copied_and_a_small_one_is() {
     for (bytes, stays) in [(1 << 20, true), (100, false)] {
-        let body = super::super::tests::append(5, bytes);
+        let body = crate::transport::tests::append(5, bytes);
         let frame = bytes_of(&body).freeze();
         let range = frame.as_ptr_range();
         let Ok(Some(Body::Raft(read))) = read(Kind::Raft, frame) else {
@@ -170,7 +170,7 @@ fn a_large_value_is_not_copied_and_a_small_one_is() {
 
 #[test]
 fn messages_at_which_raft_would_panic_are_refused() {
-    let Body::Raft(good) = super::super::tests::append(5, 10) else {
+    let Body::Raft(good) = crate::transport::tests::append(5, 10) else {
         panic!("no append");
     };
     let refused = |change: &dyn Fn(&mut RaftMessage)| {
@@ -215,7 +215,7 @@ fn a_snapshot_of_an_empty_log_is_refused() {
         };
         let message = RaftMessage {
             snapshot: Some(meta),
-            ..super::super::tests::raft(RaftKind::Snapshot, 0)
+            ..crate::transport::tests::raft(RaftKind::Snapshot, 0)
         };
         read(Kind::Raft, bytes_of(&Body::Raft(message)).freeze()).is_ok()
     };
@@ -225,7 +225,7 @@ fn a_snapshot_of_an_empty_log_is_refused() {
 
 #[test]
 fn a_count_is_checked_before_it_is_used() {
-    let mut bytes = bytes_of(&super::super::tests::heartbeat(1));
+    let mut bytes = bytes_of(&crate::transport::tests::heartbeat(1));
     let count = bytes.len() - 4;
     bytes[count..].copy_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(read(Kind::Raft, bytes.freeze()), Err(Malformed::Short));

@@ -1,9 +1,9 @@
 use proptest::prelude::*;
 
-use super::super::message::tests::any_body;
 use super::*;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
+use crate::transport::wire::message::tests::any_body;
 
 fn frames(bodies: &[Body]) -> BytesMut {
     let mut out = BytesMut::new();
@@ -71,8 +71,8 @@ fn a_length_is_checked_before_it_is_used() {
 
 #[test]
 fn a_message_that_is_too_large_is_not_written() {
-    let small = super::super::tests::append(1, 10);
-    let large = super::super::tests::append(2, FRAME_BYTES_MAX);
+    let small = crate::transport::tests::append(1, 10);
+    let large = crate::transport::tests::append(2, FRAME_BYTES_MAX);
     let mut out = BytesMut::new();
     assert!(put_message(&small, &mut out).is_ok());
     let TooLarge(bytes) = put_message(&large, &mut out).expect_err("too large");

@@ -14,17 +14,16 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::dial::{DialError, dial};
-use super::frame::{self, FrameError, TooLarge};
-use super::kind::Kind;
-use super::message::{put_snapshot, read_snapshot};
-use super::peer::Target;
-use super::stream::{Ended, FrameStream};
-use super::timeouts::scaled;
-use super::wire::{Cursor, Malformed};
-use super::{Handlers, Identity, IsLeader, Local, Purpose};
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftMessage};
+use crate::transport::handshake::dial::{DialError, Target, dial};
+use crate::transport::timeouts::scaled;
+use crate::transport::wire::cursor::{Cursor, Malformed};
+use crate::transport::wire::frame::{self, FrameError, TooLarge};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::message::{put_snapshot, read_snapshot};
+use crate::transport::wire::stream::{Ended, FrameStream};
+use crate::transport::{Handlers, Identity, IsLeader, Local, Purpose};
 use crate::wal::SnapshotMeta;
 
 /// The size of a chunk, in bytes.
@@ -34,7 +33,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const CHUNKS_MAX: usize = 4;
 
 /// The timeout for receiving or sending one chunk.
-pub(super) const IDLE_MAX: Duration = Duration::from_secs(15);
+pub(in crate::transport) const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// The timeout for the receiver's answer after the last chunk.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -106,7 +105,7 @@ enum SendError {
 }
 
 /// The index of the snapshot in `message`; 0 if there is none.
-pub(super) fn index(message: &Message) -> u64 {
+pub(in crate::transport) fn index(message: &Message) -> u64 {
     let raft = snapshot_message(message);
     let meta = raft.and_then(|raft| raft.snapshot.as_ref());
     meta.map_or(0, |meta| meta.index)
@@ -121,7 +120,7 @@ fn snapshot_message(message: &Message) -> Option<&RaftMessage> {
 
 /// The result of sending a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Delivery {
+pub(in crate::transport) enum Delivery {
     /// The receiver has it on disk.
     Stored,
     /// It does not.
@@ -131,7 +130,7 @@ pub(super) enum Delivery {
 }
 
 /// Send a snapshot.
-pub(super) async fn deliver(
+pub(in crate::transport) async fn deliver(
     local: &Local,
     target: &Target,
     message: Message,
@@ -249,7 +248,7 @@ fn read_chunks(mut bytes: Box<dyn io::Read + Send>, to: &mpsc::Sender<Bytes>) ->
 /// - [`Ended::Closed`]: the sender closed the link.
 /// - [`Ended::Broken`]: the link was lost or timed out, the sender does not lead, or the snapshot could not be stored.
 /// - [`Ended::ProtocolError`]: the sender sent something else than a snapshot.
-pub(super) async fn receive<Io>(
+pub(in crate::transport) async fn receive<Io>(
     stream: &mut FrameStream<Io>,
     (peer, to): (&Identity, MemberId),
     handlers: &Handlers,

@@ -12,10 +12,10 @@ use super::kind::Kind;
 use crate::net::links::{self, CertificateDer, LinkStream};
 
 /// A batch of frames is written when it reaches this number of bytes, if not before.
-pub(super) const BATCH_BYTES_MAX: usize = 512 * 1024;
+pub(in crate::transport) const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// One end of an open connection.
-pub(super) struct FrameStream<Io> {
+pub(in crate::transport) struct FrameStream<Io> {
     io: Io,
     incoming: BytesMut,
     outgoing: BytesMut,
@@ -26,7 +26,7 @@ pub(super) struct FrameStream<Io> {
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(in crate::transport) enum Ended {
     /// The peer closed it.
     #[error("connection closed by the peer")]
     Closed,
@@ -40,7 +40,7 @@ pub(super) enum Ended {
 
 impl FrameStream<LinkStream> {
     /// The verified TLS certificate of the other side; none if it was not asked for one.
-    pub(super) fn certificate(&self) -> Option<CertificateDer<'static>> {
+    pub(in crate::transport) fn certificate(&self) -> Option<CertificateDer<'static>> {
         links::certificate(&self.io)
     }
 }
@@ -48,7 +48,7 @@ impl FrameStream<LinkStream> {
 impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     /// Frames over `io`. Writing a batch of [`BATCH_BYTES_MAX`], or a single larger message, times out after
     /// `write_max`. Frames whose body is larger than `frame_bytes_max` are not read.
-    pub(super) fn new(io: Io, write_max: Duration, frame_bytes_max: usize) -> Self {
+    pub(in crate::transport) fn new(io: Io, write_max: Duration, frame_bytes_max: usize) -> Self {
         Self {
             io,
             incoming: BytesMut::new(),
@@ -59,12 +59,12 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     }
 
     /// Change the largest body that is read.
-    pub(super) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
+    pub(in crate::transport) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Change the timeout for writing a batch.
-    pub(super) fn set_write_max(&mut self, write_max: Duration) {
+    pub(in crate::transport) fn set_write_max(&mut self, write_max: Duration) {
         self.write_max = write_max;
     }
 
@@ -75,7 +75,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     /// - [`Ended::Closed`]: the peer closed the connection.
     /// - [`Ended::Broken`]: reading failed, or no byte arrived for `idle_max`.
     /// - [`Ended::ProtocolError`]: the bytes are not a valid frame.
-    pub(super) async fn next(&mut self, idle_max: Duration) -> Result<Frame, Ended> {
+    pub(in crate::transport) async fn next(&mut self, idle_max: Duration) -> Result<Frame, Ended> {
         loop {
             if let Some(frame) = frame::take(&mut self.incoming, self.frame_bytes_max)? {
                 return Ok(frame);
@@ -89,13 +89,15 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
                     return Err(Ended::Closed);
                 }
                 Ok(Err(error)) => return Err(error.into()),
-                Err(_) => return Err(super::timed_out("waiting for the next message").into()),
+                Err(_) => {
+                    return Err(crate::transport::timed_out("waiting for the next message").into());
+                }
             }
         }
     }
 
     /// The buffer for frames, which [`FrameStream::flush`] then sends.
-    pub(super) fn batch(&mut self) -> &mut BytesMut {
+    pub(in crate::transport) fn batch(&mut self) -> &mut BytesMut {
         &mut self.outgoing
     }
 
@@ -104,7 +106,11 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     /// # Errors
     ///
     /// As [`FrameStream::flush`]; [`Ended::ProtocolError`] if the frame is too large.
-    pub(super) async fn send(&mut self, kind: Kind, body: &[u8]) -> Result<(), Ended> {
+    pub(in crate::transport) async fn send(
+        &mut self,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Ended> {
         let put = |out: &mut BytesMut| out.extend_from_slice(body);
         match frame::put(kind, &mut self.outgoing, put) {
             Ok(()) => self.flush().await,
@@ -117,14 +123,14 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     /// # Errors
     ///
     /// [`Ended::Broken`]: writing failed, or took longer than `write_max`.
-    pub(super) async fn flush(&mut self) -> Result<(), Ended> {
+    pub(in crate::transport) async fn flush(&mut self) -> Result<(), Ended> {
         let writing = async {
             self.io.write_all(&self.outgoing).await?;
             self.io.flush().await
         };
         timeout(self.write_max, writing)
             .await
-            .map_err(|_| super::timed_out("sending"))??;
+            .map_err(|_| crate::transport::timed_out("sending"))??;
         self.outgoing.clear();
         // Release the memory of a large message.
         if self.outgoing.capacity() > 2 * BATCH_BYTES_MAX {
@@ -138,9 +144,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
     /// # Errors
     ///
     /// The operating system's error, or a timeout.
-    pub(super) async fn shut_down(&mut self) -> io::Result<()> {
+    pub(in crate::transport) async fn shut_down(&mut self) -> io::Result<()> {
         timeout(self.write_max, self.io.shutdown())
             .await
-            .map_err(|_| super::timed_out("closing the connection"))?
+            .map_err(|_| crate::transport::timed_out("closing the connection"))?
     }
 }

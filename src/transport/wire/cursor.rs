@@ -7,7 +7,7 @@ const SLICE_BYTES_MIN: usize = 16 * 1024;
 
 /// The reason why the body of a frame is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Malformed {
+pub(in crate::transport) enum Malformed {
     /// The body ends too early.
     #[error("truncated message")]
     Short,
@@ -23,14 +23,14 @@ pub(super) enum Malformed {
 }
 
 /// Reads the body of one frame from front to back.
-pub(super) struct Cursor {
+pub(in crate::transport) struct Cursor {
     rest: Bytes,
     frame_bytes: usize,
 }
 
 impl Cursor {
     /// A cursor at the start of `body`.
-    pub(super) fn new(body: Bytes) -> Self {
+    pub(in crate::transport) fn new(body: Bytes) -> Self {
         Self {
             frame_bytes: body.len(),
             rest: body,
@@ -38,18 +38,18 @@ impl Cursor {
     }
 
     /// The next byte.
-    pub(super) fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(in crate::transport) fn u8(&mut self) -> Result<u8, Malformed> {
         self.rest.try_get_u8().map_err(|_| Malformed::Short)
     }
 
     /// The next four bytes, as a length or count.
-    pub(super) fn length(&mut self) -> Result<usize, Malformed> {
+    pub(in crate::transport) fn length(&mut self) -> Result<usize, Malformed> {
         let number = self.rest.try_get_u32_le().map_err(|_| Malformed::Short)?;
         usize::try_from(number).map_err(|_| Malformed::Short)
     }
 
     /// The next `N` bytes.
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    pub(in crate::transport) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let mut array = [0; N];
         let copied = self.rest.try_copy_to_slice(&mut array);
         copied.map_err(|_| Malformed::Short)?;
@@ -57,12 +57,12 @@ impl Cursor {
     }
 
     /// The next eight bytes.
-    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(in crate::transport) fn u64(&mut self) -> Result<u64, Malformed> {
         self.rest.try_get_u64_le().map_err(|_| Malformed::Short)
     }
 
     /// A count of values that take at least `bytes_min` each; never more than the rest can hold.
-    pub(super) fn count(&mut self, bytes_min: usize) -> Result<usize, Malformed> {
+    pub(in crate::transport) fn count(&mut self, bytes_min: usize) -> Result<usize, Malformed> {
         let count = self.length()?;
         if count > self.rest.len() / bytes_min {
             return Err(Malformed::Short);
@@ -74,7 +74,7 @@ impl Cursor {
     ///
     /// A slice keeps the whole frame in memory as long as it lives, and a small value may live in the tree for
     /// years. So only a payload that makes up most of a large frame stays a slice; others are copied.
-    pub(super) fn bytes(&mut self) -> Result<Bytes, Malformed> {
+    pub(in crate::transport) fn bytes(&mut self) -> Result<Bytes, Malformed> {
         let length = self.length()?;
         if length > self.rest.len() {
             return Err(Malformed::Short);
@@ -87,7 +87,7 @@ impl Cursor {
     }
 
     /// A length, and that number of bytes as text.
-    pub(super) fn text(&mut self, bytes_max: usize) -> Result<String, Malformed> {
+    pub(in crate::transport) fn text(&mut self, bytes_max: usize) -> Result<String, Malformed> {
         let bytes = self.bytes()?;
         if bytes.len() > bytes_max {
             return Err(Malformed::Impossible("a text that is too long"));
@@ -97,7 +97,7 @@ impl Cursor {
     }
 
     /// The remaining bytes, as a slice of the frame.
-    pub(super) fn rest(self) -> Bytes {
+    pub(in crate::transport) fn rest(self) -> Bytes {
         self.rest
     }
 
@@ -106,7 +106,7 @@ impl Cursor {
     /// # Errors
     ///
     /// [`Malformed::Trailing`]: there are more bytes.
-    pub(super) fn end(self) -> Result<(), Malformed> {
+    pub(in crate::transport) fn end(self) -> Result<(), Malformed> {
         match self.rest.len() {
             0 => Ok(()),
             bytes => Err(Malformed::Trailing(bytes)),

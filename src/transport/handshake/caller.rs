@@ -6,36 +6,37 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::frame::{self, FrameError, TooLarge};
 use super::hello::{HELLO_BYTES_MAX, Hello, Side};
-use super::kind::Kind;
 use super::refusal::Refusal;
-use super::stream::{Ended, FrameStream};
-use super::timeouts::scaled;
-use super::wire::Malformed;
-use super::{Local, Purpose, version};
+use super::version;
 use crate::net::links::{self, Binding, Incoming, LinkStream, LinkTls};
+use crate::transport::timeouts::scaled;
+use crate::transport::wire::cursor::Malformed;
+use crate::transport::wire::frame::{self, FrameError, TooLarge};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::stream::{Ended, FrameStream};
+use crate::transport::{Local, Purpose};
 
 /// Time for which a connection may take to say who opened it, and for what. The timeout of a write as well.
-pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+pub(in crate::transport) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A caller that holds the key in its hello; whether it is a member is not known yet.
-pub(super) struct Caller {
+pub(in crate::transport) struct Caller {
     /// The open connection.
-    pub(super) stream: FrameStream<LinkStream>,
+    pub(in crate::transport) stream: FrameStream<LinkStream>,
     /// Its identity and purpose.
-    pub(super) hello: Hello,
+    pub(in crate::transport) hello: Hello,
     /// The value that binds signatures and proofs to this connection.
-    pub(super) binding: Binding,
+    pub(in crate::transport) binding: Binding,
     /// The address from which it was opened.
-    pub(super) source: IpAddr,
+    pub(in crate::transport) source: IpAddr,
     /// Whether both ends of the connection have loopback addresses.
-    pub(super) is_loopback: bool,
+    pub(in crate::transport) is_loopback: bool,
 }
 
 /// The reason why there is no caller.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoCaller {
+pub(in crate::transport) enum NoCaller {
     /// The TLS handshake failed.
     #[error("TLS handshake failed: {0}")]
     Handshake(io::Error),
@@ -53,7 +54,7 @@ impl Caller {
     /// # Errors
     ///
     /// [`NoCaller`].
-    pub(super) async fn read(
+    pub(in crate::transport) async fn read(
         tls: &LinkTls,
         incoming: Incoming,
         ends: [SocketAddr; 2],
@@ -87,7 +88,7 @@ impl Caller {
     /// # Errors
     ///
     /// The connection ended.
-    pub(super) async fn accept(&mut self, local: &Local) -> Result<(), Ended> {
+    pub(in crate::transport) async fn accept(&mut self, local: &Local) -> Result<(), Ended> {
         self.answer(local, None).await
     }
 
@@ -96,7 +97,11 @@ impl Caller {
     /// # Errors
     ///
     /// The connection ended.
-    pub(super) async fn refuse(&mut self, local: &Local, refusal: &Refusal) -> Result<(), Ended> {
+    pub(in crate::transport) async fn refuse(
+        &mut self,
+        local: &Local,
+        refusal: &Refusal,
+    ) -> Result<(), Ended> {
         self.answer(local, Some(refusal)).await?;
         let _ = self.stream.shut_down().await;
         Ok(())
@@ -107,7 +112,10 @@ impl Caller {
     /// # Errors
     ///
     /// The connection ended.
-    pub(super) async fn refuse_unheard(&mut self, refusal: &Refusal) -> Result<(), Ended> {
+    pub(in crate::transport) async fn refuse_unheard(
+        &mut self,
+        refusal: &Refusal,
+    ) -> Result<(), Ended> {
         refuse_unheard(&mut self.stream, refusal).await
     }
 

@@ -1,27 +1,19 @@
 //! The link on which a member sends its messages, and how a second process with the key of that member is told from the
 //! member itself after a restart or a move: both are alive at the same time.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use crate::transport::handshake::refusal::Place;
+
 /// A link that was silent for this time may belong to a host that lost power; peers send a ping every second.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
-/// The location of a process: the peer URL that it names, and the address that its links come from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    /// Its peer URL.
-    pub(super) peer_url: String,
-    /// The source of its links.
-    pub(super) source: IpAddr,
-}
-
 /// The relation of a caller with a member's key to the process that has the current link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Caller {
+pub(in crate::transport) enum Caller {
     /// The same process, or its successor: it may replace the link.
     Successor,
     /// Not known yet: the link may have been lost a moment ago.
@@ -31,13 +23,13 @@ pub(super) enum Caller {
 }
 
 /// The current link of a member for messages.
-pub(super) struct ActiveLink {
+pub(in crate::transport) struct ActiveLink {
     /// Its number.
-    pub(super) number: u64,
+    pub(in crate::transport) number: u64,
     /// The location of the member.
-    pub(super) place: Place,
+    pub(in crate::transport) place: Place,
     /// Notified when a newer link replaces this one.
-    pub(super) replaced: Arc<Notify>,
+    pub(in crate::transport) replaced: Arc<Notify>,
     /// When the last frame arrived.
     heard: Instant,
     /// When a caller at another place was first refused.
@@ -46,7 +38,7 @@ pub(super) struct ActiveLink {
 
 impl ActiveLink {
     /// The link that was opened now.
-    pub(super) fn new(number: u64, place: Place, now: Instant) -> Self {
+    pub(in crate::transport) fn new(number: u64, place: Place, now: Instant) -> Self {
         Self {
             number,
             place,
@@ -57,12 +49,12 @@ impl ActiveLink {
     }
 
     /// Record that a frame arrived.
-    pub(super) fn record_frame(&mut self, now: Instant) {
+    pub(in crate::transport) fn record_frame(&mut self, now: Instant) {
         self.heard = now;
     }
 
     /// Decide who the caller at `place` is. A frame on the link after the first refusal proves that there are two.
-    pub(super) fn identify(&mut self, place: &Place, now: Instant) -> Caller {
+    pub(in crate::transport) fn identify(&mut self, place: &Place, now: Instant) -> Caller {
         if self.place == *place || now.saturating_duration_since(self.heard) >= SILENCE_MAX {
             return Caller::Successor;
         }
@@ -77,6 +69,8 @@ impl ActiveLink {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     fn place(host: u8) -> Place {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
-use super::frame::{self, FRAME_BYTES_MAX, TooLarge};
 use super::hello::{HELLO_BYTES_MAX, Hello, Side};
-use super::http::{ANSWER_BYTES_MAX, Failure, connect_options};
-use super::kind::Kind;
 use super::refusal::{self, RefusalCode};
-use super::stream::{Ended, FrameStream};
-use super::timeouts::scaled;
-use super::{Identity, Local, Purpose};
 use crate::cluster::{Address, MemberId, PublicKey};
 use crate::net::connect_tcp;
 use crate::net::links::{self, Binding, LinkStream};
+use crate::transport::http::{ANSWER_BYTES_MAX, Failure, connect_options};
+use crate::transport::timeouts::scaled;
+use crate::transport::wire::frame::{self, FRAME_BYTES_MAX, TooLarge};
+use crate::transport::wire::kind::Kind;
+use crate::transport::wire::stream::{Ended, FrameStream};
+use crate::transport::{Identity, Local, Purpose};
 
 /// The timeout for opening a link, from name lookup to the verdict.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,9 +24,20 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for writing a request.
 const WRITE_MAX: Duration = Duration::from_secs(5);
 
+/// The name, the address and the key of a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::transport) struct Target {
+    /// Its name.
+    pub(in crate::transport) name: String,
+    /// The address of its peer port.
+    pub(in crate::transport) address: Address,
+    /// The key that it must hold.
+    pub(in crate::transport) key: PublicKey,
+}
+
 /// An open link.
 pub struct Link {
-    pub(super) stream: FrameStream<LinkStream>,
+    pub(in crate::transport) stream: FrameStream<LinkStream>,
     /// The listener: it holds the key that this names.
     pub listener: Identity,
     /// The value that binds signatures and proofs to this link.
@@ -106,7 +117,7 @@ pub async fn dial(
         open(local, expected, address, purpose),
     )
     .await
-    .unwrap_or_else(|_| Err(super::timed_out("waiting for the answer").into()))
+    .unwrap_or_else(|_| Err(crate::transport::timed_out("waiting for the answer").into()))
 }
 
 async fn open(

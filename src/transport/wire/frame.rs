@@ -8,14 +8,14 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::cursor::Malformed;
 use super::kind::Kind;
 use super::message;
-use super::wire::Malformed;
 use crate::consensus::message::{Body, Forwarded};
 
 /// The largest body of a frame in bytes. A message that would need a larger one is not sent, and a larger length ends
 /// the connection. Entries are at most a few MiB, and a batch of them is limited by the settings of Raft to far less.
-pub(super) const FRAME_BYTES_MAX: usize = 64 << 20;
+pub(in crate::transport) const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Forwarded commands of more bytes than this are sent in several frames.
 const FORWARD_BYTES_MAX: usize = 4 << 20;
@@ -31,14 +31,14 @@ const HEAD_BYTES: usize = 4 + 1;
 
 /// The body of a frame would be larger than [`FRAME_BYTES_MAX`]; its size in bytes. Nothing of it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TooLarge(pub(super) usize);
+pub(in crate::transport) struct TooLarge(pub(in crate::transport) usize);
 
 /// Append a frame to `out`; `body` appends its body.
 ///
 /// # Errors
 ///
 /// [`TooLarge`]: the body is larger than [`FRAME_BYTES_MAX`].
-pub(super) fn put(
+pub(in crate::transport) fn put(
     kind: Kind,
     out: &mut BytesMut,
     body: impl FnOnce(&mut BytesMut),
@@ -65,7 +65,7 @@ pub(super) fn put(
 /// # Errors
 ///
 /// [`TooLarge`]: a frame would be larger than [`FRAME_BYTES_MAX`].
-pub(super) fn put_message(body: &Body, out: &mut BytesMut) -> Result<(), TooLarge> {
+pub(in crate::transport) fn put_message(body: &Body, out: &mut BytesMut) -> Result<(), TooLarge> {
     match body {
         Body::Raft(raft) => put(Kind::Raft, out, |out| message::put_raft(raft, out)),
         Body::Forward(list) => parts(list)
@@ -96,23 +96,23 @@ fn parts(list: &[Forwarded]) -> impl Iterator<Item = &[Forwarded]> {
 
 /// A received frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Frame {
+pub(in crate::transport) struct Frame {
     /// Its kind.
-    pub(super) kind: Kind,
+    pub(in crate::transport) kind: Kind,
     /// Its body.
-    pub(super) body: Bytes,
+    pub(in crate::transport) body: Bytes,
 }
 
 impl Frame {
     /// Its size on the connection, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::transport) fn bytes(&self) -> usize {
         HEAD_BYTES + self.body.len()
     }
 }
 
 /// The reason why received bytes are not a valid frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum FrameError {
+pub(in crate::transport) enum FrameError {
     /// The length is out of range.
     #[error("invalid frame length: {0} bytes")]
     Length(usize),
@@ -127,7 +127,10 @@ pub(super) enum FrameError {
 /// # Errors
 ///
 /// [`FrameError`]: the bytes are not a valid frame. The connection must be closed.
-pub(super) fn take(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, FrameError> {
+pub(in crate::transport) fn take(
+    buffer: &mut BytesMut,
+    bytes_max: usize,
+) -> Result<Option<Frame>, FrameError> {
     let Some((head, rest)) = buffer.split_first_chunk::<HEAD_BYTES>() else {
         // Entries share the buffer that they were read into, so each reservation is a new allocation.
         if buffer.capacity() < READ_MIN {

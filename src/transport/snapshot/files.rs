@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
+use crate::transport::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 use crate::wal::{Disk, RealDisk, Snapshot, SnapshotWriter, StorageError};
 
 /// Number of bytes that are read or written at a time.

@@ -10,16 +10,16 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use super::caller::{Caller, HELLO_TIMEOUT, NoCaller};
-use super::hello::Hello;
 use super::listener::Listener;
-use super::refusal::Refusal;
-use super::timeouts::scaled;
-use super::unproved::Ticket;
-use super::{Local, Purpose};
+use super::unauthenticated::Ticket;
 use crate::cluster::{Address, ClusterId, Member, peer_address};
 use crate::host::log_limit::{LogLimit, network};
 use crate::net::links::{Incoming, LinkTls};
+use crate::transport::handshake::caller::{Caller, HELLO_TIMEOUT, NoCaller};
+use crate::transport::handshake::hello::Hello;
+use crate::transport::handshake::refusal::Refusal;
+use crate::transport::timeouts::scaled;
+use crate::transport::{Local, Purpose};
 
 /// A caller that claims to be a member of a cluster to which this host does not belong. The claim is not verified.
 #[derive(Clone, Debug)]

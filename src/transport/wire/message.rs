@@ -6,8 +6,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::cursor::{Cursor, Malformed};
 use super::kind::Kind;
-use super::wire::{Cursor, Malformed};
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Forwarded, RaftKind, RaftMessage};
 use crate::store::{ClusterTime, CommandId};
@@ -28,7 +28,7 @@ const FORWARDED_BYTES_MIN: usize = 8 + 8 + 4;
 const NUMBER_MAX: u64 = 1 << 62;
 
 /// The approximate number of bytes of `body`; never less than its payloads.
-pub(super) fn weight(body: &Body) -> usize {
+pub(in crate::transport) fn weight(body: &Body) -> usize {
     match body {
         Body::Raft(raft) => {
             let entries = raft.entries.iter();
@@ -41,12 +41,12 @@ pub(super) fn weight(body: &Body) -> usize {
 }
 
 /// The number of bytes of a forwarded command.
-pub(super) fn forwarded_weight(forwarded: &Forwarded) -> usize {
+pub(in crate::transport) fn forwarded_weight(forwarded: &Forwarded) -> usize {
     forwarded.command.len() + FORWARDED_BYTES_MIN
 }
 
 /// Append the body of a message.
-pub(super) fn put(body: &Body, out: &mut BytesMut) {
+pub(in crate::transport) fn put(body: &Body, out: &mut BytesMut) {
     match body {
         Body::Raft(raft) => put_raft(raft, out),
         Body::Forward(list) => put_forward(list, out),
@@ -55,7 +55,7 @@ pub(super) fn put(body: &Body, out: &mut BytesMut) {
 }
 
 /// Append the body of a Raft message.
-pub(super) fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
+pub(in crate::transport) fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
     out.put_u8(kind_number(raft.kind));
     out.put_u8(
@@ -94,7 +94,7 @@ pub(super) fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
 }
 
 /// Append the body of forwarded commands.
-pub(super) fn put_forward(list: &[Forwarded], out: &mut BytesMut) {
+pub(in crate::transport) fn put_forward(list: &[Forwarded], out: &mut BytesMut) {
     put_length(list.len(), out);
     for forwarded in list {
         out.put_u64_le(forwarded.id.member.get());
@@ -104,13 +104,13 @@ pub(super) fn put_forward(list: &[Forwarded], out: &mut BytesMut) {
 }
 
 /// Append the body of a store's hash at an index.
-pub(super) fn put_store_hash(index: u64, hash: u64, out: &mut BytesMut) {
+pub(in crate::transport) fn put_store_hash(index: u64, hash: u64, out: &mut BytesMut) {
     out.put_u64_le(index);
     out.put_u64_le(hash);
 }
 
 /// Append the length of a snapshot's image, and the Raft message that it belongs to.
-pub(super) fn put_snapshot(length: u64, raft: &RaftMessage, out: &mut BytesMut) {
+pub(in crate::transport) fn put_snapshot(length: u64, raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u64_le(length);
     put_raft(raft, out);
 }
@@ -120,7 +120,7 @@ pub(super) fn put_snapshot(length: u64, raft: &RaftMessage, out: &mut BytesMut) 
 /// # Errors
 ///
 /// [`Malformed`]: the body is not valid, or the message is not that of a snapshot.
-pub(super) fn read_snapshot(body: Bytes) -> Result<(u64, RaftMessage), Malformed> {
+pub(in crate::transport) fn read_snapshot(body: Bytes) -> Result<(u64, RaftMessage), Malformed> {
     let mut cursor = Cursor::new(body);
     let (length, raft) = (cursor.u64()?, raft(&mut cursor)?);
     cursor.end()?;
@@ -136,7 +136,7 @@ pub(super) fn read_snapshot(body: Bytes) -> Result<(u64, RaftMessage), Malformed
 /// # Errors
 ///
 /// [`Malformed`]: the body is not a valid message.
-pub(super) fn read(kind: Kind, body: Bytes) -> Result<Option<Body>, Malformed> {
+pub(in crate::transport) fn read(kind: Kind, body: Bytes) -> Result<Option<Body>, Malformed> {
     let mut cursor = Cursor::new(body);
     let body = match kind {
         Kind::Raft => Body::Raft(raft(&mut cursor)?),
@@ -381,4 +381,4 @@ fn kind_of(number: u8) -> Result<RaftKind, Malformed> {
 
 #[cfg(test)]
 #[path = "message_tests.rs"]
-pub(super) mod tests;
+pub(in crate::transport) mod tests;

@@ -2,7 +2,7 @@
 
 /// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(in crate::transport) enum Kind {
     /// Sender, receiver and purpose, signed; the first frame in each direction.
     Hello,
     /// The listener accepts the link.
@@ -53,18 +53,18 @@ const KINDS: [Kind; 14] = [
 
 impl Kind {
     /// The number of the kind in a frame.
-    pub(super) fn to_number(self) -> u8 {
+    pub(in crate::transport) fn to_number(self) -> u8 {
         // The kinds are declared in the same order; a test checks it.
         self as u8 + 1
     }
 
     /// The kind with this number.
-    pub(super) fn from_number(number: u8) -> Option<Self> {
+    pub(in crate::transport) fn from_number(number: u8) -> Option<Self> {
         KINDS.get(usize::from(number.checked_sub(1)?)).copied()
     }
 
     /// Whether frames of the kind have no body.
-    pub(super) fn is_bare(self) -> bool {
+    pub(in crate::transport) fn is_bare(self) -> bool {
         match self {
             Self::Accepted | Self::Ping | Self::Pong | Self::Stored => true,
             Self::Hello

@@ -1,18 +1,19 @@
 //! Reasons why a link is refused, as the listener decides it and as the caller reads it.
 
+use std::net::IpAddr;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::PROTOCOL_VERSION;
-use super::active_link::Place;
-use super::wire::{Cursor, Malformed};
 use crate::cluster::{ClusterId, MemberId};
+use crate::transport::PROTOCOL_VERSION;
+use crate::transport::wire::cursor::{Cursor, Malformed};
 
 /// Number of bytes of a refusal's reason that are read.
 const REASON_BYTES_MAX: usize = 1024;
 
 /// The reason why a link is refused. `Display` is the reason that both sides log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(in crate::transport) enum Refusal {
     /// The caller uses another version of the protocol.
     #[error(
         "version {PROTOCOL_VERSION} of the peer protocol is spoken here, and version {0} by the caller: \
@@ -71,24 +72,33 @@ pub(super) enum Refusal {
     Starting,
 }
 
+/// The location of a process: the peer URL that it names, and the address that its links come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::transport) struct Place {
+    /// Its peer URL.
+    pub(in crate::transport) peer_url: String,
+    /// The source of its links.
+    pub(in crate::transport) source: IpAddr,
+}
+
 /// Two processes with the key of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TwoProcesses {
+pub(in crate::transport) struct TwoProcesses {
     /// The name of the member.
-    pub(super) name: String,
+    pub(in crate::transport) name: String,
     /// Its id.
-    pub(super) id: MemberId,
+    pub(in crate::transport) id: MemberId,
     /// The location of the linked process.
-    pub(super) first: Place,
+    pub(in crate::transport) first: Place,
     /// The location of the caller.
-    pub(super) caller: Place,
+    pub(in crate::transport) caller: Place,
     /// Whether both are known to run, and the caller must end.
-    pub(super) is_certain: bool,
+    pub(in crate::transport) is_certain: bool,
 }
 
 /// The meaning of a refusal to the caller beyond its text. The numbers are the same in every version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RefusalCode {
+pub(in crate::transport) enum RefusalCode {
     /// Nothing more than the text.
     Other,
     /// The caller was removed from the cluster.
@@ -129,7 +139,7 @@ impl Refusal {
 
     /// Append the body of the frame that refuses a link: `u8` version · `u8` code · text. It has this form in every
     /// version of the protocol.
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    pub(in crate::transport) fn put(&self, out: &mut BytesMut) {
         let number = CODES.iter().find(|(code, _)| *code == self.code());
         out.put_u8(PROTOCOL_VERSION);
         out.put_u8(number.map_or(1, |(_, number)| *number));
@@ -146,7 +156,7 @@ impl Refusal {
 /// # Errors
 ///
 /// [`Malformed::Short`]: the body has neither version nor code.
-pub(super) fn read(body: Bytes) -> Result<(RefusalCode, String), Malformed> {
+pub(in crate::transport) fn read(body: Bytes) -> Result<(RefusalCode, String), Malformed> {
     let mut cursor = Cursor::new(body);
     let (_, number) = (cursor.u8()?, cursor.u8()?);
     let code = CODES.iter().find(|(_, known)| *known == number);

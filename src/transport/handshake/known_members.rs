@@ -6,10 +6,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
-use super::Identity;
 use super::hello::Hello;
 use super::refusal::Refusal;
 use crate::cluster::{ClusterId, Member, MemberId, PublicKey};
+use crate::transport::Identity;
 
 /// The keys of the members. The sending side sets them, the receiving side asks for them.
 pub struct KnownMembers {
@@ -39,7 +39,7 @@ impl KnownMembers {
     }
 
     /// The ids of removed members, now and later.
-    pub(super) fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
+    pub(in crate::transport) fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.clone()
     }
 
@@ -59,7 +59,7 @@ impl KnownMembers {
     }
 
     /// The member with this id, if it is known only by its chain of admissions.
-    pub(super) fn admitted(&self, id: MemberId) -> Option<Identity> {
+    pub(in crate::transport) fn admitted(&self, id: MemberId) -> Option<Identity> {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         keys.admitted.get(&id).cloned()
     }
@@ -71,7 +71,11 @@ impl KnownMembers {
     /// - [`Refusal::Removed`]: it was one.
     /// - [`Refusal::OtherKey`]: the member with its id has another key.
     /// - [`Refusal::NotAMember`]: it is unknown, and its chain of admissions does not end at a known member.
-    pub(super) fn check(&self, cluster: ClusterId, hello: &Hello) -> Result<(), Refusal> {
+    pub(in crate::transport) fn check(
+        &self,
+        cluster: ClusterId,
+        hello: &Hello,
+    ) -> Result<(), Refusal> {
         let Identity { id, key, .. } = hello.identity;
         if self.is_removed(id) {
             return Err(Refusal::Removed);

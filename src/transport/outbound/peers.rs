@@ -10,14 +10,15 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::known_members::KnownMembers;
-use super::peer::{Peer, Target};
+use super::peer::Peer;
 use super::queue::{self, Sender};
-use super::snapshot::{self, Delivery, OpenSnapshot};
-use super::{Identity, Inbox, Local, Report, Stats, stats};
 use crate::cluster::{Member, MemberId, PublicKey, peer_address};
 use crate::consensus::driver::outbox::Outbox;
 use crate::consensus::message::{Body, Message, RaftKind};
+use crate::transport::handshake::dial::Target;
+use crate::transport::handshake::known_members::KnownMembers;
+use crate::transport::snapshot::transfer::{self, Delivery, OpenSnapshot};
+use crate::transport::{Identity, Inbox, Local, Report, Stats, stats};
 
 /// The pause after a snapshot whose file is damaged, before the failure is reported, which leads to the next attempt.
 const REWRITE_PAUSE: Duration = Duration::from_millis(500);
@@ -162,7 +163,7 @@ impl Peers {
 
     /// Send a snapshot on a separate connection, one at a time to each peer.
     fn send_snapshot(&mut self, message: Message) {
-        let (to, index) = (message.to, snapshot::index(&message));
+        let (to, index) = (message.to, transfer::index(&message));
         let Some(route) = self.routes.get_mut(&to) else {
             return;
         };
@@ -178,7 +179,7 @@ impl Peers {
         let (local, open) = (self.local.clone(), self.open.clone());
         let target = route.target.borrow().clone();
         let task = self.runtime.spawn(async move {
-            let delivery = snapshot::deliver(&local, &target, message, open).await;
+            let delivery = transfer::deliver(&local, &target, message, open).await;
             drop(slot);
             if delivery == Delivery::Unreadable {
                 inbox(Report::SnapshotDamaged(index));

@@ -151,11 +151,8 @@ impl Administration {
             };
             may_be_proposed |= !matches!(refusal, Refusal::NotLeader { .. } | Refusal::Busy);
             if is_forwarded || Instant::now() >= end {
-                let mut reason = refusal.to_string();
-                if may_be_proposed && !reason.contains("may still") {
-                    reason.push_str("; the change may still happen");
-                }
-                return Err(Refusal::Unavailable(reason));
+                // The member that has the client adds the warning, also for the leader's refusal.
+                return Err(to_unavailable(&refusal, may_be_proposed && !is_forwarded));
             }
             sleep(ATTEMPT_INTERVAL).await;
         }
@@ -199,5 +196,35 @@ impl Administration {
     /// Wait until a change is applied here. A member that removed itself does not wait any longer.
     async fn wait_until_applied(&self) {
         let _ = tokio::time::timeout(scaled(LEADER_TIMEOUT), self.handle.barrier()).await;
+    }
+}
+
+/// Converts the last temporary refusal of a request, and warns if an attempt may have been proposed.
+fn to_unavailable(refusal: &Refusal, may_be_proposed: bool) -> Refusal {
+    // `LeadershipLost` has the warning in its own text.
+    Refusal::Unavailable(if may_be_proposed && *refusal != Refusal::LeadershipLost {
+        format!("{refusal}; the change may still happen")
+    } else {
+        refusal.to_string()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_depends_on_the_attempts_and_not_on_the_text() {
+        let text = |refusal, may_be_proposed| to_unavailable(&refusal, may_be_proposed).to_string();
+        let named = || Refusal::Unavailable("leader may still unavailable".to_owned());
+        assert_eq!(
+            text(named(), true),
+            format!("{}; the change may still happen", named())
+        );
+        assert_eq!(text(named(), false), named().to_string());
+        assert_eq!(
+            text(Refusal::LeadershipLost, true),
+            Refusal::LeadershipLost.to_string()
+        );
     }
 }

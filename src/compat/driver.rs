@@ -1,4 +1,5 @@
-//! The released inputs of the driver. Their successors are [`DriverInput`], [`DriverRequest`] and [`ClusterChange`].
+//! The released inputs and results of the driver. Their successors are [`DriverInput`], [`DriverRequest`],
+//! [`ClusterChange`] and [`V2Written`].
 //!
 //! `tests/simulation` runs the core through these types.
 
@@ -14,10 +15,10 @@ use crate::consensus::core::{Core, Recovered};
 use crate::consensus::input::{Delivery, DriverHealth, DriverRequest, WatchTask, WatcherId, Write};
 use crate::consensus::message::Message;
 use crate::consensus::{
-    AppliedState, ClusterChange, DriverInput, Handle, InputSender, Refused, Responder, Settings,
-    Start, StartError, StartedWatch, V3Written, Written,
+    AppliedState, ClusterChange, DriverInput, Handle, InputSender, Position, Refused, Responder,
+    Settings, Start, StartError, StartedWatch, V2Responder, V2Written, V3Written,
 };
-use crate::store::{Interest, Store};
+use crate::store::{self, Command, Interest, Outcome, Store};
 use crate::wal::{SnapshotMeta, StorageError};
 
 /// The sending side of a queue of inputs.
@@ -101,6 +102,15 @@ pub enum Request {
     },
 }
 
+/// A write that was committed and applied at this member.
+#[derive(Clone, Debug)]
+pub struct Written {
+    /// The answer of the store, or the store's error.
+    pub result: Result<Outcome, store::Error>,
+    /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
+    pub position: Position,
+}
+
 /// A v3 command that waits to be committed.
 pub struct V3Write {
     /// The [encoded](crate::store::mvcc::encode) command.
@@ -175,6 +185,18 @@ impl Core {
 }
 
 impl Handle {
+    /// Commits `command`; returns when a quorum has it on disk and this member has applied it.
+    ///
+    /// # Errors
+    ///
+    /// - [`Refused::Busy`]: [too many](crate::consensus::handle::PENDING_WRITES_MAX) writes are pending.
+    /// - [`Refused::NoLeader`]: there was no leader; the command will not be applied.
+    /// - [`Refused::Unanswered`]: it was not applied in time; it may be later.
+    /// - [`Refused::Stopping`]: the driver has stopped; it may be applied by the others.
+    pub async fn write(&self, command: Command) -> Result<Written, Refused> {
+        self.write_v2(command).await.map(Written::from)
+    }
+
     /// Changes the membership; returns when the change is applied here.
     ///
     /// # Errors
@@ -223,6 +245,22 @@ async fn forward(mut received: mpsc::UnboundedReceiver<Input>, driver: InputSend
     }
 }
 
+fn to_responder(sender: oneshot::Sender<Result<Written, Refused>>) -> Responder {
+    Responder::V2(V2Responder::Callback(Box::new(|result| {
+        // The client may have disconnected.
+        let _ = sender.send(result.map(Written::from));
+    })))
+}
+
+impl From<V2Written> for Written {
+    fn from(written: V2Written) -> Self {
+        Self {
+            result: written.result,
+            position: written.position,
+        }
+    }
+}
+
 impl From<Input> for DriverInput {
     fn from(input: Input) -> Self {
         match input {
@@ -256,7 +294,7 @@ impl From<Request> for DriverRequest {
                 command,
                 answer,
                 permit,
-            } => Self::Write(Write::new(command, Responder::V2(answer), permit)),
+            } => Self::Write(Write::new(command, to_responder(answer), permit)),
             Request::Barrier(answer) => Self::Barrier(answer),
             Request::Watch {
                 interest,

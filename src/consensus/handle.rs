@@ -12,7 +12,7 @@ use super::driver::submissions::submit;
 use super::input::{DriverHealth, DriverInput, DriverRequest, InputSender, StartedWatch, Write};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
-use super::response::{Refused, Responder, V3Written, Written};
+use super::response::{Refused, Responder, V2Responder, V2Written, V3Written};
 use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
@@ -64,18 +64,18 @@ impl Handle {
     /// - [`Refused::NoLeader`]: there was no leader; the command will not be applied.
     /// - [`Refused::Unanswered`]: it was not applied in time; it may be later.
     /// - [`Refused::Stopping`]: the driver has stopped; it may be applied by the others.
-    pub async fn write(&self, command: Command) -> Result<Written, Refused> {
+    pub(crate) async fn write_v2(&self, command: Command) -> Result<V2Written, Refused> {
         self.write_encoded(codec::encode_command(&command)).await
     }
 
-    /// Commits an encoded command, as [`Handle::write`] does.
-    pub(crate) async fn write_encoded(&self, command: Bytes) -> Result<Written, Refused> {
+    /// Commits an encoded command, as [`Handle::write_v2`] does.
+    pub(crate) async fn write_encoded(&self, command: Bytes) -> Result<V2Written, Refused> {
         let (response, result) = oneshot::channel();
-        self.submit_write(command, Responder::V2(response), None)?;
+        self.submit_write(command, Responder::V2(V2Responder::Channel(response)), None)?;
         result.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Submits an encoded v3 command, even if the future is never polled, and returns its result as [`Handle::write`] does.
+    /// Submits an encoded v3 command, even if the future is never polled, and returns its result as [`Handle::write_v2`] does.
     ///
     /// With `overdue`, a command that may still be applied at its timeout reports that there. It stays pending until this
     /// member has applied it, so that its caller can undo it.

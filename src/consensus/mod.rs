@@ -42,11 +42,12 @@ pub(crate) use input::{DriverInput, InputSender};
 pub use input::{Input, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::command_of;
-pub(crate) use response::Responder;
 #[doc(hidden)]
 pub use response::V3Written;
-pub use response::{Position, Refused, Written};
+pub use response::{Position, Refused};
+pub(crate) use response::{Responder, V2Responder, V2Written};
 pub use settings::Settings;
 
 #[doc(hidden)]
 pub use crate::compat::driver::V3Write;
+pub use crate::compat::driver::Written;

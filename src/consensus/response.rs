@@ -5,13 +5,15 @@ use tokio::sync::oneshot;
 use crate::store::mvcc::{self, Reply, Revision};
 use crate::store::{self, Outcome};
 
-/// A write that was committed and applied at this member.
-#[derive(Clone, Debug)]
-pub struct Written {
+/// A v2 write that was committed and applied at this member.
+#[derive(Debug)]
+pub(crate) struct V2Written {
     /// The answer of the store, or the store's error.
-    pub result: Result<Outcome, store::Error>,
+    pub(crate) result: Result<Outcome, store::Error>,
     /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
-    pub position: Position,
+    pub(crate) position: Position,
+    /// Whether the error reports a repeated request whose first response is no longer kept.
+    pub(crate) is_duplicate: bool,
 }
 
 /// A v3 command that was committed and applied at this member.
@@ -27,7 +29,7 @@ pub struct V3Written {
 
 /// The channel on which a write gets its result; one variant for each type of result.
 pub(crate) enum Responder {
-    V2(oneshot::Sender<Result<Written, Refused>>),
+    V2(V2Responder),
     V3(oneshot::Sender<Result<V3Written, Refused>>),
 }
 
@@ -35,18 +37,31 @@ impl Responder {
     /// Sends a refusal, unless the client has disconnected.
     pub(super) fn refuse(self, refused: Refused) {
         match self {
-            Self::V2(sender) => drop(sender.send(Err(refused))),
+            Self::V2(sender) => sender.send(Err(refused)),
             Self::V3(sender) => drop(sender.send(Err(refused))),
+        }
+    }
+}
+
+/// The receiver of a v2 write's result.
+pub(crate) enum V2Responder {
+    Channel(oneshot::Sender<Result<V2Written, Refused>>),
+    /// For a caller that converts the result. It runs on the driver, so it must not block.
+    Callback(Box<dyn FnOnce(Result<V2Written, Refused>) + Send + Sync>),
+}
+
+impl V2Responder {
+    fn send(self, result: Result<V2Written, Refused>) {
+        match self {
+            Self::Channel(sender) => drop(sender.send(result)),
+            Self::Callback(callback) => callback(result),
         }
     }
 }
 
 /// The result of an applied write and its channel, until the driver sends it.
 pub(super) enum Response {
-    V2(
-        oneshot::Sender<Result<Written, Refused>>,
-        Result<Written, Refused>,
-    ),
+    V2(V2Responder, Result<V2Written, Refused>),
     V3(
         oneshot::Sender<Result<V3Written, Refused>>,
         Result<V3Written, Refused>,
@@ -57,7 +72,7 @@ impl Response {
     /// Sends the result, unless the client has disconnected.
     pub(super) fn send(self) {
         match self {
-            Self::V2(sender, result) => drop(sender.send(result)),
+            Self::V2(sender, result) => sender.send(result),
             Self::V3(sender, result) => drop(sender.send(result)),
         }
     }

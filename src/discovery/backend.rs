@@ -355,7 +355,7 @@ impl BackendHandle {
 
 async fn write(handle: &Handle, command: Command) -> Result<(), BackendError> {
     let written = handle
-        .write(command)
+        .write_v2(command)
         .await
         .map_err(|refused| match refused {
             Refused::NoLeader | Refused::Busy | Refused::DiskFull => BackendError::NotWritable,

@@ -78,6 +78,7 @@ pub(super) fn service_error(failure: &ServiceError, index: u64) -> Reply {
     match failure {
         ServiceError::Denied => denied(&Denied::Credentials, index),
         ServiceError::Store(failure) => error(failure),
+        ServiceError::Duplicate(failure) => failed(StatusCode::CONFLICT, failure),
         ServiceError::Access(refusal) => refused_access(refusal),
         ServiceError::Unavailable(reason) => refused(*reason, index),
     }
@@ -86,7 +87,6 @@ pub(super) fn service_error(failure: &ServiceError, index: u64) -> Reply {
 /// An error of the store.
 pub(super) fn error(error: &store::Error) -> Reply {
     let status = match error.code {
-        Code::InvalidField if error.is_duplicate() => StatusCode::CONFLICT,
         Code::KeyNotFound => StatusCode::NOT_FOUND,
         Code::TestFailed | Code::NodeExists => StatusCode::PRECONDITION_FAILED,
         Code::NotFile | Code::Reserved | Code::DirectoryNotEmpty => StatusCode::FORBIDDEN,

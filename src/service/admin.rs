@@ -15,7 +15,7 @@ impl Service {
             .apply_at(version, &change)
             .map_err(ServiceError::Access)?;
         self.handle
-            .write(Command::ChangeAccess(change))
+            .write_v2(Command::ChangeAccess(change))
             .await?
             .result?;
         Ok(created)
@@ -29,7 +29,7 @@ impl Service {
                 alarm,
                 is_active: false,
             };
-            self.handle.write(Command::SetAlarm(change)).await?;
+            self.handle.write_v2(Command::SetAlarm(change)).await?;
         }
         Ok(())
     }

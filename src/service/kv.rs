@@ -3,7 +3,7 @@
 use super::rights::{self, Scope};
 use super::{Clock, Position, Service, ServiceError};
 use crate::access::Caller;
-use crate::consensus::Written;
+use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
 /// Maximum number of proposals of one write while the access rules keep changing.
@@ -62,7 +62,11 @@ impl Service {
                 return Err(self.applied().store.error(Code::Reserved, path).into());
             }
             let encoded = codec::encode_checked(check, idempotency_key, command);
-            let Written { result, position } = self.handle.write_encoded(encoded).await?;
+            let V2Written {
+                result,
+                position,
+                is_duplicate,
+            } = self.handle.write_encoded(encoded).await?;
             match redaction.redact(result, caller, || self.rules()) {
                 Ok(value) => {
                     return Ok(Response {
@@ -74,6 +78,7 @@ impl Service {
                 Err(error) if error.code == Code::RulesChanged && attempt < ATTEMPTS_MAX => {
                     (attempt, outdated) = (attempt + 1, Some((check.rules, error)));
                 }
+                Err(error) if is_duplicate => return Err(ServiceError::Duplicate(error)),
                 Err(error) => return Err(error.into()),
             }
         }

@@ -43,6 +43,9 @@ pub(crate) enum ServiceError {
     /// The store refused the operation.
     #[error(transparent)]
     Store(#[from] store::Error),
+    /// The request was applied before, and its response is no longer kept.
+    #[error(transparent)]
+    Duplicate(store::Error),
     /// A change of users or roles is not possible.
     #[error("{0}")]
     Access(access::Refusal),

@@ -14,9 +14,9 @@ use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::PendingWrites;
-use crate::consensus::response::{Position, Refused, Responder, Response, V3Written, Written};
+use crate::consensus::response::{Position, Refused, Responder, Response, V2Written, V3Written};
 use crate::store::mvcc::{Operation, WatchIndex};
-use crate::store::{Command, Event, Interest, LogEntry, Stamped, Store, codec};
+use crate::store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
 /// The writing side of the applied state: nothing else locks it for writing.
@@ -279,18 +279,18 @@ impl Applier {
             raft_index: logged.index,
             raft_term: term,
         };
-        let written = match result {
-            Ok(Some(outcome)) => Ok(Written {
-                result: Ok(outcome),
-                position,
-            }),
-            Err(error) => Ok(Written {
-                result: Err(error),
-                position,
-            }),
-            // The store took it for a command that was applied long ago, and no longer has its result.
-            Ok(None) => Err(Refused::Unanswered),
-        };
+        let is_duplicate = matches!(
+            (&result, entry),
+            (Err(error), LogEntry::Command(stamped))
+                if error.code == Code::InvalidField && store.has_evicted_response(&stamped.command)
+        );
+        let written = result.transpose().map(|result| V2Written {
+            result,
+            position,
+            is_duplicate,
+        });
+        // Without a result, the store took it for a command that was applied long ago.
+        let written = written.ok_or(Refused::Unanswered);
         self.responses.push(Response::V2(sender, written));
     }
 

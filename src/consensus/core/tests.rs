@@ -8,10 +8,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::*;
 use crate::cluster::{ClusterId, JoinRequest, Member, PublicKey, Refusal};
 use crate::consensus::input::Write;
-use crate::consensus::response::Responder;
+use crate::consensus::response::{Responder, V2Responder};
 use crate::consensus::start::watch_tasks;
 use crate::consensus::{
-    ClusterChange, DriverInput, InputSender, LiveWatch, Refused, WatchRest, Written,
+    ClusterChange, DriverInput, InputSender, LiveWatch, Refused, V2Written, WatchRest,
 };
 use crate::store::{Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
@@ -121,7 +121,7 @@ fn finish_work(core: &mut Core) -> Vec<Message> {
     messages
 }
 
-fn write(core: &mut Core) -> oneshot::Receiver<Result<Written, Refused>> {
+fn write(core: &mut Core) -> oneshot::Receiver<Result<V2Written, Refused>> {
     let (answer, answered) = oneshot::channel();
     let path = Path::parse("/key").expect("a key");
     let command = Command::Set {
@@ -135,7 +135,7 @@ fn write(core: &mut Core) -> oneshot::Receiver<Result<Written, Refused>> {
     core.accept(
         DriverRequest::Write(Write {
             command: codec::encode_command(&command),
-            responder: Responder::V2(answer),
+            responder: Responder::V2(V2Responder::Channel(answer)),
             permit,
             overdue: None,
         }),

@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::ClusterId;
-    use crate::consensus::Written;
+    use crate::consensus::{V2Responder, V2Written};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -233,10 +233,10 @@ mod tests {
         let settings = settings();
         let mut writes = PendingWrites::new(&settings);
         let (first, mut first_answer) = oneshot::channel();
-        writes.add(write(Responder::V2(first), None), MS);
+        writes.add(write(Responder::V2(V2Responder::Channel(first)), None), MS);
         let new = writes.take_new(1, MS);
         let (second, mut second_answer) = oneshot::channel();
-        writes.add(write(Responder::V2(second), None), MS);
+        writes.add(write(Responder::V2(V2Responder::Channel(second)), None), MS);
         // Both are sent to another leader, which drops them.
         let retries = writes.take_retries(2, true, 2 * MS);
         assert_eq!((new.len(), retries.len()), (1, 2));
@@ -245,7 +245,8 @@ mod tests {
             writes.expire(settings.request_timeout() + MS, DiskStatus::Working),
             2
         );
-        let refused = |answer: Result<_, _>| answer.map(|answer: Result<Written, _>| answer.err());
+        let refused =
+            |answer: Result<_, _>| answer.map(|answer: Result<V2Written, _>| answer.err());
         assert_eq!(
             refused(first_answer.try_recv()),
             Ok(Some(Refused::Unanswered))

@@ -229,7 +229,9 @@ impl Service {
             Err(ServiceError::Access(refusal)) => refusal,
             Err(ServiceError::Unavailable(refused)) => return Err(refused.into()),
             Err(ServiceError::Denied) => return Err(Error::PermissionDenied.into()),
-            Err(ServiceError::Store(error)) => return Err(AdminError::Refused(error.cause)),
+            Err(ServiceError::Store(error) | ServiceError::Duplicate(error)) => {
+                return Err(AdminError::Refused(error.cause));
+            }
         };
         Err(match refusal {
             Refusal::AlreadyEnabled | Refusal::AlreadyDisabled | Refusal::Granted(_) => {

@@ -189,7 +189,7 @@ impl Queue {
             content: Content::Value(Bytes::new()),
             ttl: Some(RECORD_TTL),
         };
-        self.service.handle.write(command).await.map(drop)
+        self.service.handle.write_v2(command).await.map(drop)
     }
 
     fn is_recorded(&self, kv: &KeyValue, record: Record) -> bool {

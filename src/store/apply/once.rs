@@ -8,17 +8,22 @@ use super::super::{Code, Command, Error, Event, Outcome, Store, codec, image};
 use crate::store::encoding::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
-/// The start of the cause for a repeated request whose response was evicted.
-const DUPLICATE: &str = "the response for this Idempotency-Key is no longer kept";
-
-impl Error {
-    /// Returns whether this error reports a repeated request whose response was evicted.
-    pub(crate) fn is_duplicate(&self) -> bool {
-        self.code == Code::InvalidField && self.cause.starts_with(DUPLICATE)
-    }
-}
-
 impl Store {
+    /// Returns whether `command` repeats a request that was applied, and whose response is no longer kept.
+    pub(crate) fn has_evicted_response(&self, command: &Command) -> bool {
+        if let Command::Checked { command, .. } = command {
+            return self.has_evicted_response(command);
+        }
+        let (Command::Once { key, command }, Some(receipts)) =
+            (command, &self.idempotency.receipts)
+        else {
+            return false;
+        };
+        self.idempotency.find(key).is_none()
+            && (receipts.find(key, self.clock))
+                .is_some_and(|receipt| receipt.fingerprint == fingerprint(command))
+    }
+
     /// Apply a command, unless a request with this key was answered before: then the response is the same, and nothing is
     /// changed.
     pub(super) fn apply_once(
@@ -27,7 +32,7 @@ impl Store {
         command: &Command,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Option<Outcome>, Error> {
-        let fingerprint = hash::bytes(&codec::encode_command(command));
+        let fingerprint = fingerprint(command);
         if let Some(known) = self.idempotency.find(key) {
             if known.fingerprint == fingerprint {
                 return known.result.clone().map(Some);
@@ -66,7 +71,10 @@ impl Store {
                 };
                 (
                     Code::InvalidField,
-                    format!("{DUPLICATE}; the request {outcome}, and was not repeated"),
+                    format!(
+                        "the response for this Idempotency-Key is no longer kept; the request {outcome}, and was not \
+                         repeated"
+                    ),
                 )
             }
             None if receipts.is_full() => {
@@ -90,4 +98,8 @@ impl Store {
             index: self.index,
         }
     }
+}
+
+fn fingerprint(command: &Command) -> u64 {
+    hash::bytes(&codec::encode_command(command))
 }

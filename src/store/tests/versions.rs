@@ -138,10 +138,14 @@ fn large_responses_evict_neither_a_key_nor_an_ordinary_response() {
         }
         assert_eq!(run.done(job()) == first, version == 2);
         let repeated = run.apply(once(0, big.clone()));
-        assert_eq!(
-            repeated.is_err_and(|error| error.is_duplicate()),
-            version == 2
-        );
+        let is_refused = repeated.is_err_and(|error| error.cause.contains("no longer kept"));
+        assert_eq!(is_refused, version == 2);
+        let is_evicted = |command| run.store.has_evicted_response(&command);
+        assert_eq!(is_evicted(once(0, big.clone())), version == 2);
+        // Another request with that key, a response that is kept, and a new key.
+        for command in [once(0, set("/other", "")), job(), once("new", big.clone())] {
+            assert!(!is_evicted(command));
+        }
     }
 }
 

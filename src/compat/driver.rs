@@ -53,11 +53,11 @@ pub enum Input {
     SnapshotDamaged(u64),
     /// This member reported its peer URL.
     AddressChanged(MemberId, String),
-    /// A health check. The sender waits for the answer, so few are under way at a time.
+    /// A health check. The sender waits for the response, so few are under way at a time.
     Health(oneshot::Sender<DriverHealth>),
     /// A peer has it on disk that this member was removed from the cluster. It proved that it is that peer.
     Removed(MemberId),
-    /// This peer reports that the cluster is served by another process with this member's key; what both are, as a sentence.
+    /// This peer reports that the cluster is served by another process with this member's key; with a description of both.
     IsCopy(MemberId, String),
     /// Transfer leadership to another member, if this member leads and another can take over.
     TransferLeadership,
@@ -71,12 +71,12 @@ pub enum Request {
     Write {
         /// The [encoded](crate::store::codec::encode_command) command.
         command: Bytes,
-        /// Receives the answer once the command is applied here.
+        /// Receives the response once the command is applied here.
         answer: oneshot::Sender<Result<Written, Refused>>,
-        /// Held until the write is answered.
+        /// Held until the write has its response.
         permit: OwnedSemaphorePermit,
     },
-    /// Answer once everything that is committed now is applied here.
+    /// Respond once everything that is committed now is applied here.
     Barrier(oneshot::Sender<Result<(), Refused>>),
     /// Start a watch.
     Watch {
@@ -97,7 +97,7 @@ pub enum Request {
     Change {
         /// The change.
         change: Change,
-        /// Receives the answer once the change is applied here.
+        /// Receives the response once the change is applied here.
         answer: oneshot::Sender<Result<(), Refusal>>,
     },
 }
@@ -105,7 +105,7 @@ pub enum Request {
 /// A write that was committed and applied at this member.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// The answer of the store, or the store's error.
+    /// The response of the store, or the store's error.
     pub result: Result<Outcome, store::Error>,
     /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
     pub position: Position,
@@ -117,7 +117,7 @@ pub struct V3Write {
     pub command: Bytes,
     /// Receives the result once the command is applied here.
     pub answer: oneshot::Sender<Result<V3Written, Refused>>,
-    /// Held until the write is answered, which bounds the queue.
+    /// Held until the write has its response, which bounds the queue.
     pub permit: OwnedSemaphorePermit,
 }
 

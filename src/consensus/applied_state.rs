@@ -50,7 +50,7 @@ pub struct RaftStatus {
 /// Whether a member's disk can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskStatus {
-    /// It can.
+    /// Writes complete.
     Working,
     /// A write has not completed for longer than an election timeout.
     Stalled,
@@ -81,7 +81,7 @@ pub enum Role {
 }
 
 impl AppliedState {
-    /// The applied state of a member that starts in `term` with `store`, as of `snapshot`; its monotonic
+    /// Creates the applied state of a member that starts in `term` with `store`, as of `snapshot`; its monotonic
     /// time, counted from `origin`, is `now`.
     pub fn new(
         store: Store,
@@ -110,22 +110,22 @@ impl AppliedState {
         }
     }
 
-    /// The cluster's time now.
+    /// Returns the cluster's time now.
     pub fn now(&self) -> ClusterTime {
         self.raft_status.clock.read(self.origin.elapsed())
     }
 
-    /// Whether a member is a voter.
+    /// Returns whether a member is a voter.
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.configuration.voters.contains(&member.get())
     }
 
-    /// The settings of the cluster.
+    /// Returns the settings of the cluster.
     pub fn settings(&self) -> crate::cluster::Settings {
         super::change::read_settings(&self.store)
     }
 
-    /// The current indices of store and log.
+    /// Returns the current indices of store and log.
     pub fn position(&self) -> Position {
         Position {
             index: self.store.index(),

@@ -16,7 +16,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// The applied state of a member.
+    /// Creates a backup of a member's applied state.
     pub(super) fn new(applied: &AppliedState) -> Self {
         Self {
             position: applied.position(),
@@ -29,12 +29,12 @@ impl Backup {
         }
     }
 
-    /// Its indices.
+    /// Returns its indices.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The pieces of the file. Encoding takes CPU time: use a thread that serves nobody else.
+    /// Returns the pieces of the file. Encoding takes CPU time: use a thread that serves nobody else.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
         encode_snapshot(&self.meta, image::encode(&self.store))
     }

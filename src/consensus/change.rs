@@ -48,14 +48,14 @@ pub(super) enum Plan {
     TransferLeadership,
 }
 
-/// The cluster's settings.
+/// Returns the cluster's settings.
 pub(super) fn read_settings(store: &Store) -> Settings {
     store
         .settings()
         .map_or_else(Settings::default, |text| Settings::parse(&text))
 }
 
-/// Plan a change of `cluster`, as its store, Raft's configuration and the members' liveness are now.
+/// Plans a change of `cluster`, as its store, Raft's configuration and the members' liveness are now.
 ///
 /// # Errors
 ///
@@ -132,7 +132,7 @@ fn plan_join(member: &Member, admission: Admission, configuration: &Configuratio
     }
 }
 
-/// The step that removes a member from Raft's configuration, if it is there.
+/// Returns the step that removes a member from Raft's configuration, if it is there.
 fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
     let is_configured = configuration.contains(id.get());
     is_configured
@@ -141,7 +141,7 @@ fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
         .collect()
 }
 
-/// The name of a member; empty if only Raft's configuration has it.
+/// Returns the name of a member; empty if only Raft's configuration has it.
 fn find_name(
     id: MemberId,
     store: &Store,

@@ -1,4 +1,4 @@
-//! The way to the driver for requests: writes, barriers before reads, watches and membership changes.
+//! The handle through which requests reach the driver: writes, barriers before reads, watches and membership changes.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -42,7 +42,7 @@ pub(super) struct Shared {
 }
 
 impl Handle {
-    /// A handle that sends to `inputs` and reads `applied`.
+    /// Creates a handle that sends to `inputs` and reads `applied`.
     pub(super) fn new(
         inputs: InputSender,
         applied: Arc<RwLock<AppliedState>>,
@@ -56,7 +56,7 @@ impl Handle {
         }
     }
 
-    /// Commit `command`; answers when a quorum has it on disk and this member has applied it.
+    /// Commits `command`; returns when a quorum has it on disk and this member has applied it.
     ///
     /// # Errors
     ///
@@ -130,7 +130,7 @@ impl Handle {
         &self.shared.watches
     }
 
-    /// Wait until this member has applied everything that was committed in the cluster at the time of the
+    /// Waits until this member has applied everything that was committed in the cluster at the time of the
     /// call: a read after it is linearizable.
     ///
     /// # Errors
@@ -139,12 +139,12 @@ impl Handle {
     /// - [`Refused::Unanswered`], [`Refused::DiskStalled`]: the commit index was not confirmed and applied here in time.
     /// - [`Refused::Stopping`]: the driver has stopped.
     pub async fn barrier(&self) -> Result<(), Refused> {
-        let (answer, answered) = oneshot::channel();
-        submit(&self.inputs, DriverRequest::Barrier(answer));
-        answered.await.unwrap_or(Err(Refused::Stopping))
+        let (response, receiver) = oneshot::channel();
+        submit(&self.inputs, DriverRequest::Barrier(response));
+        receiver.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Start a watch for `interest` from index `since`, or from the next event; with `stream` for more than
+    /// Starts a watch for `interest` from index `since`, or from the next event; with `stream` for more than
     /// one event.
     ///
     /// # Errors
@@ -161,18 +161,18 @@ impl Handle {
             tokio::task::yield_now().await;
             return Ok(found);
         }
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let request = DriverRequest::Watch {
             interest,
             stream,
             since,
-            response: answer,
+            response,
         };
         submit(&self.inputs, request);
-        answered.await.map_err(|_| Refused::Stopping)
+        receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// The next events for a watch that starts far behind; none for another one. The driver only searches what is new.
+    /// Returns the next events for a watch that starts far behind; none for another one. The driver only searches what is new.
     fn search_history(
         &self,
         interest: &Interest,
@@ -189,7 +189,7 @@ impl Handle {
         Some(search_history(&store, position, interest, stream, since))
     }
 
-    /// Change the membership; answers when the change is applied here.
+    /// Changes the membership; returns when the change is applied here.
     ///
     /// # Errors
     ///
@@ -200,46 +200,40 @@ impl Handle {
     /// - [`Refusal::Busy`]: too many changes wait.
     /// - [`Refusal::LeadershipLost`]: leadership was lost, or the driver has stopped; it may still be committed.
     pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Refusal> {
-        let (answer, answered) = oneshot::channel();
-        submit(
-            &self.inputs,
-            DriverRequest::Change {
-                change,
-                response: answer,
-            },
-        );
-        answered.await.unwrap_or(Err(Refusal::LeadershipLost))
+        let (response, receiver) = oneshot::channel();
+        submit(&self.inputs, DriverRequest::Change { change, response });
+        receiver.await.unwrap_or(Err(Refusal::LeadershipLost))
     }
 
-    /// The health of the driver. Waits until the driver handles the question.
+    /// Returns the health of the driver. Waits until the driver handles the request.
     ///
     /// # Errors
     ///
     /// [`Refused::Stopping`]: the driver has stopped.
     pub async fn driver_health(&self) -> Result<DriverHealth, Refused> {
-        let (answer, answered) = oneshot::channel();
-        // After the driver has stopped, the question is dropped.
-        let _ = self.inputs.send(DriverInput::Health(answer));
-        answered.await.map_err(|_| Refused::Stopping)
+        let (response, receiver) = oneshot::channel();
+        // After the driver has stopped, the request is dropped.
+        let _ = self.inputs.send(DriverInput::Health(response));
+        receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// The applied state of this member, locked for reading: the driver cannot apply while the guard lives.
+    /// Returns the applied state of this member, locked for reading: the driver cannot apply while the guard lives.
     /// Do not hold it across an `.await`, or while making JSON.
     pub fn applied(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.applied.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A backup of the store as it is now.
+    /// Returns a backup of the store as it is now.
     pub fn backup(&self) -> Backup {
         Backup::new(&self.applied())
     }
 
-    /// The metrics of this member.
+    /// Returns the metrics of this member.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.applied().metrics.clone()
     }
 
-    /// The number of writes that are pending.
+    /// Returns the number of writes that are pending.
     pub fn pending_writes(&self) -> usize {
         PENDING_WRITES_MAX.saturating_sub(self.write_permits.available_permits())
     }

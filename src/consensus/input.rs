@@ -55,11 +55,11 @@ pub(crate) enum DriverInput {
     SnapshotDamaged(u64),
     /// This member reported its peer URL.
     AddressChanged(MemberId, String),
-    /// A health check. The sender waits for the answer, so few are under way at a time.
+    /// A health check. The sender waits for the response, so few are under way at a time.
     Health(oneshot::Sender<DriverHealth>),
     /// A peer has it on disk that this member was removed from the cluster. It proved that it is that peer.
     Removed(MemberId),
-    /// This peer reports that the cluster is served by another process with this member's key; what both are, as a sentence.
+    /// This peer reports that the cluster is served by another process with this member's key; with a description of both.
     IsCopy(MemberId, String),
     /// Transfer leadership to another member, if this member leads and another can take over.
     TransferLeadership,
@@ -71,7 +71,7 @@ pub(crate) enum DriverInput {
 pub(crate) enum DriverRequest {
     /// Commit and apply a command.
     Write(Write),
-    /// Answer once everything that is committed now is applied here.
+    /// Respond once everything that is committed now is applied here.
     Barrier(oneshot::Sender<Result<(), Refused>>),
     /// Start a watch.
     Watch {
@@ -90,9 +90,8 @@ pub(crate) enum DriverRequest {
     TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.
     Change {
-        /// The change.
         change: ClusterChange,
-        /// Receives the answer once the change is applied here.
+        /// Receives the response once the change is applied here.
         response: oneshot::Sender<Result<(), Refusal>>,
     },
 }
@@ -133,7 +132,7 @@ pub(crate) enum WatchTask {
 /// Queues a [`WatchTask`] for the core; drops it after the driver has stopped.
 pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
 
-/// The lag of the driver. An answer at all shows that the driver is running.
+/// The lag of the driver. Any response shows that the driver is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriverHealth {
     /// The age of the oldest WAL write that is not on disk yet; zero if there is none.
@@ -198,7 +197,7 @@ pub struct LiveWatch {
 }
 
 impl LiveWatch {
-    /// A live watch that receives `events`, none of which is below index `resume_at`; only one without `stream`.
+    /// Creates a live watch that receives `events`, none of which is below index `resume_at`; only one without `stream`.
     pub(super) fn new(
         (id, stream): (WatcherId, bool),
         events: mpsc::Receiver<WatchNotice>,
@@ -215,7 +214,7 @@ impl LiveWatch {
         }
     }
 
-    /// The next event. None when the watch lagged too far behind, the store was replaced by a snapshot, or
+    /// Returns the next event. None when the watch lagged too far behind, the store was replaced by a snapshot, or
     /// the member stops; no event below [`LiveWatch::resume_at`] was missed.
     pub async fn next(&mut self) -> Option<Arc<Event>> {
         loop {
@@ -239,7 +238,7 @@ impl LiveWatch {
         notice
     }
 
-    /// The `since` with which another watch continues without missing or repeating an event.
+    /// Returns the `since` with which another watch continues without missing or repeating an event.
     pub fn resume_at(&self) -> u64 {
         self.resume_at
     }

@@ -57,13 +57,13 @@ pub enum RaftKind {
     AppendResponse,
     /// A candidate's request for a vote.
     Vote,
-    /// The answer to [`RaftKind::Vote`].
+    /// The response to [`RaftKind::Vote`].
     VoteResponse,
     /// From the leader: a snapshot. Its bytes are sent on a separate stream.
     Snapshot,
     /// From the leader: it is alive.
     Heartbeat,
-    /// The answer to [`RaftKind::Heartbeat`].
+    /// The response to [`RaftKind::Heartbeat`].
     HeartbeatResponse,
     /// A request to the leader to transfer leadership to the sender.
     TransferLeader,
@@ -73,9 +73,9 @@ pub enum RaftKind {
     ReadIndex,
     /// From the leader: the commit index.
     ReadIndexResponse,
-    /// The question whether a candidate would get a vote, asked before its term is raised.
+    /// A check whether a candidate would get a vote, before its term is raised.
     PreVote,
-    /// The answer to [`RaftKind::PreVote`].
+    /// The response to [`RaftKind::PreVote`].
     PreVoteResponse,
 }
 
@@ -96,13 +96,13 @@ pub struct RaftMessage {
     pub commit: u64,
     /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// In an answer: whether the request is rejected.
+    /// In a response: whether the request is rejected.
     pub reject: bool,
     /// In a rejection: the index up to which the sender's log may agree.
     pub reject_hint: u64,
     /// The index from which the sender needs a snapshot.
     pub request_snapshot: u64,
-    /// Identifies the request that an answer belongs to.
+    /// Identifies the request that a response belongs to.
     pub context: Bytes,
     /// For [`RaftKind::Snapshot`]: index, term and configuration.
     pub snapshot: Option<SnapshotMeta>,
@@ -111,7 +111,7 @@ pub struct RaftMessage {
 }
 
 impl RaftMessage {
-    /// A message of this kind with this term and index; all else is zero or empty.
+    /// Creates a message of this kind with this term and index; all else is zero or empty.
     pub(crate) fn new(kind: RaftKind, term: u64, index: u64) -> Self {
         Self {
             kind,
@@ -130,12 +130,12 @@ impl RaftMessage {
         }
     }
 
-    /// A query of a member in `term`, whose answer has the same `context`.
+    /// Returns a query of a member in `term`, whose response has the same `context`.
     pub(super) fn read_index(term: u64, context: Bytes) -> Self {
         Self::with_context(RaftKind::ReadIndex, (term, 0), context)
     }
 
-    /// The answer of the leader of `term` to a query with this `context`: the entry `index` is committed.
+    /// Returns the response of the leader of `term` to a query with this `context`: the entry `index` is committed.
     pub(super) fn read_index_response(term: u64, index: u64, context: Bytes) -> Self {
         Self::with_context(RaftKind::ReadIndexResponse, (term, index), context)
     }

@@ -37,7 +37,7 @@ pub struct Metrics {
     pub slow_applies: Number,
     /// Duration of a write to the log, its sync included.
     pub log_writes: Histogram,
-    /// The longest of them of late.
+    /// The longest recent one.
     pub longest_log_write: Longest,
     /// Bytes of entries written to the log.
     pub log_written_bytes: Number,
@@ -82,13 +82,13 @@ impl Metrics {
         tokio::time::timeout(LOOKUP_TIMEOUT, checking).await.ok()?
     }
 
-    /// Note since when a write to the log waits to be on disk.
+    /// Records since when a write to the log waits to be on disk.
     pub(super) fn set_unsynced_since(&self, since: Option<Duration>) {
         let nanos = |since: Duration| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX - 1) + 1;
         self.unsynced_since.set(since.map_or(0, nanos));
     }
 
-    /// The age of the oldest write to the log that is not on disk yet; zero if there is none. `now` counts from
+    /// Returns the age of the oldest write to the log that is not on disk yet; zero if there is none. `now` counts from
     /// [`AppliedState::origin`](super::AppliedState::origin).
     pub fn unsynced(&self, now: Duration) -> Duration {
         match self.unsynced_since.get().checked_sub(1) {
@@ -106,7 +106,7 @@ pub(super) struct LineLimit {
 }
 
 impl LineLimit {
-    /// Ask for a line at the time `now`. If it is allowed, returns the number of lines that were suppressed since the
+    /// Asks for a line at the time `now`. If it is allowed, returns the number of lines that were suppressed since the
     /// last one.
     pub(super) fn allow(&mut self, now: Duration) -> Option<u64> {
         if self

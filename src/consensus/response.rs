@@ -8,7 +8,7 @@ use crate::store::{self, Outcome};
 /// A v2 write that was committed and applied at this member.
 #[derive(Debug)]
 pub(crate) struct V2Written {
-    /// The answer of the store, or the store's error.
+    /// The response of the store, or the store's error.
     pub(crate) result: Result<Outcome, store::Error>,
     /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
     pub(crate) position: Position,
@@ -89,7 +89,7 @@ pub struct Position {
     pub raft_term: u64,
 }
 
-/// The reason why a request failed before the store could answer it.
+/// The reason why a request failed before the store could process it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// There was no leader for as long as a request waits. A write was not applied and will not be.

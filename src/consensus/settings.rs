@@ -67,7 +67,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The default settings, with the timing of etcd 0.4.6: a heartbeat every 50 ms, an election after
+    /// Creates the default settings, with the timing of etcd 0.4.6: a heartbeat every 50 ms, an election after
     /// 200 ms.
     pub fn new(cluster: ClusterId, member: MemberId, boot: u32) -> Self {
         Self {
@@ -87,7 +87,7 @@ impl Settings {
         }
     }
 
-    /// Set the heartbeat interval to at least a millisecond, and the election timeout to more than that.
+    /// Sets the heartbeat interval to at least a millisecond, and the election timeout to more than that.
     pub fn with_timing(mut self, heartbeat: Duration, election: Duration) -> Self {
         self.heartbeat = heartbeat.max(Duration::from_millis(1));
         let ticks = election.as_nanos().div_ceil(self.raft_tick().as_nanos());
@@ -97,17 +97,17 @@ impl Settings {
         self
     }
 
-    /// The number of the first command and of the first read of this start.
+    /// Returns the number of the first command and of the first read of this start.
     pub(super) fn first_id(&self) -> u64 {
         (u64::from(self.boot) << 40) + self.first_number
     }
 
-    /// The length of a tick of the raft crate.
+    /// Returns the length of a tick of the raft crate.
     pub(super) fn raft_tick(&self) -> Duration {
         self.heartbeat / HEARTBEAT_TICKS
     }
 
-    /// The shortest time without a heartbeat after which a follower campaigns.
+    /// Returns the shortest time without a heartbeat after which a follower campaigns.
     pub(super) fn election_timeout(&self) -> Duration {
         let ticks = u32::try_from(self.election_ticks).unwrap_or(u32::MAX);
         self.raft_tick().saturating_mul(ticks)
@@ -118,7 +118,7 @@ impl Settings {
         scale_timeout(REQUEST_TIMEOUT, self.election_timeout())
     }
 
-    /// The raft crate's configuration, with the checks and limits that are off by default.
+    /// Returns the raft crate's configuration, with the checks and limits that are off by default.
     pub(super) fn to_raft_config(&self, applied: u64) -> raft::Config {
         let (min, max) = self
             .election_ticks_fixed
@@ -140,7 +140,7 @@ impl Settings {
             // follower then acknowledges entries that it did not receive. Proposals are sent together
             // without it.
             batch_append: false,
-            // Not LeaseBased: after a pause a process would answer from an expired lease.
+            // Not LeaseBased: after a pause a process would serve reads under an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,
             // The core tells the followers, see `core/commit_notifier.rs`.
             skip_bcast_commit: true,

@@ -15,7 +15,7 @@ use crate::wal::{Credentials, DataDir, Identity, StorageError};
 pub struct PeerAccess {
     /// Its own peer port, and the TLS of its links.
     pub port: Arc<PeerPort>,
-    /// The TLS for pages of peers whose URL is `https`.
+    /// The TLS for endpoints of peers whose URL is `https`.
     pub pages: Connector,
     /// The secrets in its file.
     pub secrets: Secrets,
@@ -24,7 +24,7 @@ pub struct PeerAccess {
 }
 
 impl PeerAccess {
-    /// Without configured certificates and secrets.
+    /// Creates the settings of a host without certificate and secret files.
     ///
     /// # Errors
     ///
@@ -38,13 +38,13 @@ impl PeerAccess {
         })
     }
 
-    /// The secrets that this host can show.
+    /// Returns the secrets that this host can show.
     pub(crate) fn known_secrets(&self) -> Vec<Secret> {
         let secrets = self.secrets.current().into_iter();
         secrets.chain(self.token.clone()).collect()
     }
 
-    /// The identity of the member in `directory`, for links.
+    /// Returns the identity of the member in `directory`, for links.
     ///
     /// # Errors
     ///

@@ -38,7 +38,7 @@ enum Leader {
 }
 
 impl Administration {
-    /// Administration through the member `local`, which is behind `handle`.
+    /// Creates the administration for the member `local`, whose driver is `handle`.
     pub fn new(handle: Handle, local: Local) -> Self {
         Self {
             handle,
@@ -47,7 +47,7 @@ impl Administration {
         }
     }
 
-    /// Remove the member called `name`; returns once that is applied here. `is_forwarded` says that another member
+    /// Removes the member called `name`; returns once that is applied here. `is_forwarded` says that another member
     /// forwarded the request.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl Administration {
         self.remove_member(id, is_forwarded).await
     }
 
-    /// Remove the member with this id.
+    /// Removes the member with this id.
     ///
     /// # Errors
     ///
@@ -75,7 +75,7 @@ impl Administration {
         self.remove_member(id, false).await
     }
 
-    /// Change the settings as a JSON object says; returns all settings after the change.
+    /// Changes the settings as a JSON object says; returns all settings after the change.
     ///
     /// # Errors
     ///
@@ -101,8 +101,8 @@ impl Administration {
                 }
                 Leader::Other(leader) => {
                     let request = AdminRequest::Configure(json.clone());
-                    let answer = ask_leader(&self.local, &leader, &request).await?;
-                    Ok(Ok(Settings::parse(&answer)))
+                    let response = ask_leader(&self.local, &leader, &request).await?;
+                    Ok(Ok(Settings::parse(&response)))
                 }
             }
         };
@@ -113,7 +113,7 @@ impl Administration {
 
     async fn remove_member(&self, id: MemberId, is_forwarded: bool) -> Result<(), Refusal> {
         let attempt = || async {
-            // An earlier attempt may have removed it without an answer.
+            // An earlier attempt may have removed it without a response.
             let Some(member) = self.find_member(|member| member.id == id) else {
                 return Ok(());
             };
@@ -135,7 +135,7 @@ impl Administration {
         Ok(())
     }
 
-    /// Repeat an attempt while its refusal is temporary and the time is not over. A forwarded request gets one
+    /// Repeats an attempt while its refusal is temporary and the time is not over. A forwarded request gets one
     /// attempt: the member that forwarded it repeats it.
     async fn retry<T, F>(&self, is_forwarded: bool, attempt: impl Fn() -> F) -> Result<T, Refusal>
     where
@@ -144,7 +144,7 @@ impl Administration {
         let end = Instant::now() + scaled(LEADER_TIMEOUT);
         let mut may_be_proposed = false;
         loop {
-            // Boxed: a link takes kilobytes, for which the future of each HTTP request would have room.
+            // Boxed: a link takes kilobytes, which would enlarge the future of every HTTP request.
             let refusal = match Box::pin(attempt()).await {
                 Err(refusal) if refusal.is_temporary() => refusal,
                 decided => return decided,
@@ -182,7 +182,7 @@ impl Administration {
             .cloned()
     }
 
-    /// Wait until everything committed before now is applied here.
+    /// Waits until everything committed before now is applied here.
     pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
         self.handle.barrier().await.map_err(|refused| {
             Refusal::Unavailable(if refused == Refused::NoLeader {
@@ -193,7 +193,7 @@ impl Administration {
         })
     }
 
-    /// Wait until a change is applied here. A member that removed itself does not wait any longer.
+    /// Waits until a change is applied here. A member that removed itself does not wait any longer.
     async fn wait_until_applied(&self) {
         let _ = tokio::time::timeout(scaled(LEADER_TIMEOUT), self.handle.barrier()).await;
     }

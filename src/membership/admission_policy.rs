@@ -34,7 +34,7 @@ impl AdmissionPolicy {
         !self.secrets.current().is_empty() || self.token.is_some() || !self.allowed_names.is_empty()
     }
 
-    /// Check the proofs of the host that asks to join as `member`. Returns the secret that both have, if a secret is the
+    /// Checks the proofs of the host that asks to join as `member`. Returns the secret that both have, if a secret is the
     /// proof.
     ///
     /// Without a secret in a file and without access control, a cluster whose members are all on one host is open to
@@ -93,7 +93,7 @@ mod tests {
     use crate::cluster::{ClusterId, MemberId, MemberKey};
     use crate::transport::{Identity, Purpose};
 
-    /// Whether a host without a proof, or with one by `shown`, is admitted.
+    /// Returns whether a host without a proof, or with one by `shown`, is admitted.
     fn admits(
         policy: &AdmissionPolicy,
         peer_url: &str,

@@ -1,4 +1,4 @@
-//! Answers the requests that arrive on links: to join, and administrative ones of other members.
+//! Handles the requests that arrive on links: to join, and administrative ones of other members.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, Conditions, is_loopback};
 use super::api;
 use super::join::Membership;
-use super::requests::{AdminRequest, NO_PROOF, decode_join, encode_answer, member_at};
+use super::requests::{AdminRequest, NO_PROOF, decode_join, encode_response, member_at};
 use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Transcript};
 use crate::cluster::{Address, JoinAnswer, Member, Refusal, RefusalKind};
@@ -31,7 +31,7 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// The answers of the member `local`, which admits hosts by `policy`.
+    /// Creates the handler of the member `local`, which admits hosts by `policy`.
     pub fn new(
         local: Local,
         membership: Membership,
@@ -48,35 +48,35 @@ impl Answers {
         }
     }
 
-    /// Also admits the hosts at these addresses, while no other proof is configured and access control is off.
+    /// Extends admission to the hosts at these addresses, while no other proof is configured and access control is off.
     pub(crate) fn with_static_list(mut self, listed: &[Address]) -> Self {
         self.listed = listed.into();
         self
     }
 
-    /// The function for the listener.
+    /// Returns the function for the listener.
     pub fn into_handler(self) -> Answer {
         Arc::new(move |request| {
-            let answers = self.clone();
+            let handler = self.clone();
             Box::pin(async move {
                 match request.purpose {
-                    Purpose::Join => answers.answer_join(request).await,
+                    Purpose::Join => handler.handle_join(request).await,
                     Purpose::Administration => {
-                        let answer = answers.answer_member(&request).await;
-                        encode_answer(answer.map(|json| json.to_vec()), &NO_PROOF)
+                        let response = handler.handle_administration(&request).await;
+                        encode_response(response.map(|json| json.to_vec()), &NO_PROOF)
                     }
                     Purpose::Messages | Purpose::Snapshot | Purpose::AddressCheck => {
                         let refusal = Refusal::Invalid("not a link for requests".to_owned());
-                        encode_answer(Err(refusal), &NO_PROOF)
+                        encode_response(Err(refusal), &NO_PROOF)
                     }
                 }
             })
         })
     }
 
-    /// Answer a request to join. The host must prove that it may before anything else is done.
-    async fn answer_join(&self, request: Request) -> Vec<u8> {
-        let refuse = |refusal: Refusal| encode_answer(Err(refusal), &NO_PROOF);
+    /// Responds to a request to join. The host must prove that it may before anything else is done.
+    async fn handle_join(&self, request: Request) -> Vec<u8> {
+        let refuse = |refusal: Refusal| encode_response(Err(refusal), &NO_PROOF);
         let (proofs, member) = match decode_join(&request.caller, &request.body) {
             Ok(decoded) => decoded,
             Err(refusal) => return refuse(refusal),
@@ -95,7 +95,7 @@ impl Answers {
             has_access_control: self.membership.has_access_control(),
         };
         let succession = proofs.succession.as_ref();
-        // The secret first, even if the host needs no proof: it may want one of this member.
+        // The secret is checked even if the host needs no proof: it may require one from this member.
         let checked =
             self.policy
                 .check(&request, &member, &proofs.secrets, &transcript, &conditions);
@@ -124,14 +124,14 @@ impl Answers {
             }
         };
         let (name, id) = (member.name.clone(), member.id);
-        let answer = self.admit(&request, member).await;
-        match &answer {
+        let response = self.admit(&request, member).await;
+        match &response {
             Ok(_) => info!(name, %id, "member admitted"),
             Err(refusal) => info!(name, %id, reason = %refusal, "request to join refused"),
         }
         let proof = secret.map(|secret| secret.prove(Prover::Member, &transcript));
-        let json = answer.map(|answer| api::encode_join_answer(&answer));
-        encode_answer(json, &proof.unwrap_or(NO_PROOF))
+        let json = response.map(|response| api::encode_join_answer(&response));
+        encode_response(json, &proof.unwrap_or(NO_PROOF))
     }
 
     /// Admits a host that has proved that it may join, unless it could not dial this member afterwards.
@@ -149,8 +149,8 @@ impl Answers {
         self.membership.join(member).await
     }
 
-    /// Answer an administrative request of another member.
-    async fn answer_member(&self, request: &Request) -> Result<Bytes, Refusal> {
+    /// Responds to an administrative request of another member.
+    async fn handle_administration(&self, request: &Request) -> Result<Bytes, Refusal> {
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {
                 self.administration.remove(&name, true).await?;

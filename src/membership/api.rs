@@ -1,4 +1,4 @@
-//! The pages of the peer port: every path, the JSON of the member list, and the status of each refusal. Answers on links
+//! The endpoints of the peer port: every path, the JSON of the member list, and the status of each refusal. Responses on links
 //! have the same JSON and statuses. Both the server and the client use what is here.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -22,7 +22,7 @@ const SETTINGS: &str = "/v2/admin/config";
 const MEMBERS: &str = "/v2/admin/machines";
 const STATUS: &str = "/v2/admin/status";
 
-/// A page of the peer port.
+/// An endpoint of the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerPage<'a> {
     /// The [`MemberList`], as JSON, which standbys ask for.
@@ -53,7 +53,7 @@ impl<'a> PeerPage<'a> {
     /// The path of [`PeerPage::Status`].
     pub const STATUS_PATH: &'static str = STATUS;
 
-    /// The page at a clean path.
+    /// Returns the endpoint at a clean path.
     pub fn parse(path: &'a str) -> Option<Self> {
         Some(match path {
             "/name" => Self::Name,
@@ -73,30 +73,30 @@ impl<'a> PeerPage<'a> {
         })
     }
 
-    /// The path of the page of a member, escaped for a request.
+    /// Returns the path of a member's endpoint, escaped for a request.
     pub fn member_path(name: &str) -> String {
         let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
         format!("{MEMBERS}/{name}")
     }
 
-    /// The path of the page of the settings.
+    /// Returns the path of the settings endpoint.
     pub fn settings_path() -> String {
         SETTINGS.to_owned()
     }
 }
 
-/// The path of the page with the member list.
+/// Returns the path of the member list endpoint.
 pub const fn member_list_path() -> &'static str {
     MEMBER_LIST
 }
 
-/// The one part of the path between `before` and `after`.
+/// Returns the one part of the path between `before` and `after`.
 fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let part = path.strip_prefix(before)?.strip_suffix(after)?;
     (!part.is_empty() && !part.contains('/')).then_some(part)
 }
 
-/// The status of a refusal, on all pages of the peer port.
+/// Returns the status of a refusal, on all endpoints of the peer port.
 pub const fn to_status(kind: RefusalKind) -> u16 {
     match kind {
         RefusalKind::NotLeader => 307,
@@ -111,7 +111,7 @@ pub const fn to_status(kind: RefusalKind) -> u16 {
     }
 }
 
-/// The kind of refusal with this status; none if no refusal has it.
+/// Returns the kind of refusal with this status; none if no refusal has it.
 pub fn from_status(status: u16) -> Option<RefusalKind> {
     const KINDS: [RefusalKind; 9] = [
         RefusalKind::NotLeader,
@@ -130,7 +130,7 @@ pub fn from_status(status: u16) -> Option<RefusalKind> {
 /// Invalid data from another member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It is not the JSON that belongs there, and why.
+    /// Invalid JSON, with the reason.
     #[error("{0}")]
     Json(String),
     /// It is of another version of the peer protocol.
@@ -157,7 +157,7 @@ pub enum Malformed {
     /// The cluster's settings, and why.
     #[error("{0}")]
     Settings(InvalidSettings),
-    /// The answer to a request to join does not list the member that joins.
+    /// The response to a request to join does not list the member that joins.
     #[error("this member is not in the member list")]
     NotListed,
 }
@@ -178,7 +178,7 @@ struct MemberJson {
 }
 
 #[derive(Serialize, Deserialize)]
-struct JoinAnswerJson {
+struct JoinResponseJson {
     cluster: String,
     members: Vec<MemberJson>,
     admissions: Vec<AdmissionJson>,
@@ -212,12 +212,12 @@ struct MemberListJson {
     settings: Value,
 }
 
-/// Encode the answer to a member that was admitted.
-pub fn encode_join_answer(answer: &JoinAnswer) -> Vec<u8> {
-    let admissions = answer.admissions.admissions().iter();
-    to_json(&JoinAnswerJson {
-        cluster: answer.cluster.to_string(),
-        members: answer.members.iter().map(to_member_json).collect(),
+/// Encodes the response to a member that was admitted.
+pub fn encode_join_answer(response: &JoinAnswer) -> Vec<u8> {
+    let admissions = response.admissions.admissions().iter();
+    to_json(&JoinResponseJson {
+        cluster: response.cluster.to_string(),
+        members: response.members.iter().map(to_member_json).collect(),
         admissions: admissions
             .map(|admission| AdmissionJson {
                 by: admission.by.to_string(),
@@ -228,26 +228,26 @@ pub fn encode_join_answer(answer: &JoinAnswer) -> Vec<u8> {
     })
 }
 
-/// Decode the answer to the member with the id `asking`.
+/// Decodes the response to the member with the id `asking`.
 ///
 /// # Errors
 ///
-/// [`Malformed`]: it is not the JSON of an answer, or [`Malformed::NotListed`].
+/// [`Malformed`]: it is not the JSON of a response, or [`Malformed::NotListed`].
 pub fn decode_join_answer(body: &[u8], asking: MemberId) -> Result<JoinAnswer, Malformed> {
-    let answer: JoinAnswerJson = serde_json::from_slice(body)?;
-    let answer = JoinAnswer {
-        cluster: parse_cluster_id(&answer.cluster)?,
-        members: from_members_json(answer.members)?,
-        admissions: from_admissions_json(answer.admissions)?,
+    let response: JoinResponseJson = serde_json::from_slice(body)?;
+    let response = JoinAnswer {
+        cluster: parse_cluster_id(&response.cluster)?,
+        members: from_members_json(response.members)?,
+        admissions: from_admissions_json(response.admissions)?,
     };
-    if answer.members.iter().any(|member| member.id == asking) {
-        Ok(answer)
+    if response.members.iter().any(|member| member.id == asking) {
+        Ok(response)
     } else {
         Err(Malformed::NotListed)
     }
 }
 
-/// Encode a refusal for an answer on a link. Its status is [`to_status`] of its kind.
+/// Encodes a refusal for a response on a link. Its status is [`to_status`] of its kind.
 pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
     let leader = if let Refusal::NotLeader { leader } = refusal {
         leader.clone()
@@ -266,7 +266,7 @@ pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
     })
 }
 
-/// Decode a refusal in an answer on a link; none if it is not one.
+/// Decodes a refusal in a response on a link; none if it is not one.
 pub fn decode_refusal(status: u16, body: &[u8]) -> Option<Refusal> {
     let json: RefusalJson = serde_json::from_slice(body).ok()?;
     let kind = from_status(status).unwrap_or(RefusalKind::Invalid);
@@ -290,12 +290,12 @@ pub fn decode_refusal(status: u16, body: &[u8]) -> Option<Refusal> {
     })
 }
 
-/// Encode a member list.
+/// Encodes a member list.
 pub fn encode_member_list(list: &MemberList) -> Vec<u8> {
     to_json(&to_member_list_json(list))
 }
 
-/// Decode a member list.
+/// Decodes a member list.
 ///
 /// # Errors
 ///
@@ -308,7 +308,7 @@ fn version() -> u64 {
     PROTOCOL_VERSION.into()
 }
 
-/// A value as JSON with an end of line.
+/// Encodes a value as JSON, with a final newline.
 fn to_json(value: &impl Serialize) -> Vec<u8> {
     // Strings and numbers always make JSON; the other side would refuse an empty body.
     let mut body = serde_json::to_vec(value).unwrap_or_default();
@@ -316,7 +316,7 @@ fn to_json(value: &impl Serialize) -> Vec<u8> {
     body
 }
 
-/// Text of another member, fit for a terminal.
+/// Removes control characters from a peer's text, and truncates it.
 fn to_printable(text: &str) -> String {
     let printable = text.chars().filter(|c| !c.is_control());
     printable.take(TEXT_BYTES_MAX).collect()
@@ -343,7 +343,7 @@ fn from_member_json(json: MemberJson) -> Result<Member, Malformed> {
     })
 }
 
-/// Check the name and the addresses that another host gives.
+/// Checks the name and the addresses that another host gives.
 ///
 /// # Errors
 ///
@@ -428,7 +428,7 @@ fn parse_cluster_id(id: &str) -> Result<ClusterId, Malformed> {
         .ok_or_else(|| Malformed::ClusterId(id.to_owned()))
 }
 
-/// Parse sixteen hex digits.
+/// Parses sixteen hex digits.
 fn parse_id(text: &str) -> Option<u64> {
     let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hex.then(|| u64::from_str_radix(text, 16).ok()).flatten()

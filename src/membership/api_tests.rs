@@ -1,4 +1,4 @@
-//! The paths of the peer port, and the JSON of the pages for members.
+//! The paths of the peer port, and the JSON of the endpoints for members.
 
 use proptest::prelude::*;
 
@@ -25,8 +25,8 @@ fn member_list() -> MemberList {
 }
 
 #[test]
-fn every_page_has_one_path() {
-    for (path, page) in [
+fn every_endpoint_has_one_path() {
+    for (path, endpoint) in [
         (member_list_path(), PeerPage::MemberList),
         ("/v2/admin/config", PeerPage::Settings),
         ("/v2/admin/machines", PeerPage::Members),
@@ -34,7 +34,7 @@ fn every_page_has_one_path() {
         ("/remove/a b", PeerPage::Remove("a b")),
         ("/version/2/check", PeerPage::VersionCheck("2")),
     ] {
-        assert_eq!(PeerPage::parse(path), Some(page), "{path}");
+        assert_eq!(PeerPage::parse(path), Some(endpoint), "{path}");
     }
     for path in [
         "/",
@@ -70,17 +70,17 @@ fn every_kind_of_refusal_has_a_status_of_its_own() {
 }
 
 #[test]
-fn answers_round_trip() {
+fn responses_round_trip() {
     let key = MemberKey::from_seed([1; 32]).expect("a key");
     let (cluster, id) = (ClusterId::new(7).expect("not zero"), member().id);
     let admitted = (id, member().key);
-    let answer = JoinAnswer {
+    let response = JoinAnswer {
         cluster,
         members: vec![member()],
         admissions: AdmissionChain::default().admit(cluster, (id, &key), admitted),
     };
-    let body = encode_join_answer(&answer);
-    assert_eq!(decode_join_answer(&body, id), Ok(answer));
+    let body = encode_join_answer(&response);
+    assert_eq!(decode_join_answer(&body, id), Ok(response));
     let other = MemberId::new(1).expect("not zero");
     let not_listed = decode_join_answer(&body, other);
     assert_eq!(not_listed, Err(Malformed::NotListed));

@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
-use super::requests::{AdminRequest, JoinProofs, decode_answer, encode_join};
+use super::requests::{AdminRequest, JoinProofs, decode_response, encode_join};
 use crate::cluster::secret::{Prover, Secret, Transcript};
 use crate::cluster::{
     Address, ClusterId, JoinAnswer, Member, MemberList, Refusal, RefusalKind, Succession,
@@ -22,13 +22,13 @@ use crate::net::tls::Connector;
 use crate::transport::http::{self, Failure};
 use crate::transport::{DialError, Local, Purpose, dial};
 
-/// Timeout for an answer to a request to join, which waits for a leader and a quorum.
+/// Timeout for a response to a request to join, which waits for a leader and a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a member list.
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout for the leader's answer to a forwarded request: a little longer than the leader's own.
+/// Timeout for the leader's response to a forwarded request: a little longer than the leader's own.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The maximum number of redirects; a member that knows the leader sends one.
@@ -91,7 +91,7 @@ pub enum JoinFailure {
 }
 
 impl JoinFailure {
-    /// The refusal of the cluster, if that is the failure.
+    /// Returns the refusal of the cluster, if that is the failure.
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
             Self::Refused { refusal, .. } => Some(refusal),
@@ -103,13 +103,13 @@ impl JoinFailure {
 /// A failed request for the member list.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberListError {
-    /// The member could not be reached, or sent no HTTP answer.
+    /// The member could not be reached, or sent no HTTP response.
     #[error("{0}")]
     Request(Failure),
-    /// It answered with this status.
+    /// The response has this error status.
     #[error("unexpected answer with status {0}")]
     Status(u16),
-    /// Its answer is not a member list.
+    /// Its response is not a member list.
     #[error("not a valid member list: {0}")]
     Malformed(Malformed),
     /// It belongs to another cluster.
@@ -122,7 +122,7 @@ pub enum MemberListError {
 #[error("{}", list_reasons(.0))]
 pub struct NoMemberList(Vec<(Address, MemberListError)>);
 
-/// The reason for each address, in a line.
+/// Returns the reason for each address, in a line.
 pub fn list_reasons(reasons: &[(Address, impl fmt::Display)]) -> String {
     let reasons = reasons.iter();
     let reasons = reasons.map(|(address, reason)| format!("{address}: {reason}"));
@@ -136,17 +136,17 @@ pub struct Applicant {
     pub local: Local,
     /// The URL of its client port.
     pub client_url: String,
-    /// The signature by which a member whose data is damaged hands its place to it.
+    /// The signature by which a member with damaged data names it as its successor.
     pub succession: Option<Succession>,
     /// The members that it knows from before: their keys prove that this is its cluster.
     pub known: Vec<Member>,
 }
 
-/// Ask `peers` to admit a host, until one of them does.
+/// Asks `peers` to admit a host, until one of them does.
 ///
 /// # Errors
 ///
-/// - [`JoinFailure::Refused`]: at once, when a cluster refuses for good.
+/// - [`JoinFailure::Refused`]: at once, when a cluster refuses permanently.
 /// - [`JoinFailure::NotAMember`]: after the round in which a peer is not a member of a cluster that can be joined,
 ///   and no other peer admits the host.
 /// - [`JoinFailure::Unavailable`]: after the last round.
@@ -156,7 +156,7 @@ pub async fn join(
     applicant: &Applicant,
     retry: RetryPolicy,
 ) -> Result<JoinAnswer, JoinFailure> {
-    // The leader checks that this host answers at its address.
+    // The leader checks that this host responds at its address.
     access.port.join_as(applicant.local.clone());
     request_admission(access, peers, applicant, retry).await
 }
@@ -170,10 +170,10 @@ pub(super) async fn request_admission(
 ) -> Result<JoinAnswer, JoinFailure> {
     let mut round: u32 = 0;
     loop {
-        let answers = staggered_race(peers, |peer| {
+        let responses = staggered_race(peers, |peer| {
             ask_for_decision(access.clone(), peer, applicant.clone())
         });
-        let undecided = match answers.await {
+        let undecided = match responses.await {
             Ok(decision) => return decision,
             Err(undecided) => undecided,
         };
@@ -182,8 +182,11 @@ pub(super) async fn request_admission(
         let mut reasons = Vec::new();
         for one in undecided {
             match one {
-                Undecided::NotAMember(at, answer) => {
-                    not_a_member.get_or_insert(JoinFailure::NotAMember { at, answer });
+                Undecided::NotAMember(at, response) => {
+                    not_a_member.get_or_insert(JoinFailure::NotAMember {
+                        at,
+                        answer: response,
+                    });
                 }
                 Undecided::NoCluster(at, reason) => reasons.push((at, reason)),
                 Undecided::Later(at, reason) => {
@@ -220,7 +223,7 @@ enum Undecided {
     Later(Address, String),
 }
 
-/// Ask one peer, and the members it redirects to. A refusal for good is a decision as well.
+/// Asks one peer, and the members it redirects to. A permanent refusal is a decision as well.
 async fn ask_for_decision(
     access: PeerAccess,
     peer: Address,
@@ -229,13 +232,15 @@ async fn ask_for_decision(
     let mut to = peer.clone();
     for _ in 0..=REDIRECTS_MAX {
         let refusal = match ask_to_join(&access, &to, &applicant).await {
-            Ok(answer) => return Ok(Ok(answer)),
-            Err(Unanswered::NotAMember(answer)) => return Err(Undecided::NotAMember(to, answer)),
-            Err(Unanswered::Unreachable(reason)) if to == peer => {
+            Ok(response) => return Ok(Ok(response)),
+            Err(JoinAttemptError::NotAMember(response)) => {
+                return Err(Undecided::NotAMember(to, response));
+            }
+            Err(JoinAttemptError::Unreachable(reason)) if to == peer => {
                 return Err(Undecided::NoCluster(to, reason));
             }
-            Err(Unanswered::Unreachable(reason)) => return Err(Undecided::Later(to, reason)),
-            Err(Unanswered::Refused(refusal)) => refusal,
+            Err(JoinAttemptError::Unreachable(reason)) => return Err(Undecided::Later(to, reason)),
+            Err(JoinAttemptError::Refused(refusal)) => refusal,
         };
         if let Refusal::NotLeader {
             leader: Some(leader),
@@ -268,24 +273,24 @@ async fn ask_for_decision(
 }
 
 /// A failed request to one peer.
-enum Unanswered {
+enum JoinAttemptError {
     Refused(Refusal),
     NotAMember(String),
     Unreachable(String),
 }
 
-impl From<Failure> for Unanswered {
+impl From<Failure> for JoinAttemptError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unreachable(error) => Self::Unreachable(error.to_string()),
-            Failure::Answer(answer) => Self::NotAMember(format!(
-                "{answer} (-peers takes peer addresses, with port 7001 by default)"
+            Failure::Answer(response) => Self::NotAMember(format!(
+                "{response} (-peers takes peer addresses, with port 7001 by default)"
             )),
         }
     }
 }
 
-impl From<DialError> for Unanswered {
+impl From<DialError> for JoinAttemptError {
     fn from(error: DialError) -> Self {
         match error {
             DialError::Failed(failure) => failure.into(),
@@ -297,32 +302,32 @@ impl From<DialError> for Unanswered {
     }
 }
 
-/// Ask one peer.
+/// Asks one peer.
 async fn ask_to_join(
     access: &PeerAccess,
     peer: &Address,
     applicant: &Applicant,
-) -> Result<JoinAnswer, Unanswered> {
+) -> Result<JoinAnswer, JoinAttemptError> {
     let secrets = access.known_secrets();
     match ask_with_proofs(access, peer, applicant, &secrets).await {
         // The cluster has none of these secrets. This host joins it all the same, and may need no proof there.
-        Err(Unanswered::Refused(refusal))
+        Err(JoinAttemptError::Refused(refusal))
             if refusal.kind() == RefusalKind::Unproved && !secrets.is_empty() =>
         {
             ask_with_proofs(access, peer, applicant, &[]).await
         }
-        answer => answer,
+        response => response,
     }
 }
 
-/// Ask one peer, and show it `secrets`. What it answers counts only if it proves that it has one of them too, unless this
-/// host needs no such proof.
+/// Asks one peer with proofs of `secrets`. Its response counts only if it proves one of them too, unless this host needs no
+/// such proof.
 async fn ask_with_proofs(
     access: &PeerAccess,
     peer: &Address,
     applicant: &Applicant,
     secrets: &[Secret],
-) -> Result<JoinAnswer, Unanswered> {
+) -> Result<JoinAnswer, JoinAttemptError> {
     let Applicant {
         local,
         client_url,
@@ -330,7 +335,7 @@ async fn ask_with_proofs(
         known,
     } = applicant;
     let link = dial(local, None, peer, Purpose::Join).await?;
-    let no_cluster = || Unanswered::Unreachable("it is not a member yet".to_owned());
+    let no_cluster = || JoinAttemptError::Unreachable("it is not a member yet".to_owned());
     let (listener, binding) = (link.listener.clone(), link.binding);
     let transcript = Transcript {
         binding: &binding,
@@ -343,11 +348,11 @@ async fn ask_with_proofs(
         secrets: secrets.iter().map(prove).collect(),
         succession: *succession,
     };
-    let answer = link
+    let response = link
         .ask(&encode_join(&proofs, client_url), JOIN_TIMEOUT)
         .await?;
-    let not_valid = || Unanswered::NotAMember("not a valid answer".to_owned());
-    let (answer, proof) = decode_answer(&answer).ok_or_else(not_valid)?;
+    let not_valid = || JoinAttemptError::NotAMember("not a valid answer".to_owned());
+    let (response, proof) = decode_response(&response).ok_or_else(not_valid)?;
     let is_proved = |secret: &Secret| secret.verifies(&proof, Prover::Member, &transcript);
     let mut known = known.iter();
     let is_known = known.any(|member| (member.id, member.key) == (listener.id, listener.key));
@@ -357,18 +362,18 @@ async fn ask_with_proofs(
     if needs_proof && !secrets.iter().any(is_proved) {
         let unproved = "it does not have the secret or the discovery token of this host; set the same \
                         -peer-secret-file on all hosts";
-        let what = match answer {
+        let what = match response {
             Err(refusal) if refusal.kind() == RefusalKind::Unproved => refusal.to_string(),
             Ok(_) | Err(_) => unproved.to_owned(),
         };
-        return Err(Unanswered::NotAMember(what));
+        return Err(JoinAttemptError::NotAMember(what));
     }
-    let json = answer.map_err(Unanswered::Refused)?;
+    let json = response.map_err(JoinAttemptError::Refused)?;
     api::decode_join_answer(json, local.id)
-        .map_err(|error| Unanswered::NotAMember(format!("not a valid answer: {error}")))
+        .map_err(|error| JoinAttemptError::NotAMember(format!("not a valid answer: {error}")))
 }
 
-/// Ask a member for the member list.
+/// Asks a member for the member list.
 ///
 /// # Errors
 ///
@@ -379,15 +384,15 @@ pub async fn request_member_list(
 ) -> Result<MemberList, MemberListError> {
     let mut request = Request::new(Full::default());
     *request.uri_mut() = Uri::from_static(api::member_list_path());
-    let answer = http::request(tls, member, request, MEMBER_LIST_TIMEOUT).await;
-    let answer = answer.map_err(MemberListError::Request)?;
-    if !answer.status.is_success() {
-        return Err(MemberListError::Status(answer.status.as_u16()));
+    let response = http::request(tls, member, request, MEMBER_LIST_TIMEOUT).await;
+    let response = response.map_err(MemberListError::Request)?;
+    if !response.status.is_success() {
+        return Err(MemberListError::Status(response.status.as_u16()));
     }
-    api::decode_member_list(&answer.body).map_err(MemberListError::Malformed)
+    api::decode_member_list(&response.body).map_err(MemberListError::Malformed)
 }
 
-/// Ask `contacts` for the member list of `cluster`. A list with a leader is preferred: a member that knows no leader
+/// Asks `contacts` for the member list of `cluster`. A list with a leader is preferred: a member that knows no leader
 /// may be cut off from the others.
 ///
 /// # Errors
@@ -398,10 +403,10 @@ pub async fn find_member_list(
     contacts: &[Address],
     cluster: ClusterId,
 ) -> Result<MemberList, NoMemberList> {
-    let answers = staggered_race(contacts, |member| {
+    let responses = staggered_race(contacts, |member| {
         request_list_with_leader(tls.clone(), member, cluster)
     });
-    let others = match answers.await {
+    let others = match responses.await {
         Ok(list) => return Ok(list),
         Err(others) => others,
     };
@@ -415,7 +420,7 @@ pub async fn find_member_list(
     leaderless.ok_or(NoMemberList(reasons))
 }
 
-/// A contact without a list that has a leader: what it has instead.
+/// A contact's list without a leader, or its error.
 type Other = (Address, Result<Box<MemberList>, MemberListError>);
 
 async fn request_list_with_leader(
@@ -434,11 +439,11 @@ async fn request_list_with_leader(
     }
 }
 
-/// Send an administrative request to the leader over a link; returns the JSON of its answer.
+/// Sends an administrative request to the leader over a link; returns the JSON of its response.
 ///
 /// # Errors
 ///
-/// The leader's refusal; [`Refusal::Unavailable`] where it cannot be reached or its answer cannot be read.
+/// The leader's refusal; [`Refusal::Unavailable`] where it cannot be reached or its response cannot be read.
 pub(super) async fn ask_leader(
     local: &Local,
     leader: &Member,
@@ -451,11 +456,11 @@ pub(super) async fn ask_leader(
     let expected = Some((leader.id, leader.key));
     let link = dial(local, expected, &address, Purpose::Administration).await;
     let link = link.map_err(|error| unavailable(&error))?;
-    let answer = link.ask(&request.encode(), FORWARD_TIMEOUT).await;
-    let answer = answer.map_err(|error| unavailable(&error))?;
-    let (json, _) = decode_answer(&answer).ok_or_else(|| unavailable(&"not a valid answer"))?;
+    let response = link.ask(&request.encode(), FORWARD_TIMEOUT).await;
+    let response = response.map_err(|error| unavailable(&error))?;
+    let (json, _) = decode_response(&response).ok_or_else(|| unavailable(&"not a valid answer"))?;
     match json {
-        Ok(json) => Ok(answer.slice_ref(json)),
+        Ok(json) => Ok(response.slice_ref(json)),
         Err(refusal) if refusal.kind() == RefusalKind::Unavailable => Err(unavailable(&refusal)),
         Err(refusal) => Err(refusal),
     }

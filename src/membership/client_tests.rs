@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::super::requests::{NO_PROOF, encode_answer};
+use super::super::requests::{NO_PROOF, encode_response};
 use super::super::secrets::Secrets;
 use super::*;
 use crate::cluster::{AdmissionChain, MemberId};
-use crate::transport::tests::endpoint::{local, serve_answers};
+use crate::transport::tests::endpoint::{local, serve_requests};
 
 /// Joins as a host without secrets.
 async fn join(
@@ -34,7 +34,7 @@ fn request() -> Applicant {
     }
 }
 
-fn answer() -> JoinAnswer {
+fn response() -> JoinAnswer {
     let Applicant {
         local, client_url, ..
     } = request();
@@ -51,7 +51,7 @@ fn answer() -> JoinAnswer {
     }
 }
 
-/// A member that gives the answer of `says` to the nth request, with the proof of `secret` if it has one.
+/// Returns a member that gives the response of `says` to the nth request, with the proof of `secret` if it has one.
 async fn member_with(
     secret: Option<Secret>,
     says: impl Fn(usize) -> Result<JoinAnswer, Refusal> + Send + Sync + 'static,
@@ -59,9 +59,9 @@ async fn member_with(
     let asked = AtomicUsize::new(0);
     let own = local(9, 1);
     let id_and_key = (own.id, own.key.public());
-    let answer = Arc::new(move |request: crate::transport::Request| {
-        let answer = says(asked.fetch_add(1, Ordering::Relaxed));
-        let answer = answer.map(|answer| api::encode_join_answer(&answer));
+    let handler = Arc::new(move |request: crate::transport::Request| {
+        let response = says(asked.fetch_add(1, Ordering::Relaxed));
+        let response = response.map(|response| api::encode_join_answer(&response));
         let transcript = Transcript {
             binding: &request.binding,
             cluster: ClusterId::new(9).expect("not zero"),
@@ -70,23 +70,23 @@ async fn member_with(
         };
         let proof = secret.as_ref();
         let proof = proof.map(|secret| secret.prove(Prover::Member, &transcript));
-        let body = encode_answer(answer, &proof.unwrap_or(NO_PROOF));
-        let answered: std::pin::Pin<Box<dyn Future<Output = Vec<u8>> + Send>> =
+        let body = encode_response(response, &proof.unwrap_or(NO_PROOF));
+        let responded: std::pin::Pin<Box<dyn Future<Output = Vec<u8>> + Send>> =
             Box::pin(std::future::ready(body));
-        answered
+        responded
     });
-    let port = serve_answers(own, answer).await;
+    let port = serve_requests(own, handler).await;
     peer_address(&format!("127.0.0.1:{port}")).expect("an address")
 }
 
-/// A member without a secret.
+/// Returns a member without a secret.
 async fn member(
     says: impl Fn(usize) -> Result<JoinAnswer, Refusal> + Send + Sync + 'static,
 ) -> Address {
     member_with(None, says).await
 }
 
-/// A server that answers every connection with these bytes.
+/// Returns a server that responds to every connection with these bytes.
 async fn stranger(bytes: &'static [u8]) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -107,7 +107,7 @@ async fn nobody() -> Address {
 }
 
 #[tokio::test]
-async fn a_host_with_a_secret_believes_only_members_that_have_it_too() {
+async fn a_host_with_a_secret_trusts_only_members_that_have_it_too() {
     let [ours, theirs] = [1, 2].map(|byte| Secret::new([byte; 32]));
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), ours.to_hex()).expect("written");
@@ -116,7 +116,7 @@ async fn a_host_with_a_secret_believes_only_members_that_have_it_too() {
         ..PeerAccess::without_files().expect("a certificate")
     };
     for secret in [None, Some(theirs)] {
-        for says in [Ok(answer()), Err(Refusal::Removed)] {
+        for says in [Ok(response()), Err(Refusal::Removed)] {
             let peer = member_with(secret.clone(), move |_| says.clone()).await;
             let failure = super::join(&access, &[peer], &request(), ONCE).await;
             let failure = failure.expect_err("not believed");
@@ -131,9 +131,9 @@ async fn a_host_with_a_secret_believes_only_members_that_have_it_too() {
     let failure = super::join(&access, &[peer], &request(), ONCE).await;
     let failure = failure.expect_err("refused").to_string();
     assert!(failure.contains("start this host without it"), "{failure}");
-    let peer = member_with(Some(ours), |_| Ok(answer())).await;
+    let peer = member_with(Some(ours), |_| Ok(response())).await;
     let joined = super::join(&access, &[peer], &request(), ONCE).await;
-    assert_eq!(joined, Ok(answer()));
+    assert_eq!(joined, Ok(response()));
 }
 
 /// On one host, a discovery token that the cluster does not know is no obstacle.
@@ -145,19 +145,19 @@ async fn a_token_is_not_shown_again_where_it_is_refused() {
     };
     let peer = member(|asked| match asked {
         0 => Err(Refusal::OtherSecret),
-        _ => Ok(answer()),
+        _ => Ok(response()),
     });
     let joined = super::join(&access, &[peer.await], &request(), ONCE).await;
-    assert_eq!(joined, Ok(answer()));
+    assert_eq!(joined, Ok(response()));
 }
 
 #[tokio::test]
 async fn the_first_peer_that_can_admits_the_member() {
-    let peers = [nobody().await, member(|_| Ok(answer())).await];
-    assert_eq!(join(&peers, &request(), ONCE).await, Ok(answer()));
+    let peers = [nobody().await, member(|_| Ok(response())).await];
+    assert_eq!(join(&peers, &request(), ONCE).await, Ok(response()));
 }
 
-/// Peers that accept connections and never answer, as hosts do whose disk hangs.
+/// Peers that accept connections and never respond, as hosts do whose disk hangs.
 #[tokio::test]
 async fn silent_peers_are_not_waited_for() {
     let mut listeners = Vec::new();
@@ -168,15 +168,15 @@ async fn silent_peers_are_not_waited_for() {
         peers.push(peer_address(&address).expect("an address"));
         listeners.push(listener);
     }
-    peers.push(member(|_| Ok(answer())).await);
+    peers.push(member(|_| Ok(response())).await);
     let started = std::time::Instant::now();
-    assert_eq!(join(&peers, &request(), ONCE).await, Ok(answer()));
+    assert_eq!(join(&peers, &request(), ONCE).await, Ok(response()));
     assert!(started.elapsed() < JOIN_TIMEOUT, "{:?}", started.elapsed());
 }
 
 #[tokio::test]
 async fn a_follower_redirects_to_the_leader() {
-    let leader = member(|_| Ok(answer())).await;
+    let leader = member(|_| Ok(response())).await;
     let leader = format!("http://{leader}");
     let follower = member(move |_| {
         let leader = leader.clone();
@@ -185,7 +185,7 @@ async fn a_follower_redirects_to_the_leader() {
         })
     });
     let peers = [follower.await];
-    assert_eq!(join(&peers, &request(), ONCE).await, Ok(answer()));
+    assert_eq!(join(&peers, &request(), ONCE).await, Ok(response()));
 }
 
 #[tokio::test]
@@ -215,12 +215,12 @@ async fn attempts_are_limited() {
             if asked < ready {
                 no_leader()
             } else {
-                Ok(answer())
+                Ok(response())
             }
         })
     };
     let peers = [slow(1).await];
-    assert_eq!(join(&peers, &request(), twice).await, Ok(answer()));
+    assert_eq!(join(&peers, &request(), twice).await, Ok(response()));
     let peers = [slow(2).await];
     let failure = join(&peers, &request(), twice).await.expect_err("failed");
     assert!(failure.to_string().contains("there is no leader"));
@@ -241,7 +241,7 @@ async fn a_conflict_is_final() {
         let name = "three".to_owned();
         Err(Refusal::NameTaken { name, holder })
     };
-    let peers = [member(taken).await, member(|_| Ok(answer())).await];
+    let peers = [member(taken).await, member(|_| Ok(response())).await];
     let often = RetryPolicy {
         attempts: 9,
         ..ONCE

@@ -23,12 +23,12 @@ use crate::transport::{KnownMembers, Local};
 /// The time between two attempts to record this member's addresses.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time that a request waits for a living member of the same name to prove dead: longer than the two election timeouts
-/// which that takes with the usual settings, also on a busy host, and shorter than the host waits for the answer.
-const NAMESAKE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time that a request waits for a member of the same name to become unreachable: longer than the two election timeouts
+/// which that takes with the usual settings, also on a busy host, and shorter than the host waits for the response.
+const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The time between two attempts meanwhile.
-const NAMESAKE_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between two attempts during that time.
+const NAME_CONFLICT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The membership of this member's cluster.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The membership of `cluster`, through its member `local`, which is behind `handle`; its peers are `known`.
+    /// Creates the membership of `cluster` for its member `local`, whose driver is `handle` and whose peers are `known`.
     pub fn new(cluster: ClusterId, handle: Handle, local: Local, known: Arc<KnownMembers>) -> Self {
         Self {
             cluster,
@@ -51,19 +51,19 @@ impl Membership {
         }
     }
 
-    /// Admit a host that may join, if this member leads; returns once that is applied here. Before the host counts, it
-    /// must answer at its peer URL with the same key.
+    /// Admits a host that may join, if this member leads; returns once that is applied here. Before the host counts, it
+    /// must respond at its peer URL with the same key.
     ///
     /// # Errors
     ///
-    /// The errors of [`Handle::change`], and [`Refusal::NotReached`]. For the name of a living member only after it has had
-    /// the time to prove dead.
+    /// The errors of [`Handle::change`], and [`Refusal::NotReached`]. For the name of a reachable member only after it has had
+    /// the time to become unreachable.
     pub async fn join(&self, member: Member) -> Result<JoinAnswer, Refusal> {
         let request = JoinRequest {
             member,
             cluster: Some(self.cluster),
         };
-        // A host that will not be admitted is not looked for.
+        // Checked first, so that the leader does not dial a host that it would refuse.
         self.decide(ClusterChange::MayJoin(request.clone())).await?;
         let join = self.decide(ClusterChange::Join(request.clone()));
         version::admit_if_supported(&self.handle, &self.local, &request.member, join).await?;
@@ -88,8 +88,8 @@ impl Membership {
         })
     }
 
-    /// Whether a host needs no other proof to join: it is a member already, or the member whose name it has signed that
-    /// it takes its place.
+    /// Returns whether a host needs no other proof to join: it is a member already, or the member of that name has signed
+    /// for it as its successor.
     pub(super) fn is_authorized(&self, asking: &Member, succession: Option<&Succession>) -> bool {
         let successor = (asking.id, asking.key);
         let is_successor = |old: &Member, succession: &Succession| {
@@ -104,7 +104,7 @@ impl Membership {
         })
     }
 
-    /// Check that the others keep the quorum while a member stops to be replaced, if this member leads.
+    /// Checks that the others keep the quorum while a member stops to be replaced, if this member leads.
     ///
     /// # Errors
     ///
@@ -119,21 +119,21 @@ impl Membership {
             let Err(refusal) = self.handle.change_cluster(change.clone()).await else {
                 return Ok(());
             };
-            // The member of that name may have died a moment ago, and the leader not know yet.
+            // The member of that name may have failed too recently for the leader to detect it.
             let may_be_over = matches!(refusal, Refusal::NameTaken { .. });
-            if !may_be_over || started.elapsed() >= scaled(NAMESAKE_TIMEOUT) {
+            if !may_be_over || started.elapsed() >= scaled(NAME_CONFLICT_TIMEOUT) {
                 return Err(refusal);
             }
-            sleep(NAMESAKE_INTERVAL).await;
+            sleep(NAME_CONFLICT_INTERVAL).await;
         }
     }
 
-    /// Whether access control is on, as far as this member has applied the log.
+    /// Returns whether access control is on, as far as this member has applied the log.
     pub(super) fn has_access_control(&self) -> bool {
         self.handle.applied().store.access().enabled
     }
 
-    /// The members of the cluster, as far as this member has applied the log.
+    /// Returns the members of the cluster, as far as this member has applied the log.
     pub fn member_list(&self) -> MemberList {
         let applied = self.handle.applied();
         MemberList {
@@ -144,7 +144,7 @@ impl Membership {
         }
     }
 
-    /// Have the cluster record this member's name and addresses, if it has others on record.
+    /// Records this member's name and addresses in the cluster, if they have changed.
     ///
     /// # Errors
     ///
@@ -188,7 +188,7 @@ impl Membership {
         }
     }
 
-    /// Ask the leader whether the others keep the quorum without this member, which does not lead.
+    /// Asks the leader whether the others keep the quorum without this member, which does not lead.
     ///
     /// # Errors
     ///
@@ -198,7 +198,7 @@ impl Membership {
             .await
     }
 
-    /// Send the member's name and addresses to the leader, which may be this member.
+    /// Sends the member's name and addresses to the leader, which may be this member.
     async fn send_announcement(&self, list: &MemberList, member: &Member) -> Result<(), Refusal> {
         if self.handle.applied().raft_status.role == Role::Leader {
             return self.join(member.clone()).await.map(|_| ());
@@ -207,7 +207,7 @@ impl Membership {
         self.ask_any(list, member.id, request).await
     }
 
-    /// Send a request of the member `own` to the leader. A member that moved may not know the leader, which cannot reach
+    /// Sends a request of the member `own` to the leader. A member that moved may not know the leader, which cannot reach
     /// it; so it asks all others.
     async fn ask_any(
         &self,
@@ -226,35 +226,35 @@ impl Membership {
             .filter_map(|other| Some((peer_address(&other.peer_url).ok()?, other)))
             .collect();
         let addresses: Vec<Address> = others.iter().map(|(address, _)| address.clone()).collect();
-        let answers = staggered_race(&addresses, |address| {
+        let responses = staggered_race(&addresses, |address| {
             let other = others.iter().find(|(known, _)| *known == address);
             let other = other.map(|(_, other)| other.clone());
             let (local, request) = (self.local.clone(), request.clone());
             let members: Vec<Member> = others.iter().map(|(_, other)| other.clone()).collect();
             async move {
                 let nobody = || Refusal::NotLeader { leader: None };
-                let answer = ask_leader(&local, &other.ok_or_else(nobody)?, &request).await;
-                let answer = match answer {
+                let response = ask_leader(&local, &other.ok_or_else(nobody)?, &request).await;
+                let response = match response {
                     Err(Refusal::NotLeader { leader: Some(url) }) => {
                         ask_leader_at(&local, members, &url, &request).await
                     }
-                    answer => answer,
+                    response => response,
                 };
-                match answer {
+                match response {
                     Ok(_) => Ok(Ok(())),
                     Err(refusal) if refusal.is_temporary() => Err(refusal),
                     Err(refusal) => Ok(Err(refusal)),
                 }
             }
         });
-        answers.await.unwrap_or_else(|refusals| {
+        responses.await.unwrap_or_else(|refusals| {
             let last = refusals.into_iter().next_back();
             Err(last.unwrap_or(Refusal::NotLeader { leader: None }))
         })
     }
 }
 
-/// Ask the leader at the peer URL that another member names. The leader may have moved too, so it may be any of
+/// Asks the leader at the peer URL that another member names. The leader may have moved too, so it may be any of
 /// `members`; each accepts only what is meant for it.
 async fn ask_leader_at(
     local: &Local,
@@ -270,7 +270,7 @@ async fn ask_leader_at(
         };
         match ask_leader(local, &moved, request).await {
             Err(refusal) if refusal.is_temporary() => refused = refusal,
-            answer => return answer,
+            response => return response,
         }
     }
     Err(refused)

@@ -1,5 +1,4 @@
-//! The members of the cluster in the data directory, beside the log: a member whose log is damaged finds the others by
-//! them.
+//! The copy of the member list in the data directory, by which a member with a damaged log finds the others.
 
 use tracing::warn;
 
@@ -7,7 +6,7 @@ use super::api;
 use crate::cluster::{ClusterId, Member, MemberList, Settings};
 use crate::wal::{DataDir, Note, RealDisk, StorageError};
 
-/// Record the members of `cluster`.
+/// Records the members of `cluster`.
 ///
 /// # Errors
 ///
@@ -31,7 +30,7 @@ pub fn keep_members(
     }
 }
 
-/// The other members of the cluster to which the directory belongs, by the last record; none if there is no such record.
+/// Returns the other members of the cluster to which the directory belongs, by the last record; none if there is no such record.
 ///
 /// # Errors
 ///

@@ -1,9 +1,9 @@
 //! Membership of a cluster over the network: joining it, leaving it and listing its members.
 //!
-//! - [`api`]: the pages of the peer port, their JSON and the status of each refusal; [`requests`]: what is asked on links.
+//! - [`api`]: the endpoints of the peer port, their JSON and the status of each refusal; [`requests`]: what is asked on links.
 //! - [`access`]: how a host reaches the members, and the [`secrets`] that it shows them.
 //! - [`client`]: what a host asks members: to join, to change the membership, and for the member list.
-//! - [`answer`]: answers such requests. [`admission_policy`] says which proofs count.
+//! - [`answer`]: handles such requests. [`admission_policy`] says which proofs count.
 //! - [`join`]: the server side of joining.
 //! - [`admin`]: removing members and changing the settings.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.

@@ -1,9 +1,9 @@
-//! The requests that a host sends on a link, and their answers.
+//! The requests that a host sends on a link, and their responses.
 //!
 //! ```text
 //! to join         count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
 //! administrative  kind u8 · name of a member, settings as JSON, client URL, or nothing
-//! answer          status u16 · proof 32 · JSON
+//! response        status u16 · proof 32 · JSON
 //! ```
 
 use bytes::Bytes;
@@ -16,22 +16,22 @@ use crate::transport::Identity;
 /// The most proofs in a request: one for each secret in a file, and one for a discovery token.
 const PROOFS_MAX: usize = SECRETS_MAX + 1;
 
-/// The status of an answer that is not a refusal.
+/// The status of a response that is not a refusal.
 const DONE: u16 = 200;
 
-/// The proof in an answer without one.
+/// The proof in a response without one.
 pub(super) const NO_PROOF: Proof = [0; 32];
 
-/// A request to join: the rest about the host is in the hello of its link.
+/// The proofs in a request to join. The host's identity is in the hello of its link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinProofs {
-    /// That it has secrets of the cluster.
+    /// Proofs of the cluster's secrets.
     pub secrets: Vec<Proof>,
-    /// That a member whose data is damaged hands its place to it.
+    /// The signature by which a member with damaged data names the host as its successor.
     pub succession: Option<Succession>,
 }
 
-/// Encode a request to join.
+/// Encodes a request to join.
 pub fn encode_join(proofs: &JoinProofs, client_url: &str) -> Vec<u8> {
     let JoinProofs {
         secrets,
@@ -50,7 +50,7 @@ pub fn encode_join(proofs: &JoinProofs, client_url: &str) -> Vec<u8> {
     out
 }
 
-/// Decode a request of `caller` to join.
+/// Decodes a request of `caller` to join.
 ///
 /// # Errors
 ///
@@ -74,7 +74,7 @@ pub fn decode_join(caller: &Identity, body: &[u8]) -> Result<(JoinProofs, Member
     Ok((proofs, member))
 }
 
-/// Decode the succession at the start of `bytes`, if there is one; returns the rest as well.
+/// Decodes the succession at the start of `bytes`, if there is one; returns the rest as well.
 fn decode_succession(bytes: &[u8]) -> Option<(Option<Succession>, &[u8])> {
     match bytes.split_first()? {
         (0, rest) => Some((None, rest)),
@@ -91,7 +91,7 @@ fn decode_succession(bytes: &[u8]) -> Option<(Option<Succession>, &[u8])> {
     }
 }
 
-/// The member that `caller` is, with this client URL.
+/// Returns the member that `caller` is, with this client URL.
 pub(super) fn member_at(caller: &Identity, client_url: &[u8]) -> Result<Member, Malformed> {
     api::check_member(Member {
         id: caller.id,
@@ -116,7 +116,7 @@ pub enum AdminRequest {
 }
 
 impl AdminRequest {
-    /// Encode it.
+    /// Encodes the request.
     pub fn encode(&self) -> Vec<u8> {
         let (kind, content) = match self {
             Self::Remove(name) => (1, name.as_bytes()),
@@ -127,7 +127,7 @@ impl AdminRequest {
         [&[kind], content].concat()
     }
 
-    /// Decode it.
+    /// Decodes a request.
     ///
     /// # Errors
     ///
@@ -147,9 +147,9 @@ impl AdminRequest {
     }
 }
 
-/// Encode an answer: JSON, or a refusal.
-pub(super) fn encode_answer(answer: Result<Vec<u8>, Refusal>, proof: &Proof) -> Vec<u8> {
-    let (status, json) = match answer {
+/// Encodes a response: JSON, or a refusal.
+pub(super) fn encode_response(response: Result<Vec<u8>, Refusal>, proof: &Proof) -> Vec<u8> {
+    let (status, json) = match response {
         Ok(json) => (DONE, json),
         Err(refusal) => (
             api::to_status(refusal.kind()),
@@ -159,16 +159,16 @@ pub(super) fn encode_answer(answer: Result<Vec<u8>, Refusal>, proof: &Proof) -> 
     [&status.to_le_bytes()[..], proof, &json].concat()
 }
 
-/// Decode an answer; none if it is not one.
-pub(super) fn decode_answer(body: &[u8]) -> Option<(Result<&[u8], Refusal>, Proof)> {
+/// Decodes a response; none if it is not one.
+pub(super) fn decode_response(body: &[u8]) -> Option<(Result<&[u8], Refusal>, Proof)> {
     let (status, rest) = body.split_first_chunk()?;
     let (proof, json) = rest.split_first_chunk()?;
     let status = u16::from_le_bytes(*status);
-    let answer = match status {
+    let response = match status {
         DONE => Ok(json),
         status => Err(api::decode_refusal(status, json)?),
     };
-    Some((answer, *proof))
+    Some((response, *proof))
 }
 
 #[cfg(test)]
@@ -223,12 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn answers_round_trip() {
-        let body = encode_answer(Ok(b"{}".to_vec()), &[7; 32]);
-        assert_eq!(decode_answer(&body), Some((Ok(&b"{}"[..]), [7; 32])));
-        let body = encode_answer(Err(Refusal::Removed), &NO_PROOF);
+    fn responses_round_trip() {
+        let body = encode_response(Ok(b"{}".to_vec()), &[7; 32]);
+        assert_eq!(decode_response(&body), Some((Ok(&b"{}"[..]), [7; 32])));
+        let body = encode_response(Err(Refusal::Removed), &NO_PROOF);
         assert_eq!(
-            decode_answer(&body),
+            decode_response(&body),
             Some((Err(Refusal::Removed), NO_PROOF))
         );
     }
@@ -254,7 +254,7 @@ mod tests {
         #[test]
         fn no_bytes_panic(body in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode_join(&caller(), &body);
-            let _ = decode_answer(&body);
+            let _ = decode_response(&body);
             let _ = AdminRequest::decode(&body.into());
         }
     }

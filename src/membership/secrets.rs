@@ -37,7 +37,7 @@ pub enum SecretsError {
 }
 
 impl Secrets {
-    /// Read the secrets in `file`; without one there are none.
+    /// Reads the secrets in `file`; without one there are none.
     ///
     /// # Errors
     ///
@@ -50,7 +50,7 @@ impl Secrets {
         })
     }
 
-    /// Read the file again.
+    /// Reads the file again.
     ///
     /// # Errors
     ///
@@ -63,7 +63,7 @@ impl Secrets {
         Ok(())
     }
 
-    /// The secrets, the current one first; empty without a file.
+    /// Returns the secrets, the current one first; empty without a file.
     pub fn current(&self) -> Vec<Secret> {
         let current = self.current.read();
         current.unwrap_or_else(PoisonError::into_inner).clone()
@@ -73,7 +73,7 @@ impl Secrets {
 fn read(path: &Path) -> Result<Vec<Secret>, SecretsError> {
     let unreadable = |error| SecretsError::Unreadable(path.to_path_buf(), error);
     let file = File::open(path).map_err(unreadable)?;
-    // Of the open file: another one may take its name meanwhile.
+    // The open file is checked, because the path may be replaced meanwhile.
     if file.metadata().map_err(unreadable)?.mode() & OTHERS != 0 {
         return Err(SecretsError::OpenToAll(path.to_path_buf()));
     }

@@ -11,7 +11,7 @@ use crate::cluster::{InvalidAddress, peer_address};
 use crate::net::tls::Connector;
 use crate::transport::http::{self, Failure};
 
-/// Timeout for the answer of a member.
+/// Timeout for the response of a member.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The status of a member, as that member reports it.
@@ -48,18 +48,18 @@ pub enum StatusError {
     /// Its peer URL is not valid.
     #[error("the peer URL {0}")]
     Address(InvalidAddress),
-    /// It could not be reached, or sent no HTTP answer.
+    /// It could not be reached, or sent no HTTP response.
     #[error("{0}")]
     Request(Failure),
-    /// It answered with this HTTP status.
+    /// The response has this error status.
     #[error("unexpected answer with status {0}")]
     Refused(u16),
-    /// Its answer is not a status.
+    /// Its response is not a status.
     #[error("not a valid status: {0}")]
     Malformed(serde_json::Error),
 }
 
-/// Request the status of the member at `peer_url`.
+/// Requests the status of the member at `peer_url`.
 ///
 /// # Errors
 ///
@@ -68,10 +68,10 @@ pub async fn request_status(tls: &Connector, peer_url: &str) -> Result<MemberSta
     let address = peer_address(peer_url).map_err(StatusError::Address)?;
     let mut request = Request::new(Full::default());
     *request.uri_mut() = Uri::from_static(PeerPage::STATUS_PATH);
-    let answer = http::request(tls, &address, request, TIMEOUT).await;
-    let answer = answer.map_err(StatusError::Request)?;
-    if !answer.status.is_success() {
-        return Err(StatusError::Refused(answer.status.as_u16()));
+    let response = http::request(tls, &address, request, TIMEOUT).await;
+    let response = response.map_err(StatusError::Request)?;
+    if !response.status.is_success() {
+        return Err(StatusError::Refused(response.status.as_u16()));
     }
-    serde_json::from_slice(&answer.body).map_err(StatusError::Malformed)
+    serde_json::from_slice(&response.body).map_err(StatusError::Malformed)
 }

@@ -49,7 +49,7 @@ impl Administration {
     }
 }
 
-/// Runs `join` if the host answers at its peer URL with its key, and supports the cluster's version.
+/// Runs `join` if the host responds at its peer URL with its key, and supports the cluster's version.
 pub(super) async fn admit_if_supported(
     handle: &Handle,
     local: &Local,

@@ -16,21 +16,21 @@ use super::{Handlers, Identity};
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message};
 
-/// The frames that carry a message; none if it is too large.
+/// Returns the frames that carry a message; none if it is too large.
 pub fn encode_message(body: &Body) -> Option<Bytes> {
     let mut out = BytesMut::new();
     frame::put_message(body, &mut out).ok()?;
     Some(out.freeze())
 }
 
-/// Take the frame at the front of `bytes`, and decode the message in it. None if the frame is incomplete or not valid, or
+/// Takes the frame at the front of `bytes`, and decodes the message in it. None if the frame is incomplete or not valid, or
 /// has no message.
 pub fn decode_message(bytes: &mut BytesMut) -> Option<Body> {
     let frame = frame::take(bytes, FRAME_BYTES_MAX).ok()??;
     message::read(frame.kind, frame.body).ok()?
 }
 
-/// Take the frame at the front of `bytes`, decode its body, and encode it again. None if the frame is incomplete or not
+/// Takes the frame at the front of `bytes`, decodes its body, and encodes it again. None if the frame is incomplete or not
 /// valid. The signature of a hello is not verified.
 pub fn encode_again(bytes: &mut BytesMut) -> Option<Bytes> {
     let frame = frame::take(bytes, FRAME_BYTES_MAX).ok()??;
@@ -72,7 +72,7 @@ pub fn encode_again(bytes: &mut BytesMut) -> Option<Bytes> {
     Some(out.freeze())
 }
 
-/// Receive a snapshot that the member `from` sends to `to`, and store it with the `handlers`. Returns the message that it
+/// Receives a snapshot that the member `from` sends to `to`, and stores it with the `handlers`. Returns the message that it
 /// belongs to. Must be called on a tokio runtime.
 ///
 /// # Errors

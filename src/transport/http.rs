@@ -1,4 +1,4 @@
-//! A single HTTP request for a page of a peer port.
+//! A single HTTP request for an endpoint of a peer port.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::net::http::{Connection, root_cause};
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
 
-/// The largest body of an answer in bytes; a longer one is a [`Failure::Answer`].
+/// The largest body of a response in bytes; a longer one is a [`Failure::Answer`].
 pub const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// The timeout for connecting, including the lookup of the host name.
@@ -28,18 +28,18 @@ pub(super) fn connect_options() -> ConnectOptions {
     }
 }
 
-/// The reason why a request has no valid answer.
+/// The reason why a request has no valid response.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The address could not be reached, or the answer did not come in time.
+    /// The address could not be reached, or the response did not come in time.
     #[error("{0}")]
     Unreachable(io::Error),
-    /// The answer is not HTTP, is too long, or is truncated.
+    /// The response is not HTTP, is too long, or is truncated.
     #[error("{0}")]
     Answer(String),
 }
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug)]
 pub struct Answer {
     /// Its status.
@@ -50,7 +50,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Send one request on a new connection and read the answer, with a timeout for both together. The timeout grows
+/// Sends one request on a new connection and reads the response, with a timeout for both together. The timeout grows
 /// with an election timeout above one second.
 ///
 /// The `Host` header is set from `to`, which also determines whether TLS is used; the request's URI is a path.
@@ -58,9 +58,9 @@ pub struct Answer {
 /// # Errors
 ///
 /// - [`Failure::Unreachable`]: the address could not be reached, or the timeout passed.
-/// - [`Failure::Answer`]: the answer is not valid HTTP, or longer than [`ANSWER_BYTES_MAX`].
+/// - [`Failure::Answer`]: the response is not valid HTTP, or longer than [`ANSWER_BYTES_MAX`].
 ///
-/// An answer with an error status is not an error here.
+/// A response with an error status is not an error here.
 pub async fn request(
     tls: &Connector,
     to: &Address,
@@ -91,7 +91,7 @@ pub async fn request(
         })
 }
 
-/// Read a body of at most `bytes_max` bytes.
+/// Reads a body of at most `bytes_max` bytes.
 ///
 /// # Errors
 ///
@@ -112,7 +112,7 @@ async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Failur
     Ok(read.freeze())
 }
 
-/// A closed connection is [`Failure::Unreachable`], anything else is not valid HTTP.
+/// Classifies an error: a closed connection is [`Failure::Unreachable`], anything else is invalid HTTP.
 fn to_failure(error: &hyper::Error) -> Failure {
     if let Some(error) = root_cause(error).downcast_ref::<io::Error>() {
         return Failure::Unreachable(io::Error::new(error.kind(), error.to_string()));

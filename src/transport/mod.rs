@@ -4,7 +4,7 @@
 //! others opened. A snapshot is sent on a separate link, and so is a request: to join, or an administrative one.
 //!
 //! A link is a TLS connection on which both sides first say who they are, signed with their members' keys (`hello`).
-//! Only members get further. Then it carries frames: messages in one direction, answers to pings in the other.
+//! Only members get further. Then it carries frames: messages in one direction, responses to pings in the other.
 //!
 //! - `wire`: frames and messages. [`codec`] encodes them without a link.
 //! - `handshake`: [`dial`] opens a link; [`KnownMembers`] says whom a member accepts as a peer.
@@ -66,7 +66,7 @@ pub enum Purpose {
     Snapshot,
     /// One request to join the cluster.
     Join,
-    /// The question who is there.
+    /// A check of the identity at an address.
     AddressCheck,
     /// One administrative request of a member.
     Administration,
@@ -82,7 +82,7 @@ const PURPOSES: [Purpose; 5] = [
 ];
 
 impl Purpose {
-    /// Whether only members may open such a link. The others may be opened by any host.
+    /// Returns whether only members may open such a link. The others may be opened by any host.
     fn is_for_members(self) -> bool {
         match self {
             Self::Messages | Self::Snapshot | Self::Administration => true,
@@ -119,7 +119,7 @@ pub struct Local {
     pub tls: LinkTls,
 }
 
-/// The other side of a link. It holds the key; whether it is a member is another question.
+/// The other side of a link. It holds the key, but need not be a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Its cluster; none before it has joined one.
@@ -152,7 +152,7 @@ pub struct Request {
     pub body: Bytes,
 }
 
-/// Answers a request.
+/// A handler that returns the response to a request.
 pub type Answer =
     Arc<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send>> + Send + Sync>;
 
@@ -173,7 +173,7 @@ pub struct Handlers {
     pub is_leader: IsLeader,
     /// The leader decides which of two processes with the key of one member goes on.
     pub leader: CurrentLeader,
-    /// Answers requests.
+    /// Handles requests.
     pub answer: Answer,
 }
 
@@ -200,7 +200,7 @@ pub enum Report {
     IsCopy {
         /// The peer.
         by: MemberId,
-        /// Both processes, described in a sentence that names the peer.
+        /// A description of both processes, which names the peer.
         sentence: String,
     },
     /// The file of this member's snapshot at this index cannot be sent, because it is damaged.
@@ -227,7 +227,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// The message, and the permit to hold until it is handled.
+    /// Returns the message, and the permit to hold until it is handled.
     pub fn into_parts(self) -> (Message, OwnedSemaphorePermit) {
         (self.message, self.permit)
     }
@@ -238,7 +238,7 @@ impl Received {
 /// attempts to connect.
 pub type Inbox = Arc<dyn Fn(Report) + Send + Sync>;
 
-/// A timeout error: `WHAT timed out`.
+/// Returns a timeout error: `WHAT timed out`.
 pub(crate) fn timed_out(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("{what} timed out"))
 }

@@ -16,13 +16,13 @@ const SAMPLES_MAX: usize = 200;
 /// The rates are zero after this time without a package.
 const RATE_MEMORY: Duration = Duration::from_secs(1);
 
-/// Number of unanswered appends to one follower that are kept for measuring; older ones are not measured.
+/// Number of unacknowledged appends to one follower that are kept for measuring; older ones are not measured.
 const APPENDS_MAX: usize = 512;
 
-/// An answer that took longer is not measured: it belongs to an earlier term of this leader.
+/// A response that took longer is not measured: it belongs to an earlier term of this leader.
 const LATENCY_MAX: Duration = Duration::from_secs(10);
 
-/// The counters of the whole transport: the tasks write them, the pages read them.
+/// The counters of the whole transport: the tasks write them, the endpoints read them.
 #[derive(Default)]
 pub struct Stats(Mutex<Counters>);
 
@@ -57,9 +57,9 @@ pub struct Follower {
     pub success: u64,
     /// Number of send failures.
     pub fail: u64,
-    /// The latency of the answers.
+    /// The latency of the responses.
     pub latency: Latency,
-    /// The time from each heartbeat to its answer.
+    /// The time from each heartbeat to its response.
     pub round_trips: Distribution,
     /// Bytes of all messages sent to it.
     pub sent_bytes: u64,
@@ -67,10 +67,10 @@ pub struct Follower {
     pub received_bytes: u64,
 }
 
-/// The latency of answers, in milliseconds; all zero before the first answer.
+/// The latency of responses, in milliseconds; all zero before the first response.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Latency {
-    /// That of the last answer.
+    /// That of the last response.
     pub current: f64,
     /// The mean.
     pub average: f64,
@@ -85,7 +85,7 @@ pub struct Latency {
 }
 
 impl Stats {
-    /// Count a message of this number of bytes that is sent to `to`.
+    /// Counts a message of this number of bytes that is sent to `to`.
     pub(super) fn sent(&self, to: MemberId, body: &Body, bytes: usize, now: Instant) {
         let mut counters = self.lock();
         let peer = counters.peers.entry(to).or_default();
@@ -109,7 +109,7 @@ impl Stats {
         counters.sent.add(bytes, now);
     }
 
-    /// Count appends and heartbeats (see [`is_counted`]) that could not be sent.
+    /// Counts appends and heartbeats (see [`is_counted`]) that could not be sent.
     pub(super) fn failed(&self, to: MemberId, lost: u64) {
         if lost > 0 {
             let mut counters = self.lock();
@@ -120,7 +120,7 @@ impl Stats {
         }
     }
 
-    /// Count a message of this number of bytes that was received from `from`.
+    /// Counts a message of this number of bytes that was received from `from`.
     pub(super) fn received(&self, from: MemberId, body: &Body, bytes: usize, now: Instant) {
         let mut counters = self.lock();
         if let Some(peer) = counters.peers.get_mut(&from) {
@@ -132,16 +132,16 @@ impl Stats {
         if append_or_heartbeat(body).is_some() {
             counters.received.add(bytes, now);
         } else if let Some(peer) = counters.peers.get_mut(&from) {
-            peer.answered(raft, now);
+            peer.acknowledge(raft, now);
         }
     }
 
-    /// Forget a peer that was removed from the cluster.
+    /// Forgets a peer that was removed from the cluster.
     pub(super) fn forget(&self, id: MemberId) {
         self.lock().peers.remove(&id);
     }
 
-    /// Read the counters at the time `now`.
+    /// Reads the counters at the time `now`.
     pub fn read(&self, now: Instant) -> Reading {
         let counters = self.lock();
         let followers = counters.peers.iter();
@@ -157,12 +157,12 @@ impl Stats {
     }
 }
 
-/// Whether `body` is an append or a heartbeat.
+/// Returns whether `body` is an append or a heartbeat.
 pub(super) fn is_counted(body: &Body) -> bool {
     append_or_heartbeat(body).is_some()
 }
 
-/// These two are the append requests of etcd 0.4.6.
+/// Returns the message if it is an append or a heartbeat, which etcd 0.4.6 counts as append requests.
 fn append_or_heartbeat(body: &Body) -> Option<&RaftMessage> {
     match body {
         Body::Raft(raft) if matches!(raft.kind, RaftKind::Append | RaftKind::Heartbeat) => {
@@ -221,25 +221,25 @@ impl Recent {
 #[derive(Default)]
 struct Peer {
     follower: Follower,
-    /// The context of each unanswered heartbeat, and when it was sent.
+    /// The context of each unacknowledged heartbeat, and when it was sent.
     heartbeats: VecDeque<(Bytes, Instant)>,
-    /// The last index of each unanswered append, and when it was sent.
+    /// The last index of each unacknowledged append, and when it was sent.
     appends: VecDeque<(u64, Instant)>,
 }
 
 impl Peer {
     /// Returns when the heartbeat that `response` echoes was sent. Earlier ones are lost.
-    fn heartbeat_answered(&mut self, response: &RaftMessage) -> Option<Instant> {
+    fn acknowledge_heartbeat(&mut self, response: &RaftMessage) -> Option<Instant> {
         let mut contexts = self.heartbeats.iter().map(|(context, _)| context);
         let position = contexts.position(|context| *context == response.context)?;
         let (_, sent) = self.heartbeats.drain(..=position).next_back()?;
         Some(sent)
     }
 
-    fn answered(&mut self, raft: &RaftMessage, now: Instant) {
+    fn acknowledge(&mut self, raft: &RaftMessage, now: Instant) {
         let asked = match raft.kind {
-            RaftKind::HeartbeatResponse => self.heartbeat_answered(raft),
-            RaftKind::AppendResponse => self.append_answered(raft),
+            RaftKind::HeartbeatResponse => self.acknowledge_heartbeat(raft),
+            RaftKind::AppendResponse => self.acknowledge_append(raft),
             RaftKind::Append
             | RaftKind::Vote
             | RaftKind::VoteResponse
@@ -264,9 +264,9 @@ impl Peer {
         }
     }
 
-    /// The index of an answer is the last index of the append it answers, or of a later one if it answers
-    /// several. After a rejection all appends under way are rejected or sent again.
-    fn append_answered(&mut self, raft: &RaftMessage) -> Option<Instant> {
+    /// Returns when the acknowledged append was sent. The index of a response is the last index of its append, or of a later
+    /// one if it covers several. After a rejection all appends in flight are rejected or sent again.
+    fn acknowledge_append(&mut self, raft: &RaftMessage) -> Option<Instant> {
         if raft.reject {
             let asked = self.appends.pop_back().map(|(_, sent)| sent);
             self.appends.clear();

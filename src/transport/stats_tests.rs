@@ -17,7 +17,7 @@ fn milliseconds(count: u64) -> Duration {
 }
 
 #[test]
-fn latency_is_from_an_append_to_the_answer_that_covers_it() {
+fn latency_is_from_an_append_to_the_response_that_covers_it() {
     let (stats, start) = (Stats::default(), Instant::now());
     let at = |ms| start + milliseconds(ms);
     stats.sent(peer(), &append(1, 10), 100, at(0));
@@ -35,7 +35,7 @@ fn latency_is_from_an_append_to_the_answer_that_covers_it() {
     assert!((latency.standard_deviation - 5.0).abs() < 1e-6);
     assert!((latency.minimum - 10.0).abs() < 1e-9);
     assert!((latency.maximum - 20.0).abs() < 1e-9);
-    // Answered again, or long after: not measured.
+    // Acknowledged again, or long after: not measured.
     stats.received(peer(), &append_response(3, false), 50, at(30));
     stats.sent(peer(), &append(4, 10), 100, at(40));
     let much_later = at(40) + LATENCY_MAX + milliseconds(1);
@@ -44,7 +44,7 @@ fn latency_is_from_an_append_to_the_answer_that_covers_it() {
 }
 
 #[test]
-fn heartbeats_and_refusals_are_answers_too() {
+fn heartbeats_and_refusals_are_responses_too() {
     let (stats, start) = (Stats::default(), Instant::now());
     let message = |kind, context: u8| {
         let context = vec![context].into();
@@ -58,9 +58,9 @@ fn heartbeats_and_refusals_are_answers_too() {
         stats.sent(peer(), &heartbeat, 100, start + milliseconds(at.into()));
     }
     // The first one is lost, and the last one is still in flight.
-    let answer = message(RaftKind::HeartbeatResponse, 20);
-    stats.received(peer(), &answer, 50, start + milliseconds(60));
-    stats.received(peer(), &answer, 50, start + milliseconds(61));
+    let response = message(RaftKind::HeartbeatResponse, 20);
+    stats.received(peer(), &response, 50, start + milliseconds(60));
+    stats.received(peer(), &response, 50, start + milliseconds(61));
     let follower = stats.read(start).followers[&peer()];
     assert_eq!(follower.success, 1);
     assert!((follower.latency.current - 40.0).abs() < 1e-9);

@@ -3,12 +3,12 @@
 use crate::consensus::message::{Body, RaftKind, RaftMessage};
 use crate::wal::{Entry, EntryKind};
 
-/// An empty message of the Raft protocol.
+/// Returns an empty message of the Raft protocol.
 pub(super) fn raft(kind: RaftKind, index: u64) -> RaftMessage {
     RaftMessage::new(kind, 1, index)
 }
 
-/// A heartbeat.
+/// Returns a heartbeat.
 pub(super) fn heartbeat(commit: u64) -> Body {
     Body::Raft(RaftMessage {
         commit,
@@ -16,7 +16,7 @@ pub(super) fn heartbeat(commit: u64) -> Body {
     })
 }
 
-/// An append of one entry of `bytes`.
+/// Returns an append of one entry of `bytes`.
 pub(super) fn append(index: u64, bytes: usize) -> Body {
     Body::Raft(RaftMessage {
         entries: vec![Entry {

@@ -9,7 +9,7 @@ use raft::prelude::{ConfState, MessageType};
 use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::wal::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 
-/// The entry as it is sent and written to disk.
+/// Returns the entry as it is sent and written to disk.
 ///
 /// A membership entry has our encoding in `context`; its `data` is the raft crate's, and needed only while
 /// the entry is proposed.

@@ -8,14 +8,13 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// Maximum lead of a term over this member's: with ten elections a second it takes 19 days. Terms never go back, so that one
-/// message with the highest would end all elections.
+/// Maximum distance of a term above this member's: with ten elections a second it takes 19 days. Terms never decrease, so
+/// one message with the highest term would end all elections.
 const TERMS_MAX: u64 = 1 << 24;
 
 /// The term and log position of this member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalLogState {
-    /// Its term.
     pub(crate) term: u64,
     /// The index of its last entry.
     pub(crate) last_index: u64,
@@ -23,7 +22,7 @@ pub(crate) struct LocalLogState {
     pub(crate) committed: (u64, u64),
 }
 
-/// The reason why no member sends such a message.
+/// The reason why a message is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
     /// Its term is more than [`TERMS_MAX`] above this member's.
@@ -47,7 +46,7 @@ pub(crate) enum InvalidMessage {
     Command,
 }
 
-/// Check a message of the Raft protocol.
+/// Checks a message of the Raft protocol.
 ///
 /// # Errors
 ///
@@ -94,7 +93,7 @@ pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(
     }
 }
 
-/// Whether entries, or the one before them, differ from the last one that is committed here.
+/// Returns whether entries, or the one before them, differ from the last one that is committed here.
 fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     let (term, index) = log_state.committed;
     let sent = match index.checked_sub(message.index) {
@@ -108,7 +107,7 @@ fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     sent.is_some_and(|sent| sent != term)
 }
 
-/// Whether the raft crate can take over a configuration: there are voters, and each member has one role.
+/// Returns whether the raft crate can take over a configuration: there are voters, and each member has one role.
 fn is_valid(configuration: &Configuration) -> bool {
     let Configuration {
         voters,
@@ -131,7 +130,7 @@ fn is_valid(configuration: &Configuration) -> bool {
         && (is_in_transition || !auto_leave)
 }
 
-/// Check the commands that `from` forwards: what is in the log can be decoded by all members.
+/// Checks the commands that `from` forwards: what is in the log can be decoded by all members.
 ///
 /// # Errors
 ///

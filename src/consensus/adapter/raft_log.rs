@@ -15,7 +15,7 @@ use crate::wal::{HardState, SnapshotMeta};
 /// Number of bytes of entries that are kept behind a snapshot at most; older entries are dropped first.
 const TRAILING_BYTES_MAX: u64 = 16 << 20;
 
-/// For how many further entries there is always room.
+/// Spare capacity that is kept, in entries.
 const SPARE_ENTRIES_MAX: usize = 8192;
 
 /// The log in memory.
@@ -36,7 +36,7 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    /// The recovered log: a snapshot, and the entries after it. Behind later snapshots it keeps up to
+    /// Creates the recovered log: a snapshot, and the entries after it. Behind later snapshots it keeps up to
     /// `trailing_entries`.
     pub(crate) fn new(
         hard_state: HardState,
@@ -62,7 +62,7 @@ impl RaftLog {
         }
     }
 
-    /// Append `new` entries; they replace all entries from the first new index on.
+    /// Appends `new` entries; they replace all entries from the first new index on.
     pub(crate) fn append(&mut self, new: &[Entry]) {
         let Some(first) = new.first() else { return };
         assert!(
@@ -81,7 +81,7 @@ impl RaftLog {
         }
     }
 
-    /// Replace the whole log by a snapshot from the leader.
+    /// Replaces the whole log by a snapshot from the leader.
     pub(crate) fn reset(&mut self, snapshot: SnapshotMeta) {
         self.before = (snapshot.index, snapshot.term);
         self.entries.clear();
@@ -89,7 +89,7 @@ impl RaftLog {
         self.snapshot = snapshot;
     }
 
-    /// A snapshot of this member is durable: drop the entries it covers, except for the trailing ones.
+    /// Drops the entries that a durable snapshot of this member covers, except for the trailing ones.
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta) {
         let covered = snapshot.index;
         self.snapshot = snapshot;
@@ -105,7 +105,7 @@ impl RaftLog {
         }
     }
 
-    /// Drop the entries up to `index`: they are applied, and nobody needs them as far as this member knows. A member that needs
+    /// Drops the entries up to `index`: they are applied, and nobody needs them as far as this member knows. A member that needs
     /// one nevertheless gets a new snapshot.
     pub(crate) fn forget(&mut self, index: u64) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index) {
@@ -118,17 +118,17 @@ impl RaftLog {
         }
     }
 
-    /// The latest snapshot that is durable here.
+    /// Returns the latest snapshot that is durable here.
     pub(crate) fn snapshot_meta(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
-    /// The entries after `index`.
+    /// Returns the entries after `index`.
     pub(crate) fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(move |entry| entry.index > index)
     }
 
-    /// Whether a follower needs a newer snapshot than [`RaftLog::snapshot_meta`]; resets the flag.
+    /// Returns whether a follower needs a newer snapshot than [`RaftLog::snapshot_meta`]; resets the flag.
     pub(crate) fn take_newer_wanted(&self) -> bool {
         self.newer_wanted.take()
     }
@@ -137,7 +137,7 @@ impl RaftLog {
         self.before.0 + self.entries.len() as u64
     }
 
-    /// The offset of the entry `index` in `entries`. Precondition: `index` is above `before`.
+    /// Returns the offset of the entry `index` in `entries`. Precondition: `index` is above `before`.
     fn offset(&self, index: u64) -> usize {
         usize::try_from(index - self.before.0 - 1).unwrap_or(usize::MAX)
     }
@@ -212,7 +212,7 @@ impl Storage for RaftLog {
     }
 }
 
-/// The size of an entry as counted towards limits: its payload and a constant overhead.
+/// Returns the size of an entry as counted towards limits: its payload and a constant overhead.
 fn size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 32) as u64
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use slog::{Drain, Level, Logger, OwnedKVList, Record, Serializer, o};
 use tracing::{debug, error, trace, warn};
 
-/// The logger for the raft crate. Its info lines are logged at debug level.
+/// Returns the logger for the raft crate. Its info lines are logged at debug level.
 pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, o!())
 }

@@ -12,12 +12,12 @@ use crate::store::{Alarm, AlarmChange, Command, codec};
 /// Time for which this member waits for a change of its alarms to be applied before it sends it again.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
-/// The time between two attempts to hand the lead over because the disk is full. During an attempt that fails, deletes are
-/// not accepted either.
+/// The time between two leadership transfers because the disk is full. During an attempt that fails, deletes are not
+/// accepted either.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which the store of this member must differ from others before the alarm CORRUPT is raised: until all members have
-/// compared theirs, it is not known whose is damaged.
+/// Time for which this member's store must differ from others before the alarm CORRUPT is raised: the damaged one is
+/// identified only after all members have compared theirs.
 const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 
 /// The proposed alarm changes of this member.
@@ -25,10 +25,10 @@ const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct OwnAlarms {
     /// The changes that were last sent.
     sent: Option<Sent>,
-    /// Whether the alarm CORRUPT was active when this was last looked at.
+    /// Whether the alarm CORRUPT was active at the last check.
     was_corrupt: bool,
     difference: Difference,
-    /// When the lead was last handed over because the disk is full.
+    /// The time of the last leadership transfer because the disk is full.
     transferred: Option<Duration>,
 }
 
@@ -48,7 +48,7 @@ struct Difference {
 }
 
 impl Difference {
-    /// Note whether there is a difference now. Returns whether the alarm is to be active. A restarted member has not
+    /// Records whether there is a difference now. Returns whether the alarm is to be active. A restarted member has not
     /// compared anything yet, and keeps its alarm.
     fn note(&mut self, is_there: bool, is_active: bool, now: Duration) -> bool {
         if !is_there {
@@ -62,7 +62,7 @@ impl Difference {
 }
 
 impl Core {
-    /// Raise and end the alarms of this member; called once per tick.
+    /// Raises and ends the alarms of this member; called once per tick.
     pub(super) fn maintain_alarms(&mut self, now: Duration) {
         let me = self.settings.member;
         let (bytes, active) = self.applier.with_store(|store| {
@@ -91,11 +91,11 @@ impl Core {
         });
         self.send_changes(changes.into_iter().flatten().collect(), now);
         if self.is_disk_full() && self.leads() && is_active(Alarm::DiskFull) {
-            self.leave_lead_to_member_with_space(now);
+            self.transfer_leadership_for_space(now);
         }
     }
 
-    /// Send changes of the alarms to the leader, unless they are on their way.
+    /// Sends changes of the alarms to the leader, unless they are on their way.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
             // An alarm that an operator ends is raised again at once if its cause remains.
@@ -139,8 +139,8 @@ impl Core {
         self.propose_or_forward(commands, now);
     }
 
-    /// Transfer leadership to a voter whose disk is not full, if there is one. Otherwise this member leads on.
-    fn leave_lead_to_member_with_space(&mut self, now: Duration) {
+    /// Transfers leadership to a voter whose disk is not full, if there is one.
+    fn transfer_leadership_for_space(&mut self, now: Duration) {
         let last = self.alarms.transferred;
         if last.is_some_and(|last| now.saturating_sub(last) < TRANSFER_INTERVAL) {
             return;
@@ -157,19 +157,19 @@ impl Core {
         }
     }
 
-    /// The reason why this member does not accept a write of a client, if it does not.
+    /// Returns the reason why this member does not accept a write of a client, if it does not.
     pub(super) fn refusal_of(&self, command: &[u8]) -> Option<Refused> {
         let is_refused =
             self.is_disk_full() && (codec::needs_space(command) || !self.has_log_space(0));
         is_refused.then_some(Refused::DiskFull)
     }
 
-    /// Whether this member, as the leader, can propose a command.
+    /// Returns whether this member, as the leader, can propose a command.
     pub(super) fn has_space_to_propose(&self, command: &[u8]) -> bool {
         !self.is_disk_full() || !codec::needs_space(command) && self.has_log_space(command.len())
     }
 
-    /// Whether the entries of a message can be written. If not, the message is dropped: the leader sends them again.
+    /// Returns whether the entries of a message can be written. If not, the message is dropped: the leader sends them again.
     pub(super) fn has_space_for_entries(&self, message: &RaftMessage) -> bool {
         let entries = message.entries.iter();
         message.kind != RaftKind::Append
@@ -178,7 +178,7 @@ impl Core {
     }
 }
 
-/// Whether the alarm of the quota is to be active. It ends at nine tenths, so that it does not come and go.
+/// Returns whether the quota alarm is to be active. It ends at nine tenths of the quota, so that it does not flap.
 fn is_above_quota(bytes: u64, quota: Option<u64>, is_active: bool) -> bool {
     quota.is_some_and(|quota| bytes >= quota || is_active && bytes >= quota / 10 * 9)
 }

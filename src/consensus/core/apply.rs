@@ -1,4 +1,4 @@
-//! Applies committed entries to the store, then delivers answers to pending writes and events to watches.
+//! Applies committed entries to the store, then delivers responses to pending writes and events to watches.
 
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -44,7 +44,7 @@ pub(crate) struct ApplyOutcome {
 }
 
 impl Applier {
-    /// An applier for `applied`, whose store is as of entry `applied_index`.
+    /// Creates an applier for `applied`, whose store is as of entry `applied_index`.
     pub(crate) fn new(
         applied: Arc<RwLock<AppliedState>>,
         subscriptions: Subscriptions,
@@ -65,7 +65,7 @@ impl Applier {
         }
     }
 
-    /// Apply `committed` while holding the lock once. Answers and events wait for [`Applier::deliver`].
+    /// Applies `committed` while holding the lock once. Responses and events wait for [`Applier::deliver`].
     pub(crate) fn apply(
         &mut self,
         committed: Vec<eraftpb::Entry>,
@@ -123,14 +123,14 @@ impl Applier {
         outcome
     }
 
-    /// Publish a status that changed without an entry to apply.
+    /// Publishes a status that changed without an entry to apply.
     pub(crate) fn publish(&mut self, raft_status: RaftStatus) {
         if self.read().raft_status != raft_status {
             lock(&self.applied).raft_status = raft_status;
         }
     }
 
-    /// Replace the store by that of the leader's snapshot.
+    /// Replaces the store by that of the leader's snapshot.
     pub(crate) fn install(&mut self, meta: &SnapshotMeta, store: Store) {
         self.applied_index = meta.index;
         self.configuration = meta.configuration.clone();
@@ -144,7 +144,7 @@ impl Applier {
         self.subscriptions.remove_all();
     }
 
-    /// Start a watch.
+    /// Starts a watch.
     pub(crate) fn watch(
         &mut self,
         interest: Interest,
@@ -160,37 +160,37 @@ impl Applier {
             .subscribe(&applied.store, applied.position(), interest, stream, since)
     }
 
-    /// End a watch.
+    /// Ends a watch.
     pub(crate) fn unwatch(&mut self, id: &WatcherId) {
         self.subscriptions.remove(id);
     }
 
-    /// Send an event to the next slice of its watchers.
+    /// Sends an event to the next slice of its watchers.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         self.subscriptions.continue_delivery(delivery);
     }
 
-    /// The index of the last applied entry.
+    /// Returns the index of the last applied entry.
     pub(crate) fn applied_index(&self) -> u64 {
         self.applied_index
     }
 
-    /// The configuration as of that entry.
+    /// Returns the configuration as of that entry.
     pub(crate) fn configuration(&self) -> &Configuration {
         &self.configuration
     }
 
-    /// The members as of that entry.
+    /// Returns the members as of that entry.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.with_store(|store| store.members().cloned().collect())
     }
 
-    /// The member with this id.
+    /// Returns the member with this id.
     pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
         self.with_store(|store| store.members().find(|member| member.id == id).cloned())
     }
 
-    /// Read the store.
+    /// Reads the store.
     pub(crate) fn with_store<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
         read(&self.read().store)
     }
@@ -201,7 +201,7 @@ impl Applier {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Decode the command of a normal entry; none for the empty entry of a new leader.
+    /// Decodes the command of a normal entry; none for the empty entry of a new leader.
     fn command(&self, entry: &eraftpb::Entry) -> Option<LogEntry> {
         if entry.data.is_empty() {
             return None;
@@ -209,7 +209,7 @@ impl Applier {
         Some(expect_valid(codec::decode_entry(&entry.data), entry.index))
     }
 
-    /// Apply a membership entry to Raft's configuration, and return its command for the tree.
+    /// Applies a membership entry to Raft's configuration, and returns its command for the tree.
     fn membership(&mut self, entry: &eraftpb::Entry, raft: &mut RawNode<RaftLog>) -> LogEntry {
         let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
             return expect_valid(Err("not a membership entry"), entry.index);
@@ -238,7 +238,7 @@ impl Applier {
         expect_valid(codec::decode_entry(&stamped), entry.index)
     }
 
-    /// Apply a command to the store, and keep the answer if the write is pending at this member.
+    /// Applies a command to the store, and keeps the response if the write is pending at this member.
     fn apply_command(
         &mut self,
         store: &mut Store,
@@ -294,12 +294,12 @@ impl Applier {
         self.responses.push(Response::V2(sender, written));
     }
 
-    /// Send the answers and the events of what was applied. No watch may start between [`Applier::apply`] and this.
+    /// Sends the responses and the events of what was applied. No watch may start between [`Applier::apply`] and this.
     pub(crate) fn deliver(&mut self) {
         if self.responses.is_empty() && self.events.is_empty() {
             return;
         }
-        // Answers first: an event may have thousands of watchers. A watch that starts after an answer is started by this
+        // Responses first: an event may have thousands of watchers. A watch that starts after a response is started by this
         // thread, so after these events.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
@@ -308,9 +308,8 @@ impl Applier {
     }
 }
 
-/// This member was removed. The raft crate does not support a leader that is not in its configuration, so
-/// one of the remaining voters is asked to campaign. This member still votes: the others may not have
-/// applied its removal yet.
+/// Steps down after this member's removal. The raft crate does not support a leader that is not in its configuration, so one
+/// of the remaining voters is asked to campaign. This member still votes: the others may not have applied its removal yet.
 fn step_down(raft: &mut RawNode<RaftLog>) {
     let raft = &mut raft.raft;
     if raft.state != StateRole::Leader {

@@ -21,7 +21,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that reads `reading` at the time `now`.
+    /// Creates a clock that reads `reading` at the time `now`.
     pub fn new(reading: ClusterTime, now: Duration) -> Self {
         Self {
             reading,
@@ -30,19 +30,19 @@ impl Clock {
         }
     }
 
-    /// The reading at the time `now`.
+    /// Returns the reading at the time `now`.
     pub fn read(&self, now: Duration) -> ClusterTime {
         self.reading.plus(now.saturating_sub(self.taken))
     }
 
-    /// Advance the clock to `stamp`, the time of an applied entry, if it reads less.
+    /// Advances the clock to `stamp`, the time of an applied entry, if it reads less.
     pub fn advance_to(&mut self, stamp: ClusterTime, now: Duration) {
         if stamp > self.read(now) {
             (self.reading, self.taken) = (stamp, now);
         }
     }
 
-    /// Follow the reading of the leader of `term`, from a heartbeat or an entry's stamp.
+    /// Follows the reading of the leader of `term`, from a heartbeat or an entry's stamp.
     ///
     /// The reading of a new leader is adopted even if it is behind, as that of a leader that has just started
     /// may be: its deadlines are based on it, and a later leader whose clock is ahead would let them pass
@@ -66,7 +66,7 @@ impl Clock {
         };
     }
 
-    /// Stop following: this member leads in `term`.
+    /// Stops following: this member leads in `term`.
     pub fn lead(&mut self, term: u64) {
         self.term = term;
     }

@@ -1,7 +1,7 @@
 //! Commit notifications from the leader to its followers.
 //!
 //! Each message with entries carries it. The leader waits a moment for the next one: to tell at once costs two messages for
-//! each write and follower. Only a follower whose own clients wait for an answer is told at once.
+//! each write and follower. Only a follower whose own clients wait for a response is told at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const DELAY_MAX: Duration = Duration::from_millis(1);
 pub(super) struct CommitNotifier {
     /// By the member's id.
     followers: BTreeMap<u64, SentCommit>,
-    /// When those that do not know the commit index are told.
+    /// The deadline for notifying the followers that lack the commit index.
     due: Option<Duration>,
 }
 
@@ -32,18 +32,18 @@ struct SentCommit {
 }
 
 impl CommitNotifier {
-    /// Note that a client of this follower waits until the entry `index` is applied there.
+    /// Records that a client of this follower waits until the entry `index` is applied there.
     pub(super) fn awaits(&mut self, follower: u64, index: u64) {
         let told = self.followers.entry(follower).or_default();
         told.awaited = told.awaited.max(index);
     }
 
-    /// When a follower must be told the commit index; none if all know it.
+    /// Returns when a follower must be told the commit index; none if all know it.
     pub(super) fn due(&self) -> Option<Duration> {
         self.due
     }
 
-    /// Note the commit index in a message to this follower.
+    /// Records the commit index in a message to this follower.
     fn sent(&mut self, follower: u64, committed: u64) {
         let told = self.followers.entry(follower).or_default();
         told.committed = told.committed.max(committed);
@@ -81,7 +81,7 @@ impl CommitNotifier {
 }
 
 impl Core {
-    /// Tell the followers what is committed, as far as they have to know it now. A follower that cannot be sent entries at the
+    /// Tells the followers what is committed, as far as they have to know it now. A follower that cannot be sent entries at the
     /// moment learns it with the next heartbeat.
     pub(super) fn notify_commit(&mut self, now: Duration) {
         if !self.leads() {

@@ -1,4 +1,4 @@
-//! The state of this member's disk: whether it responds, and what is written to it while nothing else is.
+//! The state of this member's disk: whether it responds, and the writes of an idle log.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use super::{Core, WalWrite};
 use crate::consensus::applied_state::DiskStatus;
 use crate::wal::Batch;
 
-/// More than a record has besides its entries, in bytes.
+/// An upper bound on the overhead of a record, in bytes.
 const RECORD_BYTES: u64 = 256;
 
-/// More than an entry has besides its data, in bytes.
+/// An upper bound on the overhead of an entry, in bytes.
 const ENTRY_FRAME_BYTES: u64 = 16;
 
 /// The writes of this member's disk.
 #[derive(Default)]
 pub(super) struct DiskWatch {
-    /// The oldest write that is not on disk, and the number of ticks that it was at the last one.
+    /// The oldest write that is not on disk, and the number of ticks for which it has been pending.
     waiting: Option<(u64, u32)>,
     /// The commit index in the last write.
     commit_written: u64,
@@ -35,7 +35,7 @@ pub(super) struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// The disk of a member that starts with this commit index on it.
+    /// Creates the state of a disk whose log has this commit index.
     pub(super) fn new(commit: u64) -> Self {
         Self {
             commit_written: commit,
@@ -45,11 +45,11 @@ impl DiskWatch {
 }
 
 impl Core {
-    /// Watch the disk; called once per tick. A leader whose disk does not respond transfers leadership: it could no
+    /// Watches the disk; called once per tick. A leader whose disk does not respond transfers leadership: it could no
     /// longer apply anything.
     pub(super) fn watch_disk(&mut self, now: Duration) {
         let oldest = self.pending_readies.oldest_write();
-        // Ticks, not time: a paused process does not know how long its disk took.
+        // Counted in ticks, so that a pause of the process does not count as disk latency.
         self.disk.waiting = oldest.map(|number| match self.disk.waiting {
             Some((before, ticks)) if before == number => (number, ticks.saturating_add(1)),
             _ => (number, 0),
@@ -68,7 +68,7 @@ impl Core {
             self.snapshots.request_for_space(self.applied_index(), now);
         }
         if is_stalled && self.leads() {
-            // To one whose disk is better: it has entries that are not on this one.
+            // Only to a voter whose disk is faster: it has entries that are not on this one.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
@@ -95,13 +95,13 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Note whether the kernel shows that requests to the disk are not completed. An idle member has no write of its own by
+    /// Records whether the kernel shows that requests to the disk are not completed. An idle member has no write of its own by
     /// which it would notice.
     pub fn disk_stuck(&mut self, is_stuck: bool) {
         self.disk.is_stuck = is_stuck;
     }
 
-    /// Note how many bytes of entries can still be written because the disk is full; none if it is not.
+    /// Records how many bytes of entries can still be written because the disk is full; none if it is not.
     pub fn log_space(&mut self, left: Option<u64>) {
         self.disk.space = left;
         if left.is_some() {
@@ -109,12 +109,12 @@ impl Core {
         }
     }
 
-    /// Whether the disk is full.
+    /// Returns whether the disk is full.
     pub(super) fn is_disk_full(&self) -> bool {
         self.disk.space.is_some()
     }
 
-    /// Whether entries with this many bytes can be written to the log, besides those that are being written.
+    /// Returns whether entries with this many bytes can be written to the log, besides those that are being written.
     pub(super) fn has_log_space(&self, bytes: usize) -> bool {
         self.disk.space.is_none_or(|space| {
             let waiting: u64 = self.disk.unsynced.iter().map(|(_, bytes)| bytes).sum();
@@ -122,7 +122,7 @@ impl Core {
         })
     }
 
-    /// All writes up to `number` are on disk.
+    /// Records that all writes up to `number` are on disk.
     pub(super) fn record_synced(&mut self, number: u64) {
         let unsynced = &mut self.disk.unsynced;
         while unsynced
@@ -131,7 +131,7 @@ impl Core {
         {}
     }
 
-    /// Record that a write is queued.
+    /// Records that a write is queued.
     pub(super) fn record_write(&mut self, number: u64, batch: &Batch, now: Duration) {
         let frames = batch.entries.len() as u64 * ENTRY_FRAME_BYTES;
         let bytes = batch.entry_bytes() as u64 + frames + RECORD_BYTES;
@@ -141,13 +141,13 @@ impl Core {
         self.disk.is_commit_due = false;
     }
 
-    /// Whether [`Core::write_commit`] has something to write.
+    /// Returns whether [`Core::write_commit`] has something to write.
     pub(super) fn is_commit_due(&self) -> bool {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// The commit index, if the log became idle without it; on a full disk also a snapshot, by which the log gets
-    /// shorter.
+    /// Returns a write of the commit index, if the log became idle without it; on a full disk also of a snapshot, which
+    /// shortens the log.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

@@ -13,7 +13,7 @@ use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::consensus::settings::HEARTBEAT_TICKS;
 
 impl Core {
-    /// Campaign at once if this member is the only voter: waiting for an election timeout is not necessary.
+    /// Campaigns at once if this member is the only voter: waiting for an election timeout is not necessary.
     pub fn campaign_if_alone(&mut self) {
         if self.applier.configuration().voters == [self.settings.member.get()] {
             // Fails only if there are entries to apply first; then it campaigns after the timeout.
@@ -21,7 +21,7 @@ impl Core {
         }
     }
 
-    /// Run the ticks of one heartbeat interval at a leader, or those that are due at another member.
+    /// Runs the ticks of one heartbeat interval at a leader, or those that are due at another member.
     pub(super) fn tick_raft(&mut self, now: Duration) {
         if !self.leads() {
             return self.pass_time(now);
@@ -35,7 +35,7 @@ impl Core {
         }
     }
 
-    /// Run the ticks that are due at a member that does not lead. It campaigns if it has not heard from a leader.
+    /// Runs the ticks that are due at a member that does not lead. It campaigns if it has not heard from a leader.
     pub fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
         // A process that was paused does not catch up: messages of the leader may be waiting.
@@ -57,8 +57,8 @@ impl Core {
         }
     }
 
-    /// A tick of a member that may not campaign. It must not believe in a leader forever that it no longer hears from: the
-    /// raft crate ignores requests for votes until the election timeout is over. Returns that it did not campaign.
+    /// Ticks a member that may not campaign; returns false, as it did not campaign. A silent leader must still time out,
+    /// because the raft crate ignores vote requests until the election timeout is over.
     fn wait_for_others(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
@@ -68,23 +68,23 @@ impl Core {
         false
     }
 
-    /// Pass time before a message of this kind is handled.
+    /// Passes time before a message of this kind is handled.
     pub(super) fn pass_time_before(&mut self, kind: RaftKind, now: Duration) {
         let is_from_leader = matches!(
             kind,
             RaftKind::Append | RaftKind::Heartbeat | RaftKind::Snapshot
         );
         if is_from_leader {
-            // With it the time without a leader starts again.
+            // The message restarts the election timeout.
             self.ticked_until = now;
         } else {
             self.pass_time(now);
         }
     }
 
-    /// Whether the raft crate may see a request for a vote. Of two members that ask for votes at the same moment and have
+    /// Returns whether the raft crate may see a request for a vote. Of two members that ask for votes at the same moment and have
     /// the same log, the one with the higher id goes first: otherwise each votes for itself, and none wins.
-    pub(super) fn may_answer_candidate(&mut self, from: MemberId, message: &RaftMessage) -> bool {
+    pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let mine = self.last_entry();
         let raft = &mut self.raft.raft;
         let is_tie = message.kind == RaftKind::PreVote
@@ -94,7 +94,7 @@ impl Core {
             raft.become_follower(raft.term, INVALID_ID);
             return true;
         }
-        // A question that has found no majority for a while is no reason to hinder another member.
+        // A campaign that has found no majority for a while must not block another candidate.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 
@@ -109,7 +109,7 @@ impl Core {
         due.into_iter().flatten().min()
     }
 
-    /// When this member campaigns; none if it leads or may not campaign.
+    /// Returns when this member campaigns; none if it leads or may not campaign.
     fn campaigns_at(&self) -> Option<Duration> {
         let raft = &self.raft.raft;
         if self.leads() || !raft.promotable() || !self.may_campaign() {

@@ -13,7 +13,7 @@ const HASHES_MAX: usize = 32;
 /// The verdict of the hashes on this member's store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// Nothing against it: it is the same as that of most members, or has not been compared.
+    /// It is the same as that of most members, or has not been compared.
     #[default]
     Same,
     /// Another member's differs, and there is no majority for either.
@@ -33,7 +33,7 @@ pub(crate) struct Hashes {
 }
 
 impl Hashes {
-    /// Add a hash of this member, one of `members`. Returns what is known then.
+    /// Adds a hash of this member, one of `members`. Returns the new verdict.
     pub(crate) fn add_own(&mut self, index: u64, hash: u64, members: usize) -> Agreement {
         // If a member is missing in the last comparison, its hash has not come in all this time.
         if let Some((last, own)) = self.own.back().copied() {
@@ -49,7 +49,7 @@ impl Hashes {
         self.agreement
     }
 
-    /// Add a hash of another member. Returns what is known then.
+    /// Adds a hash of another member. Returns the new verdict.
     pub(crate) fn add_other(
         &mut self,
         member: MemberId,
@@ -65,7 +65,7 @@ impl Hashes {
         self.agreement
     }
 
-    /// Compare the hashes at `index`, of so many members. `is_last` says that no others are expected.
+    /// Compares the hashes at `index`, of so many members. `is_last` says that no others are expected.
     fn conclude(&mut self, index: u64, own: u64, members: usize, is_last: bool) {
         let majority = members / 2 + 1;
         let at_index = self.others.iter().filter(|(_, at, _)| *at == index);
@@ -87,7 +87,7 @@ impl Hashes {
         }
     }
 
-    /// The number of other members whose hash at `index` is such a one.
+    /// Counts the other members whose hash at `index` satisfies `is_counted`.
     fn count(&self, index: u64, is_counted: impl Fn(u64) -> bool) -> usize {
         let others = self.others.iter();
         others

@@ -13,11 +13,11 @@ use super::Core;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 
-/// Number of election timeouts that a member whose last record was incomplete waits with its first vote: if the record was
-/// acknowledged, a member that knows so speaks up in this time.
+/// Number of election timeouts for which a member whose last record was incomplete delays its first vote: if the record was
+/// acknowledged, another member reports that in this time.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
-/// Time for which there is no leader before missing entries are logged, and how often then.
+/// Time without a leader before missing entries are logged, and the interval of that line.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,8 @@ pub(super) struct KnownEntries {
 }
 
 impl Core {
-    /// Note that the last record of the log was incomplete. Nobody else could tell a single voter more about it.
+    /// Delays this member's first vote, because the last record of its log was incomplete. A single voter has no peer to
+    /// wait for.
     pub(super) fn abstain_for_now(&mut self, now: Duration) {
         if self.applier.configuration().voters.len() > 1 {
             let wait = self.settings.election_timeout() * ABSTENTION_TIMEOUTS;
@@ -42,13 +43,13 @@ impl Core {
         }
     }
 
-    /// Whether this member may stand for election and vote, as far as its log shows.
+    /// Returns whether this member may stand for election and vote, as far as its log shows.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
-    /// Log that no leader can be elected because no member that answers has all committed entries. They were acknowledged,
-    /// so an operator decides to go on without them, by a restart: this member then knows nothing of them.
+    /// Logs that no leader can be elected because no reachable member has all committed entries. They were acknowledged, so
+    /// only an operator may give them up, by a restart that clears this member's record of them.
     pub(super) fn report_missing_entries(&mut self, now: Duration) {
         let (term, index) = self.known_entries.committed;
         if self.leader().is_some() || self.last_entry() >= (term, index) {
@@ -72,18 +73,18 @@ impl Core {
         self.ticked_until < self.known_entries.abstains_until
     }
 
-    /// Term and index of the last entry.
+    /// Returns the term and index of the last entry.
     pub(super) fn last_entry(&self) -> (u64, u64) {
         let log = &self.raft.raft.raft_log;
         (log.last_term(), log.last_index())
     }
 
-    /// Look for entries that were lost, here or at the sender, before the raft crate sees a message. Returns whether it
+    /// Looks for entries that were lost, here or at the sender, before the raft crate sees a message. Returns whether it
     /// may see it.
     pub(super) fn check_for_losses(&mut self, from: MemberId, message: &mut RaftMessage) -> bool {
         match message.kind {
             RaftKind::Heartbeat => {
-                // The leader has the last word on what is committed.
+                // The leader's commit index is authoritative.
                 self.known_entries.abstains_until = Duration::ZERO;
                 self.report_lost_entries(from, message);
             }
@@ -110,8 +111,8 @@ impl Core {
         self.known_entries.committed = self.known_entries.committed.max(committed);
     }
 
-    /// A heartbeat says up to which entry the leader knows this member's log to be the same as its own. If the log ends
-    /// before, ask for the entries again.
+    /// Requests entries again if the log ends before the heartbeat's commit index, up to which this member has acknowledged
+    /// them.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
         let acknowledged = heartbeat.commit;
@@ -147,8 +148,8 @@ impl Core {
         }
     }
 
-    /// If a follower rejects entries because it lost some that it had acknowledged, no longer count it as having them,
-    /// and send them again. Returns whether the raft crate may see the message.
+    /// Resets the progress of a follower that lost acknowledged entries, so that they are sent again. Returns whether the
+    /// raft crate may see the rejection.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
         let committed = self.raft.raft.raft_log.committed;

@@ -20,7 +20,7 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts that a leader that is to be removed waits for a successor.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// Number of election timeouts that a member must be without a leader before it believes that it is a copy.
+/// Number of election timeouts that a member must be without a leader before it accepts a report that it is a copy.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The activity of the other members, from their messages.
@@ -36,9 +36,9 @@ pub(super) struct PeerActivity {
     /// The peer URLs of members that moved, where they differ from those on record: without a connection to them
     /// there may be no leader that could record them.
     new_addresses: BTreeMap<MemberId, String>,
-    /// Since when this leader knows each learner: one that never answered did not exist before.
+    /// When this leader first saw each learner; its silence counts from then.
     learners_since: BTreeMap<MemberId, Duration>,
-    /// The members that the leader has not heard from of late.
+    /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
     /// When it, the leader that is to be removed, first tried to transfer leadership.
     transfers_since: Option<Duration>,
@@ -58,7 +58,7 @@ impl PeerActivity {
         }
     }
 
-    /// Record a message from another member.
+    /// Records a message from another member.
     pub(super) fn record_message(&mut self, from: MemberId, now: Duration) {
         self.last_heard.insert(from, now);
     }
@@ -69,7 +69,7 @@ impl PeerActivity {
         (heard + period >= self.last_tick).then_some(heard)
     }
 
-    /// Record which members are learners at present.
+    /// Records which members are learners at present.
     fn record_learners(&mut self, learners: &[MemberId], now: Duration) {
         self.learners_since.retain(|id, _| learners.contains(id));
         for id in learners {
@@ -77,21 +77,21 @@ impl PeerActivity {
         }
     }
 
-    /// When another member was last heard from. A learner that was not heard from yet may still be starting: for it, the
+    /// Returns when another member was last heard from. A learner that was not heard from yet may still be starting: for it, the
     /// time counts from when this leader first knew it.
     fn last_contact(&self, id: MemberId) -> Option<Duration> {
         let heard = self.last_heard.get(&id);
         heard.or_else(|| self.learners_since.get(&id)).copied()
     }
 
-    /// Record that this member became leader.
+    /// Records that this member became leader.
     pub(super) fn become_leader(&mut self, now: Duration) {
         (self.leads_since, self.last_removal_check) = (now, now);
         self.silent.clear();
         self.transfers_since = None;
     }
 
-    /// Record a tick. Time that passed while this process was paused does not count as silence of the others.
+    /// Records a tick. Time that passed while this process was paused does not count as silence of the others.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
             (self.leads_since, self.last_removal_check) = (now, now);
@@ -101,7 +101,7 @@ impl PeerActivity {
 }
 
 impl Core {
-    /// The leader's part of a tick: promote learners that have caught up, and remove silent or surplus members.
+    /// Runs the leader's part of a tick: promotes learners that have caught up, and removes silent or surplus members.
     pub(super) fn maintain_members(&mut self, now: Duration) {
         self.peer_activity
             .tick(now, self.settings.election_timeout());
@@ -123,7 +123,7 @@ impl Core {
         self.peer_activity.record_learners(&learners, now);
     }
 
-    /// Log members that the leader no longer hears from, and those that it hears from again.
+    /// Logs members that the leader no longer hears from, and those that it hears from again.
     fn log_silent_members(&mut self, now: Duration) {
         let limit = 2 * self.settings.election_timeout();
         let configuration = self.applier.configuration();
@@ -152,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Make learners that have caught up voters.
+    /// Makes learners that have caught up voters.
     fn promote_learners(&mut self, now: Duration) {
         let raft = &self.raft.raft;
         let (committed, last) = (raft.raft_log.committed, raft.raft_log.last_index());
@@ -174,7 +174,7 @@ impl Core {
         }
     }
 
-    /// Remove a member that was silent for too long, or one of too many.
+    /// Removes a member that was silent for too long, or one of too many.
     fn remove_one_member(&mut self, now: Duration) {
         let settings: Settings = self.applier.with_store(change::read_settings);
         let liveness = self.liveness(now);
@@ -194,7 +194,7 @@ impl Core {
         self.changes.add(ClusterChange::Remove(id), None, now);
     }
 
-    /// Propose the next change of the membership, unless one is in progress.
+    /// Proposes the next change of the membership, unless one is in progress.
     pub(super) fn propose_change(&mut self, now: Duration) {
         // The raft crate drops proposals while leadership is being transferred.
         if !self.leads() || self.changes.are_idle() || self.raft.raft.lead_transferee.is_some() {
@@ -239,7 +239,7 @@ impl Core {
         }
     }
 
-    /// Transfer leadership because the leader is to be removed: its successor removes it when the request is sent again.
+    /// Transfers leadership because the leader is to be removed: its successor removes it when the request is sent again.
     fn transfer_leadership_to_leave(&mut self, now: Duration) {
         let since = *self.peer_activity.transfers_since.get_or_insert(now);
         if now.saturating_sub(since) < self.settings.election_timeout() * SUCCESSION_TIMEOUTS {
@@ -250,7 +250,7 @@ impl Core {
         }
     }
 
-    /// Record the peer URL that a member gave when it connected. It may connect before this member has applied the
+    /// Records the peer URL that a member gave when it connected. It may connect before this member has applied the
     /// entry or the snapshot that names it, and that may have an older address.
     pub fn address_changed(&mut self, from: MemberId, peer_url: String) {
         let new_addresses = &mut self.peer_activity.new_addresses;
@@ -274,7 +274,7 @@ impl Core {
         };
     }
 
-    /// The members with their current peer URLs.
+    /// Returns the members with their current peer URLs.
     pub(super) fn members_with_current_urls(&mut self) -> Vec<Member> {
         let mut members = self.applier.members();
         let PeerActivity {
@@ -294,8 +294,8 @@ impl Core {
         members
     }
 
-    /// Record that the member `by` has the removal of this member on its disk. Returns whether that is believed: if this
-    /// member's own log says the same, if enough other members do, or if it has no data to lose.
+    /// Records that the member `by` has the removal of this member on its disk. Returns whether the removal is confirmed:
+    /// this member's own log says the same, enough other members do, or it has no data to lose.
     pub fn removed(&mut self, by: MemberId) -> bool {
         if self.removed {
             return true;
@@ -324,8 +324,8 @@ impl Core {
         self.removed
     }
 
-    /// Whether to believe the voter `by` that this process is a copy of a member that runs elsewhere: only if there has been
-    /// no leader here for some time.
+    /// Returns whether to accept the report of the voter `by` that this process is a copy of a member that runs elsewhere:
+    /// only if there has been no leader here for some time.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
         // The status is older than the last messages: it may still name the leader that they ended.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
@@ -335,7 +335,7 @@ impl Core {
             && self.applier.configuration().voters.contains(&by.get())
     }
 
-    /// Whether the log has the removal of this member, committed or not.
+    /// Returns whether the log has the removal of this member, committed or not.
     fn log_removes_this_member(&self) -> bool {
         let me = self.settings.member.get();
         !self.applier.configuration().contains(me)
@@ -346,7 +346,7 @@ impl Core {
                 .any(|entry| member_changes::removes(entry, me))
     }
 
-    /// Whether this member was removed, and no other member depends on it.
+    /// Returns whether this member was removed, and no other member depends on it.
     pub fn is_removed(&self) -> bool {
         self.removed
     }

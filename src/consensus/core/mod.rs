@@ -106,14 +106,14 @@ pub struct Core {
     removal_reports: BTreeSet<MemberId>,
     /// Whether a leader tried to replace an entry that is committed here.
     has_conflict: bool,
-    /// The last message that was dropped because no member sends such a one.
+    /// The last impossible message that was dropped.
     last_refused: Option<(MemberId, InvalidMessage)>,
     raft_status: RaftStatus,
     metrics: Arc<Metrics>,
 }
 
 impl Core {
-    /// Start a member at the time `now`. The store of `applied` is as of the recovered snapshot; the entries
+    /// Starts a member at the time `now`. The store of `applied` is as of the recovered snapshot; the entries
     /// after it are applied once they are known to be committed.
     ///
     /// # Errors
@@ -193,18 +193,18 @@ impl Core {
         Ok(core)
     }
 
-    /// Accept a request of a client of this member.
+    /// Accepts a request of a client of this member.
     pub(crate) fn accept(&mut self, request: DriverRequest, now: Duration) {
         match request {
             DriverRequest::Write(write) => self.write(write, now),
-            DriverRequest::Barrier(answer) => self.reads.add(answer, now),
+            DriverRequest::Barrier(response) => self.reads.add(response, now),
             DriverRequest::Watch {
                 interest,
                 stream,
                 since,
                 response,
             } => {
-                // The client may have disconnected; dropping the answer ends the watch.
+                // The client may have disconnected; dropping the response ends the watch.
                 let _ = response.send(self.applier.watch(interest, stream, since));
             }
             DriverRequest::WatchTask(WatchTask::Remove(id)) => self.applier.unwatch(&id),
@@ -215,7 +215,7 @@ impl Core {
             DriverRequest::Change { change, response } => {
                 if self.leads() {
                     self.changes.add(change, Some(response), now);
-                    // Who answers is alive.
+                    // The responses to this heartbeat show which members are reachable.
                     self.raft.ping();
                 } else {
                     let leader = self.leader().and_then(|id| self.applier.member(id));
@@ -225,7 +225,7 @@ impl Core {
         }
     }
 
-    /// Handle a message from another member. A snapshot message goes to [`Core::snapshot_received`] instead.
+    /// Handles a message from another member. A snapshot message goes to [`Core::snapshot_received`] instead.
     pub fn step(&mut self, message: Message, now: Duration) {
         let (from, to) = (message.from.get(), message.to.get());
         if message.to != self.settings.member {
@@ -244,7 +244,7 @@ impl Core {
                     debug!(from = %message.from, "no vote for a log without committed entries");
                     return;
                 }
-                if !self.may_answer_candidate(message.from, &raft) {
+                if !self.may_see_vote_request(message.from, &raft) {
                     return;
                 }
                 self.pass_time_before(raft.kind, now);
@@ -303,7 +303,7 @@ impl Core {
         }
     }
 
-    /// Drop a message that no member sends; it may come again with every heartbeat, and is logged once.
+    /// Drops a message that no member sends; it may come again with every heartbeat, and is logged once.
     fn refuse_message(&mut self, from: MemberId, reason: InvalidMessage) {
         self.has_conflict |= reason == InvalidMessage::ReplacesCommitted;
         self.raft_status.diverged |= self.has_conflict;
@@ -312,7 +312,7 @@ impl Core {
         }
     }
 
-    /// Handle a snapshot from the leader that is durable here; `store` was decoded from it.
+    /// Handles a snapshot from the leader that is durable here; `store` was decoded from it.
     pub fn snapshot_received(&mut self, message: Message, store: Store, now: Duration) {
         if let Body::Raft(raft) = &message.body
             && raft.kind == RaftKind::Snapshot
@@ -328,7 +328,7 @@ impl Core {
         }
     }
 
-    /// Note that all WAL writes up to `number` are on disk.
+    /// Records that all WAL writes up to `number` are on disk.
     pub fn persisted(&mut self, number: u64) {
         self.record_synced(number);
         if let Some((reached, messages)) = self.pending_readies.take_persisted(number) {
@@ -350,12 +350,12 @@ impl Core {
         }
     }
 
-    /// Set what the wall clock shows at the origin of this process's monotonic time.
+    /// Sets what the wall clock shows at the origin of this process's monotonic time.
     pub fn set_wall_clock(&mut self, at_origin: WallTime) {
         self.wall_clock = Some(at_origin);
     }
 
-    /// Do what is due once per [`Settings::heartbeat`]; as the leader, send a heartbeat.
+    /// Does what is due once per [`Settings::heartbeat`]; a leader sends a heartbeat.
     pub fn tick(&mut self, now: Duration) {
         self.tick_raft(now);
         self.watch_disk(now);
@@ -372,7 +372,7 @@ impl Core {
         }
     }
 
-    /// Whether the raft crate may be ticked: it may campaign, or it leads.
+    /// Returns whether the raft crate may be ticked: it may campaign, or it leads.
     ///
     /// A member must not campaign before the snapshot being installed is on disk, because the raft crate
     /// would read entries that the snapshot replaced, nor while committed entries are missing. The only voter leads as
@@ -388,7 +388,7 @@ impl Core {
         log.persisted >= log.last_index()
     }
 
-    /// Note that a message to this member could not be delivered.
+    /// Records that a message to this member could not be delivered.
     pub fn unreachable(&mut self, member: MemberId) {
         self.raft.report_unreachable(member.get());
         if self.raft.raft.lead_transferee == Some(member.get()) {
@@ -397,7 +397,7 @@ impl Core {
         }
     }
 
-    /// Note that the snapshot sent to this member is durable there (`ok`), or that the transfer failed.
+    /// Records that the snapshot sent to this member is durable there (`ok`), or that the transfer failed.
     pub fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
         let status = if ok {
             SnapshotStatus::Finish
@@ -407,7 +407,7 @@ impl Core {
         self.raft.report_snapshot(member.get(), status);
     }
 
-    /// Note that a [`SnapshotJob`](snapshot_schedule::SnapshotJob) is done: the snapshot is durable and
+    /// Records that a [`SnapshotJob`](snapshot_schedule::SnapshotJob) is done: the snapshot is durable and
     /// has this size in bytes, or it failed.
     pub fn snapshot_written(&mut self, meta: SnapshotMeta, bytes: Option<u64>) {
         let Some(bytes) = bytes else {
@@ -429,14 +429,14 @@ impl Core {
         }
     }
 
-    /// Note that the file of the snapshot at `index` was found damaged: a follower needs it, so it is written again.
+    /// Records that the file of the snapshot at `index` was found damaged: a follower needs it, so it is written again.
     pub fn snapshot_damaged(&mut self, index: u64) {
         if index == self.raft.store().snapshot_meta().index {
             self.snapshots.request_again();
         }
     }
 
-    /// Compare the hash of this member's store at `index` with those of the others, and send it to them.
+    /// Compares the hash of this member's store at `index` with those of the others, and sends it to them.
     fn compare_store(&mut self, index: u64, hash: u64) {
         let members = self.count_members();
         let agreement = self.hashes.add_own(index, hash, members);
@@ -461,7 +461,8 @@ impl Core {
         configuration.voters.len() + configuration.learners.len()
     }
 
-    /// Only the member that differs from the majority is damaged, and all are in doubt without a majority.
+    /// Publishes the verdict. Only a member that differs from the majority is damaged; without a majority all count as
+    /// diverged.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {
@@ -471,27 +472,27 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Whether this member leads.
+    /// Returns whether this member leads.
     pub fn leads(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
 
-    /// The leader, if this member knows it.
+    /// Returns the leader, if this member knows it.
     pub fn leader(&self) -> Option<MemberId> {
         MemberId::new(self.raft.raft.leader_id)
     }
 
-    /// This member's term.
+    /// Returns this member's term.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
     }
 
-    /// The index of the last applied entry.
+    /// Returns the index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.applier.applied_index()
     }
 
-    /// If the term, the leader or the role changed: publish it, and send all pending writes again.
+    /// Publishes a change of term, leader or role, and sends all pending writes again.
     fn follow_leader(&mut self, now: Duration) {
         let (term, leader, role) = (self.term(), self.leader(), role(self.raft.raft.state));
         let before = self.raft_status;

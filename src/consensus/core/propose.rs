@@ -26,7 +26,7 @@ impl Core {
         }
     }
 
-    /// Propose or forward the writes that were never sent, if there is a leader.
+    /// Proposes or forwards the writes that were never sent, if there is a leader.
     pub(super) fn forward_new(&mut self, now: Duration) {
         if self.leader().is_some() {
             let new = self.writes.take_new(self.term(), now);
@@ -34,7 +34,7 @@ impl Core {
         }
     }
 
-    /// Propose or forward the writes that have to be sent again, if there is a leader.
+    /// Proposes or forwards the writes that have to be sent again, if there is a leader.
     pub(super) fn forward_retries(&mut self, now: Duration) {
         if self.leader().is_some() && !self.writes.is_empty() {
             let retries = self.writes.take_retries(self.term(), self.leads(), now);
@@ -58,7 +58,7 @@ impl Core {
         }
     }
 
-    /// Stamp commands and queue them for proposal. A member that does not lead drops them; the sender sends
+    /// Stamps commands and queues them for proposal. A member that does not lead drops them; the sender sends
     /// them to the new leader.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if !self.leads() {
@@ -93,7 +93,7 @@ impl Core {
             .holds_until(self.proposals.len(), persisted, self.reads.round_trip())
     }
 
-    /// Propose the queued entries, unless they wait.
+    /// Proposes the queued entries, unless they wait.
     pub(super) fn propose_due(&mut self, now: Duration) {
         self.pipeline
             .record_commit(self.raft.raft.raft_log.committed, now);
@@ -102,7 +102,7 @@ impl Core {
         }
     }
 
-    /// Propose the queued entries as one message of the raft crate.
+    /// Proposes the queued entries as one message of the raft crate.
     pub(super) fn propose(&mut self, now: Duration) {
         if self.proposals.is_empty() {
             return;
@@ -142,7 +142,7 @@ impl Core {
         }
     }
 
-    /// Queue an expiry if a deadline has passed, or a clock reading if none was written for
+    /// Queues an expiry if a deadline has passed, or a clock reading if none was written for
     /// [`clock_written_every`](crate::consensus::Settings::clock_written_every).
     pub(super) fn propose_clock(&mut self, now: Duration) {
         if !self.has_log_space(0) {
@@ -204,7 +204,7 @@ impl Core {
         (error > WALL_CLOCK_ERROR_MAX).then_some(WallTime::from_nanos(zero))
     }
 
-    /// The clock's reading for an entry; never below that of an applied entry.
+    /// Returns the clock's reading for an entry; never below that of an applied entry.
     pub(super) fn stamp(&self, now: Duration) -> ClusterTime {
         self.clock.read(now)
     }

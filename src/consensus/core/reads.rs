@@ -27,7 +27,7 @@ impl Core {
         }
     }
 
-    /// Returns when the next query is due; `None` if none is needed, or it could not be answered.
+    /// Returns when the next query is due; `None` if none is needed, or it could get no response.
     pub(super) fn query_due_at(&self) -> Option<Duration> {
         let due = self.reads.query_due_at(self.term())?;
         let can_query = if self.leads() {
@@ -54,7 +54,7 @@ impl Core {
         }
     }
 
-    /// At the leader, answer the query of a follower, or let it share the next one of its own.
+    /// Responds to a follower's query at the leader, or lets it share the leader's next one.
     ///
     /// A query says that its sender knows no later term: no other leader was elected by then with its vote. If the sender and
     /// this member are a majority of the voters, none was elected at all, and nobody else has to be asked.
@@ -65,35 +65,35 @@ impl Core {
         }
         if let Some(entry) = message.entries.pop() {
             if self.knows_commit() && self.is_majority_with(from) {
-                self.answer_query(from, self.raft.raft.raft_log.committed, entry.data)
+                self.respond_to_query(from, self.raft.raft.raft_log.committed, entry.data)
             } else {
                 self.reads.add_query(from, entry.data)
             }
         }
     }
 
-    /// Release the reads that waited for this answer, and pass it on to the followers whose queries shared it.
+    /// Releases the reads that waited for this response, and passes it on to the followers whose queries shared it.
     pub(super) fn confirm_query(&mut self, state: &ReadState, now: Duration) {
-        let answered = self
+        let receiver = self
             .reads
             .confirm(&state.request_ctx, state.index, self.term(), now);
-        for (to, context) in answered {
-            self.answer_query(to, state.index, context);
+        for (to, context) in receiver {
+            self.respond_to_query(to, state.index, context);
         }
     }
 
-    fn answer_query(&mut self, to: MemberId, index: u64, context: Bytes) {
+    fn respond_to_query(&mut self, to: MemberId, index: u64, context: Bytes) {
         self.commit_notifier.awaits(to.get(), index);
-        let answer = RaftMessage::read_index_response(self.term(), index, context);
-        self.send_raft(to, answer);
+        let response = RaftMessage::read_index_response(self.term(), index, context);
+        self.send_raft(to, response);
     }
 
-    /// Whether a leader knows what is committed: not before it has committed an entry of its term.
+    /// Returns whether this leader's commit index is current: not before it has committed an entry of its term.
     fn knows_commit(&self) -> bool {
         self.raft.raft.commit_to_current_term()
     }
 
-    /// Whether this member may name its term in a message: it would forget one that is not on its disk.
+    /// Returns whether this member may name its term in a message: it would forget one that is not on its disk.
     fn is_term_on_disk(&self) -> bool {
         self.hard_state.term == self.term() && !self.pending_readies.has_vote()
     }

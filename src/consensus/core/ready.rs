@@ -1,4 +1,5 @@
-//! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to apply.
+//! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to
+//! apply.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::store::Store;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
-    /// The next work to do; none until there is another input. Call it until it returns none before passing the next input.
+    /// Returns the next work to do; none until there is another input. Call it until it returns none before passing the next
+    /// input.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
         self.deliver();
         self.follow_leader(now);
@@ -33,7 +35,7 @@ impl Core {
             && !self.is_commit_due()
             && !self.snapshots.is_due(self.applied_index(), now)
         {
-            // Last, so that the next query has left before the workers take the processor.
+            // Last, so that the next query has left before the client threads take the CPU.
             self.reads.release(self.applied_index());
             return None;
         }
@@ -47,8 +49,8 @@ impl Core {
         Some(work)
     }
 
-    /// Send the answers and events of the last work; the next [`Core::work`] does so at the latest. They wait until its messages
-    /// and writes are on their way, because the workers that they wake compete for the processor.
+    /// Sends the responses and events of the last work; the next [`Core::work`] does so at the latest. They wait until its
+    /// messages and writes are on their way, because the client threads that they wake compete for the CPU.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -58,7 +60,7 @@ impl Core {
         (self.applier).with_store(|store| self.applier.watches.advance(store));
     }
 
-    /// Turn the next `Ready` of the raft crate into work, and apply its committed entries.
+    /// Turns the next `Ready` of the raft crate into work, and applies its committed entries.
     fn handle_ready(&mut self, work: &mut Work, now: Duration) {
         let mut ready = self.raft.ready();
         let number = ready.number();
@@ -120,14 +122,14 @@ impl Core {
         }
     }
 
-    /// The snapshot that is due, if there is one.
+    /// Returns the snapshot that is due, if there is one.
     fn take_snapshot(&mut self, now: Duration) -> Option<SnapshotJob> {
         let log = &self.raft.raft.raft_log;
         let term = log.term(self.applier.applied_index()).unwrap_or(0);
         self.snapshots.take_due(&self.applier, term, now)
     }
 
-    /// Apply committed entries. The next work answers the writes that waited for them.
+    /// Applies committed entries. The next work sends the responses to their writes.
     fn apply(&mut self, committed: Vec<eraftpb::Entry>, work: &mut Work, now: Duration) {
         self.raft_status.clock = self.clock;
         let known = self.raft.raft.raft_log.committed;
@@ -159,7 +161,7 @@ impl Core {
         self.snapshots.add_applied(outcome.bytes);
     }
 
-    /// Drop the entries from memory that all members have. Only the leader knows what they have; another member keeps the last
+    /// Drops the entries from memory that all members have. Only the leader knows what they have; another member keeps the last
     /// ones, in case it leads next.
     fn forget_entries(&mut self) {
         let (applied, raft) = (self.applied_index(), &self.raft.raft);
@@ -173,7 +175,7 @@ impl Core {
         self.raft.mut_store().forget(unneeded);
     }
 
-    /// Install the leader's snapshot, which the raft crate has accepted.
+    /// Installs the leader's snapshot, which the raft crate has accepted.
     fn install(&mut self, meta: &SnapshotMeta, now: Duration) {
         let received = self
             .received
@@ -193,7 +195,7 @@ impl Core {
         self.applier.install(meta, store);
     }
 
-    /// Split messages into those that may be sent at once, and those that wait until the `Ready` is on disk.
+    /// Splits messages into those that may be sent at once, and those that wait until the `Ready` is on disk.
     ///
     /// A leader's messages (`free`) are sent at once, and of the others (`persisted`) those that do not
     /// depend on the log. While a change of term or vote is not on disk, nothing is sent: the only voter
@@ -227,7 +229,7 @@ impl Core {
         typed.collect()
     }
 
-    /// Add the messages that do not come from the raft crate, and the clock's reading to heartbeats.
+    /// Adds the messages that do not come from the raft crate, and the clock's reading to heartbeats.
     fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
         work.messages.append(&mut self.outgoing);
         let reading = self.clock.read(now);

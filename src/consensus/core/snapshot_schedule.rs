@@ -71,7 +71,7 @@ struct SpaceAttempt {
 }
 
 impl SnapshotSchedule {
-    /// The schedule of a member whose last snapshot is at index `last`.
+    /// Creates the schedule of a member whose last snapshot is at index `last`.
     pub(crate) fn new(settings: &Settings, last: u64) -> Self {
         let every = settings.snapshot_every;
         Self {
@@ -91,22 +91,22 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Count the bytes of applied entries.
+    /// Counts the bytes of applied entries.
     pub(crate) fn add_applied(&mut self, bytes: u64) {
         self.log_bytes += bytes;
     }
 
-    /// Note that a follower needs a newer snapshot.
+    /// Records that a follower needs a newer snapshot.
     pub(crate) fn request(&mut self) {
         self.wanted = true;
     }
 
-    /// Note that a follower needs the last snapshot, and its file is damaged.
+    /// Records that a follower needs the last snapshot, and its file is damaged.
     pub(crate) fn request_again(&mut self) {
         self.is_damaged = true;
     }
 
-    /// Note that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
+    /// Records that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
@@ -124,7 +124,7 @@ impl SnapshotSchedule {
         }
     }
 
-    /// The snapshot to take now, if one is due; `term` is that of the last applied entry.
+    /// Returns the snapshot to take now, if one is due; `term` is that of the last applied entry.
     pub(crate) fn take_due(
         &mut self,
         applier: &Applier,
@@ -154,7 +154,7 @@ impl SnapshotSchedule {
         })
     }
 
-    /// Whether a snapshot is due at this index. If the last one failed, a follower that needs it does not
+    /// Returns whether a snapshot is due at this index. If the last one failed, a follower that needs it does not
     /// have to wait for the next write, only for a pause.
     pub(crate) fn is_due(&self, index: u64, now: Duration) -> bool {
         let wanted = self.wanted && index > self.durable_index;
@@ -168,7 +168,7 @@ impl SnapshotSchedule {
             && (wanted || self.is_damaged || self.is_enough(index - self.last_index))
     }
 
-    /// Whether this number of entries since the last snapshot is enough for another.
+    /// Returns whether this number of entries since the last snapshot is enough for another.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
         let share = self.last_bytes.saturating_mul(LOG_SHARE);
@@ -176,7 +176,7 @@ impl SnapshotSchedule {
         entries > 0 && self.every.is_some_and(is_long) && self.log_bytes >= bytes
     }
 
-    /// The snapshot is durable and has this size in bytes.
+    /// Records that the snapshot is durable and has this size in bytes.
     pub(crate) fn record_written(&mut self, meta: SnapshotMeta, bytes: u64) {
         self.running = false;
         self.failures = 0;
@@ -185,30 +185,30 @@ impl SnapshotSchedule {
         self.to_note = Some(meta);
     }
 
-    /// The damaged file of the last snapshot was written again, with this size in bytes.
+    /// Records that the damaged file of the last snapshot was written again, with this size in bytes.
     pub(crate) fn record_rewritten(&mut self, bytes: u64) {
         self.running = false;
         self.failures = 0;
         self.last_bytes = bytes;
     }
 
-    /// The snapshot failed; another is taken after a pause when one is due, or a follower needs one.
+    /// Records that the snapshot failed; another is taken after a pause when one is due, or a follower needs one.
     pub(crate) fn record_failed(&mut self) {
         self.running = false;
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// The snapshot was not needed any more.
+    /// Records that the snapshot is no longer needed.
     pub(crate) fn record_outdated(&mut self) {
         self.running = false;
     }
 
-    /// Whether a follower needs a snapshot that this member could not write twice in a row.
+    /// Returns whether a follower needs a snapshot that this member could not write twice in a row.
     pub(crate) fn is_stuck(&self) -> bool {
         self.failures >= 2 && self.is_needed
     }
 
-    /// A snapshot from the leader replaced the store.
+    /// Records that a snapshot from the leader replaced the store.
     pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta) {
         self.last_index = meta.index;
         self.durable_index = meta.index;
@@ -216,12 +216,12 @@ impl SnapshotSchedule {
         self.to_note = None;
     }
 
-    /// Whether there is such a snapshot.
+    /// Returns whether [`SnapshotSchedule::take_note`] has a snapshot.
     pub(crate) fn has_note(&self) -> bool {
         self.to_note.is_some()
     }
 
-    /// A durable snapshot that the write-ahead log does not begin with yet.
+    /// Returns a durable snapshot that the write-ahead log does not begin with yet.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
         self.to_note.take()
     }
@@ -296,7 +296,7 @@ mod tests {
         assert!(!snapshots.is_due(6, now));
         snapshots.request();
         assert!(snapshots.is_due(6, now));
-        // Not at once: the disk may have no room.
+        // Not at once: the disk may be full.
         snapshots.started = now;
         assert!(!snapshots.is_due(6, now + RETRY_PAUSE_MIN / 2));
         snapshots.failures = 1000;

@@ -38,7 +38,7 @@ impl Cluster {
         cluster
     }
 
-    /// Run until there is no work. Only the first `connected` members receive messages.
+    /// Runs until there is no work. Only the first `connected` members receive messages.
     fn run(&mut self, connected: u64) {
         while let Some(messages) = self
             .cores
@@ -106,7 +106,7 @@ fn start(id: u64, size: u64, inputs: InputSender) -> Core {
     .expect("valid settings")
 }
 
-/// Do all work of a core, with its writes. Returns its messages.
+/// Does all work of a core, with its writes. Returns its messages.
 fn finish_work(core: &mut Core) -> Vec<Message> {
     let works: Vec<Work> = std::iter::from_fn(|| core.work(NOW)).collect();
     let written = works
@@ -122,7 +122,7 @@ fn finish_work(core: &mut Core) -> Vec<Message> {
 }
 
 fn write(core: &mut Core) -> oneshot::Receiver<Result<V2Written, Refused>> {
-    let (answer, answered) = oneshot::channel();
+    let (response, receiver) = oneshot::channel();
     let path = Path::parse("/key").expect("a key");
     let command = Command::Set {
         path,
@@ -135,17 +135,17 @@ fn write(core: &mut Core) -> oneshot::Receiver<Result<V2Written, Refused>> {
     core.accept(
         DriverRequest::Write(Write {
             command: codec::encode_command(&command),
-            responder: Responder::V2(V2Responder::Channel(answer)),
+            responder: Responder::V2(V2Responder::Channel(response)),
             permit,
             overdue: None,
         }),
         NOW,
     );
-    answered
+    receiver
 }
 
 fn long_poll(core: &mut Core) -> LiveWatch {
-    let (answer, mut answered) = oneshot::channel();
+    let (response, mut receiver) = oneshot::channel();
     let interest = Interest {
         path: Path::root(),
         recursive: true,
@@ -155,17 +155,17 @@ fn long_poll(core: &mut Core) -> LiveWatch {
             interest,
             stream: false,
             since: None,
-            response: answer,
+            response,
         },
         NOW,
     );
-    let WatchRest::Live(live) = answered.try_recv().expect("an answer").rest else {
+    let WatchRest::Live(live) = receiver.try_recv().expect("an answer").rest else {
         panic!("the watch does not wait");
     };
     live
 }
 
-/// The index of the event that a watch has received.
+/// Returns the index of the event that a watch has received.
 fn received(watch: &mut LiveWatch) -> Option<u64> {
     Some(watch.next().now_or_never()??.index())
 }
@@ -174,16 +174,16 @@ fn received(watch: &mut LiveWatch) -> Option<u64> {
 fn a_linearizable_read_at_a_follower_needs_a_majority() {
     for (size, connected) in [(3, 2), (4, 2), (4, 3), (5, 2), (5, 3)] {
         let mut cluster = Cluster::new(size);
-        let (answer, mut answered) = oneshot::channel();
-        cluster.cores[1].accept(DriverRequest::Barrier(answer), NOW);
+        let (response, mut receiver) = oneshot::channel();
+        cluster.cores[1].accept(DriverRequest::Barrier(response), NOW);
         cluster.run(connected);
         let expected = (connected > size / 2).then_some(Ok(()));
-        assert_eq!(answered.try_recv().ok(), expected, "{connected} of {size}");
+        assert_eq!(receiver.try_recv().ok(), expected, "{connected} of {size}");
     }
 }
 
 #[test]
-fn the_next_entries_are_written_before_clients_are_answered() {
+fn the_next_entries_are_written_before_responses_are_sent() {
     let core = &mut Cluster::new(1).cores[0];
     let mut first = write(core);
     let written = core.work(NOW).and_then(|work| work.write).expect("a write");
@@ -228,16 +228,10 @@ fn writes_overtake_the_delivery_to_many_long_polls_and_each_gets_its_own_event()
 fn a_new_leader_does_not_record_a_member_whose_removal_it_inherited() {
     let mut cluster = Cluster::new(3);
     let request = |core: &mut Core, change| {
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         // A removal needs messages of the others from after its request.
-        core.accept(
-            DriverRequest::Change {
-                change,
-                response: answer,
-            },
-            NOW / 2,
-        );
-        answered
+        core.accept(DriverRequest::Change { change, response }, NOW / 2);
+        receiver
     };
     let id = cluster.cores[2].settings.member;
     let _removal = request(&mut cluster.cores[0], ClusterChange::Remove(id));

@@ -9,7 +9,7 @@ use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::store::{ClusterTime, codec};
 use crate::wal::{Entry, EntryKind, SnapshotMeta};
 
-/// The clock of a member that starts from its disk; `reading` is that of the snapshot.
+/// Returns the clock of a member that starts from its disk; `reading` is that of the snapshot.
 pub(super) fn recover_clock(
     reading: ClusterTime,
     snapshot: &SnapshotMeta,
@@ -29,7 +29,7 @@ pub(super) fn recover_clock(
 /// A leader's reading of the clock, and the term of that leader.
 type Reading = (u64, ClusterTime);
 
-/// The reading in a message: that of a heartbeat, or the last entry's stamp.
+/// Returns the reading in a message: that of a heartbeat, or the last entry's stamp.
 pub(super) fn reading_in(message: &RaftMessage) -> Option<Reading> {
     if message.kind == RaftKind::Heartbeat {
         return message.clock.map(|reading| (message.term, reading));
@@ -40,7 +40,7 @@ pub(super) fn reading_in(message: &RaftMessage) -> Option<Reading> {
 }
 
 impl Core {
-    /// Follow a reading in a message, if its sender is the leader.
+    /// Follows a reading in a message, if its sender is the leader.
     pub(super) fn follow_clock(&mut self, from: MemberId, reading: Option<Reading>, now: Duration) {
         if let Some((term, reading)) = reading
             && term <= self.term()
@@ -51,7 +51,7 @@ impl Core {
     }
 }
 
-/// The stamp of an entry: its leader's reading of the clock. The empty entry of a new leader has none.
+/// Returns the stamp of an entry: its leader's reading of the clock. The empty entry of a new leader has none.
 fn stamp_of(entry: &Entry) -> Option<ClusterTime> {
     match entry.kind {
         EntryKind::Command => codec::stamp_of(&entry.data),

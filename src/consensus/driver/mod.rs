@@ -41,7 +41,7 @@ pub enum End {
     Stopped,
     /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
     Removed,
-    /// Its data directory is a copy of that of a member that runs; both, in a sentence.
+    /// Its data directory is a copy of that of a running member; with a description of both.
     IsCopy(String),
 }
 
@@ -82,7 +82,7 @@ pub fn wall_clock() -> WallTime {
 }
 
 impl<O: Outbox> Driver<O> {
-    /// Run until an input ends it.
+    /// Runs until an input ends it.
     ///
     /// # Errors
     ///
@@ -117,7 +117,7 @@ impl<O: Outbox> Driver<O> {
         }
     }
 
-    /// Wait for the next input, and run the ticks that are due before it.
+    /// Waits for the next input, and runs the ticks that are due before it.
     ///
     /// A leader ticks on time. The others may tick half a period early or late, so that they tick when the
     /// leader's heartbeat, which arrives once per period, wakes them anyway. Later would look like a pause of the process.
@@ -175,7 +175,7 @@ impl<O: Outbox> Driver<O> {
         *next_tick = (*next_tick + self.tick).max(now);
     }
 
-    /// Handle an input. Returns the result of [`Driver::run`] if the input ends it.
+    /// Handles an input. Returns the result of [`Driver::run`] if the input ends it.
     fn accept(&mut self, input: DriverInput, now: Duration) -> Option<Result<End, DriverError>> {
         match input {
             DriverInput::Requests(requests) => {
@@ -198,11 +198,11 @@ impl<O: Outbox> Driver<O> {
             }
             DriverInput::DiskStuck(is_stuck) => self.core.disk_stuck(is_stuck),
             DriverInput::LogSpace(left) => self.core.log_space(left),
-            DriverInput::Health(answer) => {
+            DriverInput::Health(response) => {
                 let since = self.unsynced.front().map_or(now, |(_, since)| *since);
                 let unsynced = now.saturating_sub(since);
                 // The caller may have stopped waiting.
-                let _ = answer.send(DriverHealth { unsynced });
+                let _ = response.send(DriverHealth { unsynced });
             }
             DriverInput::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
             DriverInput::Unreachable(member) => self.core.unreachable(member),
@@ -253,7 +253,7 @@ impl<O: Outbox> Driver<O> {
                 self.outbox.send(message);
             }
             if has_messages {
-                // The links send them now: the threads that are woken next may take the processor.
+                // The links send them now: the threads that are woken next may take the CPU.
                 run_others().await;
                 now = self.now();
             }
@@ -280,7 +280,7 @@ impl<O: Outbox> Driver<O> {
         self.metrics.set_unsynced_since(oldest);
     }
 
-    /// Deliver the answers and events of this number of entries, and measure that together with the time for `applying` them.
+    /// Delivers the responses and events of this number of entries, and measures that together with the time for `applying` them.
     /// Returns the time.
     fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
         let started = self.now();
@@ -299,7 +299,7 @@ impl<O: Outbox> Driver<O> {
         now
     }
 
-    /// Encode and write a snapshot on a thread of its own. At most one is under way at a time.
+    /// Encodes and writes a snapshot on a thread of its own. At most one is under way at a time.
     fn spawn_snapshot(&self, job: SnapshotJob) {
         let (save, metrics, reports) = (
             self.save.clone(),
@@ -344,7 +344,7 @@ impl<O: Outbox> Driver<O> {
     }
 }
 
-/// Let the tasks run that are ready on this thread: the links to the peers send what the driver gave them. Unlike
+/// Lets the tasks run that are ready on this thread: the links to the peers send what the driver gave them. Unlike
 /// [`yield_now`](tokio::task::yield_now) it does not poll the I/O driver.
 async fn run_others() {
     let mut is_first = true;
@@ -358,7 +358,7 @@ async fn run_others() {
     .await;
 }
 
-/// Take `first` and the inputs behind it, up to [`BATCH_MAX`], and then read the clock.
+/// Takes `first` and the inputs behind it, up to [`BATCH_MAX`], and then reads the clock.
 ///
 /// In this order: the TTL of a key must not begin before its write arrived, and a message may say what time it is. Time that
 /// was read earlier would let keys expire early if the host interrupts this thread.

@@ -6,9 +6,9 @@ use crate::consensus::message::Message;
 /// Sends messages to other members. Never blocks: a message that cannot be queued is dropped, which Raft
 /// tolerates.
 pub trait Outbox: Send + 'static {
-    /// Queue a message, or drop it.
+    /// Queues a message, or drops it.
     fn send(&mut self, message: Message);
 
-    /// Set the current members; messages to any other id are dropped.
+    /// Sets the current members; messages to any other id are dropped.
     fn set_members(&mut self, members: &[Member]);
 }

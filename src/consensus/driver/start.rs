@@ -27,7 +27,7 @@ use crate::wal::{Disk, Wal};
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A member's part in the cluster before it runs: its queue of inputs exists, so that the transport and the
-/// HTTP pages can be connected to it.
+/// HTTP endpoints can be connected to it.
 pub struct Start {
     inputs: InputSender,
     received: UnboundedReceiver<DriverInput>,
@@ -44,7 +44,7 @@ pub struct Running {
 }
 
 impl Start {
-    /// Prepare a member whose `store` was decoded from the recovered snapshot.
+    /// Prepares a member whose `store` was decoded from the recovered snapshot.
     pub fn new(store: Store, recovered: &Recovered) -> Self {
         let (inputs, received) = unbounded_channel();
         let origin = Instant::now();
@@ -60,13 +60,13 @@ impl Start {
         }
     }
 
-    /// The ids of removed members, as far as the removal is on this member's disk. The transport reports
+    /// Returns the ids of removed members, as far as the removal is on this member's disk. The transport reports
     /// the removal to a peer that connects with such an id.
     pub fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.subscribe()
     }
 
-    /// A handle for requests.
+    /// Returns a handle for requests.
     pub fn handle(&self) -> Handle {
         Handle::new(
             self.inputs.clone(),
@@ -75,12 +75,12 @@ impl Start {
         )
     }
 
-    /// The driver's queue, for messages of other members and reports of the transport.
+    /// Returns the driver's queue, for messages of other members and reports of the transport.
     pub(crate) fn input_sender(&self) -> InputSender {
         self.inputs.clone()
     }
 
-    /// Start the driver on `runtime`, which should be that of the links to the peers, and the WAL thread.
+    /// Starts the driver on `runtime`, which should be that of the links to the peers, and the WAL thread.
     ///
     /// # Errors
     ///
@@ -157,12 +157,12 @@ async fn wait_for_log(closed: WalClosed) -> Result<(), DriverError> {
 }
 
 impl Running {
-    /// Ask the driver to transfer leadership, if this member leads and another can take over.
+    /// Asks the driver to transfer leadership, if this member leads and another can take over.
     pub fn transfer_leadership(&self) {
         self.send(DriverInput::TransferLeadership);
     }
 
-    /// Stop the driver. Pending proposals may still be committed by the other members.
+    /// Stops the driver. Pending proposals may still be committed by the other members.
     ///
     /// # Errors
     ///
@@ -172,7 +172,7 @@ impl Running {
         self.ended().await
     }
 
-    /// Wait until the driver ends: when the member was removed, or when it fails.
+    /// Waits until the driver ends: when the member was removed, or when it fails.
     ///
     /// # Errors
     ///

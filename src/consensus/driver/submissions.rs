@@ -25,13 +25,13 @@ struct RequestBatch {
 impl RequestBatch {
     fn send(&mut self) {
         if let Some(inputs) = self.inputs.take() {
-            // After the driver has stopped, dropping the requests answers them.
+            // After the driver has stopped, dropping the requests wakes their callers.
             let _ = inputs.send(DriverInput::Requests(std::mem::take(&mut self.requests)));
         }
     }
 }
 
-/// Send the requests of this thread together from now on, whenever the tasks that are ready have run. Does not end; it
+/// Sends the requests of this thread together from now on, whenever the tasks that are ready have run. Does not end; it
 /// must run on this thread only.
 pub async fn run_batcher() {
     let first = Arc::new(Notify::new());
@@ -46,7 +46,7 @@ pub async fn run_batcher() {
     }
 }
 
-/// Send a request to a driver. It is dropped without an answer if the driver has stopped.
+/// Sends a request to a driver. It is dropped without a response if the driver has stopped.
 pub(crate) fn submit(inputs: &Arc<InputSender>, request: DriverRequest) {
     BATCH.with_borrow_mut(|batch| match batch {
         Some(batch) => {

@@ -12,7 +12,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// Minimum interval between postponements of the timer. A later time costs a system call, or a spurious wakeup.
-const PUT_OFF_EVERY: Duration = Duration::from_millis(10);
+const POSTPONE_EVERY: Duration = Duration::from_millis(10);
 
 /// Wakes the driver at a time that changes with almost every input.
 ///
@@ -29,7 +29,7 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    /// A timer for times since `origin`. Must be made on a tokio runtime.
+    /// Creates a timer for times since `origin`. Must be made on a tokio runtime.
     ///
     /// # Errors
     ///
@@ -50,7 +50,7 @@ impl Timer {
         })
     }
 
-    /// Wait until the time `at`, or a shorter time.
+    /// Waits until the time `at`, or a shorter time.
     ///
     /// # Errors
     ///
@@ -58,7 +58,7 @@ impl Timer {
     pub(crate) async fn sleep_until(&mut self, at: Duration) -> io::Result<()> {
         let now = self.origin.elapsed();
         let is_set = self.until.is_some_and(|until| {
-            until == at || until < at && now.saturating_sub(self.set) < PUT_OFF_EVERY
+            until == at || until < at && now.saturating_sub(self.set) < POSTPONE_EVERY
         });
         if !is_set {
             self.set(at.saturating_sub(now))?;
@@ -101,7 +101,7 @@ mod tests {
             assert!(origin.elapsed() >= early, "a time that is over is no error");
         }
         // Set to a later time at once, it may wake spuriously, but only once.
-        let soon = origin.elapsed() + PUT_OFF_EVERY / 2;
+        let soon = origin.elapsed() + POSTPONE_EVERY / 2;
         let _ = timeout(Duration::ZERO, timer.sleep_until(soon)).await;
         let _ = timeout(early, timer.sleep_until(late)).await;
         let is_waiting = timeout(early, timer.sleep_until(late)).await.is_err();

@@ -1,8 +1,8 @@
-//! Waking the tasks of a worker (a thread that serves clients) together, and requests before watchers.
+//! Waking the tasks of a client thread together, and requests before watchers.
 //!
-//! To wake a task of a single-threaded runtime costs another thread a system call each time, and a commit answers many
-//! requests at once. So wakes from other threads are collected, and one task of the worker passes all of them on. An event may
-//! have thousands of watchers: they are woken in slices, between which the worker serves requests.
+//! To wake a task of a single-threaded runtime costs another thread a system call each time, and a commit completes many
+//! requests at once. So wakes from other threads are collected, and one task of the client thread passes all of them on. An
+//! event may have thousands of watchers: they are woken in slices, between which the client thread serves requests.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -13,24 +13,24 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Number of watchers of each kind that are woken in a turn of a worker, for each millisecond that the last turn took: requests must not starve
-/// them.
+/// Number of watchers of each kind that are woken in a turn of a client thread, for each millisecond that the last turn
+/// took: requests must not starve them.
 const SLICE: usize = 16;
 
 /// Maximum number of each kind woken in a turn.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
-    /// The wakes for the tasks of this thread, if it is a worker.
+    /// The wakes for the tasks of this thread, if it is a client thread.
     static LOCAL: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
-    /// During [`batch_wakeups`]: the kind of the tasks, and the workers to wake at its end.
+    /// During [`batch_wakeups`]: the kind of the tasks, and the client threads to wake at its end.
     static BATCH: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
 }
 
 /// The kind of a task that waits.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter {
-    /// It waits for an answer, and is woken at once.
+    /// It waits for a response, and is woken at once.
     Request,
     /// It waits for one event, and is woken with a slice of other long polls.
     LongPoll,
@@ -38,7 +38,7 @@ pub(crate) enum Waiter {
     Stream,
 }
 
-/// The wakes for the tasks of one worker that are not passed on yet: at most one for each time that a task waits.
+/// The wakes for the tasks of one client thread that are not passed on yet: at most one for each time that a task waits.
 #[derive(Default)]
 pub struct Wakes {
     collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,
@@ -51,18 +51,18 @@ struct Collected {
     wakes: Arc<Wakes>,
 }
 
-/// Call `send`, and wake the workers of the tasks that it wakes only when it has returned. A worker that is woken by the first
-/// answer often takes the processor from the thread that has the other answers. Calls must not be nested.
+/// Calls `send`, and wakes the threads of the tasks that it wakes only when it has returned. A thread that is woken by the
+/// first response often takes the CPU from the one that has the other responses. Calls must not be nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();
-    for worker in BATCH.take().into_iter().flat_map(|(_, workers)| workers) {
-        worker.first.notify_one();
+    for thread in BATCH.take().into_iter().flat_map(|(_, threads)| threads) {
+        thread.first.notify_one();
     }
 }
 
 impl Wakes {
-    /// Pass on the wakes for the tasks of this thread. Does not end.
+    /// Passes on the wakes for the tasks of this thread. Does not end.
     pub async fn pass_on(self: Arc<Self>) {
         LOCAL.with(|here| {
             here.get_or_init(|| self.clone());
@@ -73,7 +73,7 @@ impl Wakes {
             if streams.is_empty() && long_polls.is_empty() {
                 self.first.notified().await;
             } else {
-                // The driver has the next turn of this processor, and other workers.
+                // Lets the driver and the other client threads run first on this CPU.
                 std::thread::yield_now();
                 let started = Instant::now();
                 tokio::task::yield_now().await;
@@ -94,7 +94,7 @@ impl Wakes {
         }
     }
 
-    /// Run a task of the worker, woken together with others.
+    /// Runs a task of the client thread, woken together with others.
     pub async fn collect<F: Future + ?Sized>(self: Arc<Self>, mut task: Pin<&mut F>) -> F::Output {
         let mut waker: Option<(Waker, Waker)> = None;
         std::future::poll_fn(|context| {
@@ -115,7 +115,7 @@ impl Wakes {
         .await
     }
 
-    /// Collect a wake. Returns whether it is the first one, for which the worker has to be woken.
+    /// Collects a wake. Returns whether it is the first one, for which the client thread has to be woken.
     ///
     /// The task itself is not touched here, which avoids cache-line bouncing.
     fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
@@ -131,7 +131,7 @@ impl Wakes {
     }
 }
 
-/// Number of watchers that are woken after a turn of this length.
+/// Returns the number of watchers that are woken after a turn of this length.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)
@@ -149,16 +149,16 @@ impl Wake for Collected {
             here.get()
                 .is_some_and(|here| Arc::ptr_eq(here, &self.wakes))
         };
-        // While a thread ends it has no such variables any more.
+        // Thread-local variables are gone while a thread ends.
         if LOCAL.try_with(is_here).unwrap_or(false) {
             return self.pass_on();
         }
         let is_added = BATCH.try_with(|together| {
             let mut together = together.borrow_mut();
-            if let Some((waiter, workers)) = &mut *together
+            if let Some((waiter, threads)) = &mut *together
                 && self.wakes.add(*waiter, &self)
             {
-                workers.push(self.wakes.clone());
+                threads.push(self.wakes.clone());
             }
             together.is_some()
         });
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    /// Wake this many tasks of a worker, which are counted together.
+    /// Wakes this many tasks of a client thread, which are counted together.
     fn wake(wakes: &Arc<Wakes>, counter: &Arc<Counter>, count: usize) {
         for _ in 0..count {
             let (task, wakes) = (Waker::from(counter.clone()), wakes.clone());
@@ -202,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_is_woken_once_after_the_last_answer() {
-        let (wakes, worker, tasks): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) = Default::default();
-        let waker = Waker::from(worker.clone());
+    fn a_thread_is_woken_once_after_the_last_response() {
+        let (wakes, thread, tasks): (Arc<Wakes>, Arc<Counter>, Arc<Counter>) = Default::default();
+        let waker = Waker::from(thread.clone());
         let mut passing = pin!(wakes.clone().pass_on());
         let mut turn = || passing.as_mut().poll(&mut Context::from_waker(&waker));
         assert!(turn().is_pending());
@@ -212,11 +212,11 @@ mod tests {
             scope.spawn(|| {
                 batch_wakeups(Waiter::Request, || {
                     wake(&wakes, &tasks, 3);
-                    assert_eq!(worker.get(), 0);
+                    assert_eq!(thread.get(), 0);
                 });
             });
         });
-        assert_eq!((worker.get(), tasks.get()), (1, 0));
+        assert_eq!((thread.get(), tasks.get()), (1, 0));
         assert!(turn().is_pending());
         assert_eq!(tasks.get(), 3);
     }
@@ -244,36 +244,36 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_with_long_turns_wakes_more_watchers_in_each() {
+    fn a_thread_with_long_turns_wakes_more_watchers_in_each() {
         let slices = [0, 1, 4, 60_000].map(|millis| slice_after(Duration::from_millis(millis)));
         assert_eq!(slices, [SLICE, SLICE, 4 * SLICE, SLICE_MAX]);
     }
 
-    async fn wait<T>(wakes: Arc<Wakes>, answered: oneshot::Receiver<T>) -> Result<T, RecvError> {
-        wakes.collect(pin!(answered)).await
+    async fn wait<T>(wakes: Arc<Wakes>, receiver: oneshot::Receiver<T>) -> Result<T, RecvError> {
+        wakes.collect(pin!(receiver)).await
     }
 
     #[test]
-    fn a_task_continues_when_another_thread_answers() {
-        let thread = RuntimeThread::start("worker").expect("a thread");
+    fn a_task_continues_when_another_thread_responds() {
+        let thread = RuntimeThread::start("clients").expect("a thread");
         let wakes = Arc::new(Wakes::default());
         thread.runtime().spawn(wakes.clone().pass_on());
-        let (answers, tasks): (Vec<_>, Vec<_>) = (0..100)
+        let (responses, tasks): (Vec<_>, Vec<_>) = (0..100)
             .map(|number| {
-                let (answer, answered) = oneshot::channel::<usize>();
-                let task = thread.runtime().spawn(wait(wakes.clone(), answered));
-                ((number, answer), task)
+                let (response, receiver) = oneshot::channel::<usize>();
+                let task = thread.runtime().spawn(wait(wakes.clone(), receiver));
+                ((number, response), task)
             })
             .unzip();
-        for (number, answer) in answers {
-            answer.send(number).expect("it waits");
+        for (number, response) in responses {
+            response.send(number).expect("it waits");
         }
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .expect("a runtime");
         for (number, task) in tasks.into_iter().enumerate() {
-            let answered = runtime.block_on(task).expect("it ended");
-            assert_eq!(answered, Ok(number));
+            let receiver = runtime.block_on(task).expect("it ended");
+            assert_eq!(receiver, Ok(number));
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
 /// Number of bytes of entries that are gathered into one record.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
-/// The time between two looks for space on a full disk.
+/// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time from the last write of entries to the witness. With the default heartbeat interval the commit index is written
@@ -38,7 +38,7 @@ pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 /// by those of their connections, and the raft crate by the size of what is uncommitted.
 pub(crate) type WalQueue = Sender<WalWrite>;
 
-/// Start the thread. It ends when the driver drops the queue, or with [`DriverInput::DiskFailed`]. It measures its writes in
+/// Starts the thread. It ends when the driver drops the queue, or with [`DriverInput::DiskFailed`]. It measures its writes in
 /// `metrics`, in time since `origin`.
 ///
 /// # Errors
@@ -65,7 +65,7 @@ where
     thread::Builder::new()
         .name("wal".to_owned())
         .spawn(move || {
-            // Nobody may wait for either report any more.
+            // The receivers of both reports may be gone.
             match run(&mut wal, &receiver, &inputs, &mut meter) {
                 Ok(()) => drop(close.send(write_witness(&mut wal))),
                 Err(error) => drop(inputs.send(DriverInput::DiskFailed(error))),
@@ -169,7 +169,7 @@ struct Meter {
 }
 
 impl Meter {
-    /// Measure a batch that is on disk; the log has `size` bytes.
+    /// Measures a batch that is on disk; the log has `size` bytes.
     fn add(&mut self, batch: &Batch, size: u64, took: Duration) {
         let now = self.origin.elapsed();
         let bytes = batch.entry_bytes();
@@ -189,7 +189,7 @@ impl Meter {
     }
 }
 
-/// Merge a write with those queued behind it, up to `RECORD_BYTES_MAX`. Returns the number of the last
+/// Merges a write with those queued behind it, up to `RECORD_BYTES_MAX`. Returns the number of the last
 /// write that is included, and the merged batch.
 pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u64, Batch) {
     let WalWrite {
@@ -205,7 +205,7 @@ pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u
     (number, batch)
 }
 
-/// Make a batch durable. Once the log begins with a newer snapshot, older snapshot files are removed.
+/// Makes a batch durable. Once the log begins with a newer snapshot, older snapshot files are removed.
 ///
 /// # Errors
 ///

@@ -21,7 +21,7 @@ const CHANGES_MAX: usize = 64;
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The response channel of a change.
-pub(crate) type Answer = oneshot::Sender<Result<(), Refusal>>;
+pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 
 /// The changes that wait at the leader.
 pub(crate) struct Changes {
@@ -35,7 +35,7 @@ pub(crate) struct Changes {
 /// A change that waits for its turn.
 struct Waiting {
     change: ClusterChange,
-    answer: Option<Answer>,
+    responder: Option<ChangeResponder>,
     /// When it was requested: the members that are heard from later are alive for certain.
     since: Duration,
 }
@@ -44,7 +44,7 @@ struct Waiting {
 struct Proposed {
     id: CommandId,
     change: ClusterChange,
-    answer: Option<Answer>,
+    responder: Option<ChangeResponder>,
     /// The index at which its entry was proposed. If another entry is applied there, this one was overwritten.
     index: u64,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(in crate::consensus) steps: Vec<Step>,
     change: ClusterChange,
-    answer: Option<Answer>,
+    responder: Option<ChangeResponder>,
 }
 
 /// The leader's next step for its changes.
@@ -68,7 +68,7 @@ pub(crate) enum Next {
 }
 
 impl Changes {
-    /// An empty queue for the changes of `cluster`.
+    /// Creates an empty queue for the changes of `cluster`.
     pub(crate) fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -78,30 +78,35 @@ impl Changes {
         }
     }
 
-    /// Add a change. One of the leader's own, which has no answer, is added once.
-    pub(crate) fn add(&mut self, change: ClusterChange, answer: Option<Answer>, now: Duration) {
+    /// Adds a change. One of the leader's own, which has no response, is added once.
+    pub(crate) fn add(
+        &mut self,
+        change: ClusterChange,
+        responder: Option<ChangeResponder>,
+        now: Duration,
+    ) {
         let known = self
             .waiting
             .iter()
             .map(|waiting| &waiting.change)
             .chain(self.proposed.iter().map(|proposed| &proposed.change));
-        if answer.is_none() && known.into_iter().any(|known| *known == change) {
+        if responder.is_none() && known.into_iter().any(|known| *known == change) {
             return;
         }
         if self.waiting.len() >= CHANGES_MAX {
-            respond(answer, Err(Refusal::Busy));
+            respond(responder, Err(Refusal::Busy));
             return;
         }
         self.waiting.push_back(Waiting {
             change,
-            answer,
+            responder,
             since: now,
         });
     }
 
-    /// Plan the next change. Changes that are refused or need no entry are answered at once, except that a member which
-    /// has died a moment ago must not count as alive: what would cost the quorum without those that have not been heard
-    /// from since the request waits until they are, or are known to be dead.
+    /// Plans the next change. Changes that are refused or need no entry get their response at once. But a member that has
+    /// just failed must not count as reachable: if the quorum depends on members that have been silent since the request,
+    /// the change waits until they respond or time out.
     pub(crate) fn next(
         &mut self,
         store: &Store,
@@ -117,7 +122,7 @@ impl Changes {
                 && self.is_other_stopping(id, configuration, liveness, now)
             {
                 let reason = "another member is being replaced".to_owned();
-                respond(waiting.answer, Err(Refusal::Unavailable(reason)));
+                respond(waiting.responder, Err(Refusal::Unavailable(reason)));
                 continue;
             }
             let waited = now.saturating_sub(waiting.since);
@@ -129,26 +134,28 @@ impl Changes {
                 configuration,
                 &liveness,
             );
-            let Waiting { change, answer, .. } = waiting;
+            let Waiting {
+                change, responder, ..
+            } = waiting;
             let (command, steps) = match planned {
                 Ok(Plan::Propose(command, steps)) => (command, steps),
                 Ok(Plan::Nothing) => {
                     if let ClusterChange::MayStop(id) = change {
                         self.stopping = Some((id, now));
                     }
-                    respond(answer, Ok(()));
+                    respond(responder, Ok(()));
                     continue;
                 }
                 Ok(Plan::TransferLeadership) => {
-                    self.put_back(change, answer, waiting.since);
+                    self.put_back(change, responder, waiting.since);
                     return Next::TransferLeadership;
                 }
-                Err(refusal) if waited < liveness.silence_max && depends_on_living(&refusal) => {
-                    self.put_back(change, answer, waiting.since);
+                Err(refusal) if waited < liveness.silence_max && depends_on_liveness(&refusal) => {
+                    self.put_back(change, responder, waiting.since);
                     return Next::Wait;
                 }
                 Err(refusal) => {
-                    respond(answer, Err(refusal));
+                    respond(responder, Err(refusal));
                     continue;
                 }
             };
@@ -156,13 +163,13 @@ impl Changes {
                 command,
                 steps,
                 change,
-                answer,
+                responder,
             }));
         }
         Next::Wait
     }
 
-    /// Whether a member other than `id` was told that it may stop, and is not replaced yet.
+    /// Returns whether a member other than `id` was told that it may stop, and is not replaced yet.
     fn is_other_stopping(
         &self,
         id: MemberId,
@@ -178,61 +185,66 @@ impl Changes {
         })
     }
 
-    fn put_back(&mut self, change: ClusterChange, answer: Option<Answer>, since: Duration) {
+    fn put_back(
+        &mut self,
+        change: ClusterChange,
+        responder: Option<ChangeResponder>,
+        since: Duration,
+    ) {
         self.waiting.push_front(Waiting {
             change,
-            answer,
+            responder,
             since,
         });
     }
 
-    /// Whether no change can be proposed at present.
+    /// Returns whether no change can be proposed at present.
     pub(crate) fn are_idle(&self) -> bool {
         self.proposed.is_some() || self.waiting.is_empty()
     }
 
-    /// Record that `proposal` was proposed as the entry `index`.
+    /// Records that `proposal` was proposed as the entry `index`.
     pub(crate) fn set_proposed(&mut self, id: CommandId, proposal: Box<Proposal>, index: u64) {
         self.proposed = Some(Proposed {
             id,
             change: proposal.change,
-            answer: proposal.answer,
+            responder: proposal.responder,
             index,
         });
     }
 
-    /// Record that the entry `index` was applied; `id` is that of its command if it is a membership entry.
+    /// Records that the entry `index` was applied; `id` is that of its command if it is a membership entry.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
         };
         if id != Some(proposed.id) {
-            respond(proposed.answer, Err(Refusal::LeadershipLost));
+            respond(proposed.responder, Err(Refusal::LeadershipLost));
         } else {
-            respond(proposed.answer, Ok(()));
+            respond(proposed.responder, Ok(()));
         }
     }
 
-    /// Refuse the change at the front of the queue.
+    /// Refuses the change at the front of the queue.
     pub(crate) fn refuse_next(&mut self, refusal: Refusal) {
         if let Some(waiting) = self.waiting.pop_front() {
-            respond(waiting.answer, Err(refusal));
+            respond(waiting.responder, Err(refusal));
         }
     }
 
-    /// Refuse all changes: this member is no longer the leader, but perhaps `leader` is.
+    /// Refuses all changes: this member is no longer the leader, but perhaps `leader` is.
     pub(crate) fn refuse_all(&mut self, leader: Option<&Member>) {
         if let Some(proposed) = self.proposed.take() {
-            respond(proposed.answer, Err(Refusal::LeadershipLost));
+            respond(proposed.responder, Err(Refusal::LeadershipLost));
         }
         for waiting in self.waiting.drain(..) {
-            respond(waiting.answer, Err(not_leader(leader)));
+            respond(waiting.responder, Err(not_leader(leader)));
         }
     }
 }
 
-/// Whether a change is refused because too few members are known to be alive.
-fn depends_on_living(refusal: &Refusal) -> bool {
+/// Returns whether a change is refused because too few members are known to be alive.
+fn depends_on_liveness(refusal: &Refusal) -> bool {
     matches!(
         refusal,
         Refusal::CannotRemove(loss) | Refusal::CannotReplace { loss, .. }
@@ -240,21 +252,21 @@ fn depends_on_living(refusal: &Refusal) -> bool {
     )
 }
 
-/// The refusal of a member that is not the leader.
+/// Returns the refusal of a member that is not the leader.
 pub(crate) fn not_leader(leader: Option<&Member>) -> Refusal {
     Refusal::NotLeader {
         leader: leader.map(|leader| leader.peer_url.clone()),
     }
 }
 
-fn respond(answer: Option<Answer>, result: Result<(), Refusal>) {
-    if let Some(answer) = answer {
+fn respond(responder: Option<ChangeResponder>, result: Result<(), Refusal>) {
+    if let Some(responder) = responder {
         // The client may have closed its connection.
-        let _ = answer.send(result);
+        let _ = responder.send(result);
     }
 }
 
-/// The steps as the raft crate has them.
+/// Converts the steps to the raft crate's form.
 pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     for step in steps {
@@ -273,7 +285,7 @@ pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
     change
 }
 
-/// Encode the data of a membership entry: the steps, and the stamped command that goes with them.
+/// Encodes the data of a membership entry: the steps, and the stamped command that goes with them.
 pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + 9 * steps.len() + stamped.len());
     // A change has one or two steps.
@@ -291,7 +303,7 @@ pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Decode what [`encode`] made: the steps, and the bytes of the stamped command; none if it is not valid.
+/// Decodes what [`encode`] made: the steps, and the bytes of the stamped command; none if it is not valid.
 pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
     let count = entry.try_get_u8().ok()?;
     let mut steps = Vec::with_capacity(usize::from(count));
@@ -308,14 +320,14 @@ pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
     Some((steps, entry))
 }
 
-/// Whether an entry removes this member from Raft's configuration.
+/// Returns whether an entry removes this member from Raft's configuration.
 pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
     let is_change = entry.get_entry_type() != EntryType::EntryNormal;
     let steps = is_change.then(|| decode(entry.context.clone())).flatten();
     steps.is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
 }
 
-/// The stamped command in the data of a membership entry; none if that is not valid.
+/// Returns the stamped command in the data of a membership entry; none if that is not valid.
 pub fn command_of(entry: Bytes) -> Option<Bytes> {
     decode(entry).map(|(_, stamped)| stamped)
 }

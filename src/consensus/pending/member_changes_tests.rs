@@ -11,7 +11,7 @@ const LIMITS: HistoryLimits = HistoryLimits {
     bytes: 9_999,
 };
 
-/// When all living members have answered since the requests, which are made at zero.
+/// When all reachable members have responded since the requests, which are made at zero.
 const LATER: Duration = Duration::from_secs(9);
 
 fn id(number: u64) -> MemberId {
@@ -28,7 +28,7 @@ fn member(number: u64, name: &str) -> Member {
     }
 }
 
-/// The members 1 (the leader), 2 (dead) and 3.
+/// Returns the members 1 (the leader), 2 (dead) and 3.
 fn scene() -> (Store, Configuration, Liveness) {
     let mut store = Store::new(LIMITS);
     for member in [member(1, "a"), member(2, "b"), member(3, "c")] {
@@ -86,9 +86,9 @@ fn proposed(next: Next) -> Box<Proposal> {
 fn a_replacement_is_one_entry() {
     let (store, configuration, liveness) = scene();
     let mut changes = queue();
-    let (answer, mut answered) = oneshot::channel();
-    changes.add(join(member(4, "b")), Some(answer), Duration::ZERO);
-    let (later, mut later_answered) = oneshot::channel();
+    let (response, mut receiver) = oneshot::channel();
+    changes.add(join(member(4, "b")), Some(response), Duration::ZERO);
+    let (later, mut later_result) = oneshot::channel();
     changes.add(ClusterChange::Remove(id(9)), Some(later), Duration::ZERO);
     let replaces = proposed(changes.next(&store, &configuration, &liveness, LATER));
     assert_eq!(replaces.steps, [Step::Remove(2), Step::AddLearner(4)]);
@@ -98,10 +98,10 @@ fn a_replacement_is_one_entry() {
         Next::Wait
     ));
     changes.set_applied(7, Some(command_id(1)));
-    assert_eq!(answered.try_recv(), Ok(Ok(())));
+    assert_eq!(receiver.try_recv(), Ok(Ok(())));
     changes.next(&store, &configuration, &liveness, LATER);
     let unknown = Err(Refusal::UnknownMember);
-    assert_eq!(later_answered.try_recv(), Ok(unknown));
+    assert_eq!(later_result.try_recv(), Ok(unknown));
 }
 
 /// Two damaged members must not stop at the same time: each could while the other votes.
@@ -111,14 +111,14 @@ fn one_member_at_a_time_may_stop() {
     liveness.last_heard.insert(id(2), Duration::ZERO);
     let mut changes = queue();
     let mut ask = |configuration: &Configuration, who| {
-        let (answer, mut answered) = oneshot::channel();
+        let (response, mut receiver) = oneshot::channel();
         changes.add(
             ClusterChange::MayStop(id(who)),
-            Some(answer),
+            Some(response),
             Duration::ZERO,
         );
         changes.next(&store, configuration, &liveness, LATER);
-        answered.try_recv().expect("answered")
+        receiver.try_recv().expect("answered")
     };
     assert_eq!(ask(&configuration, 2), Ok(()));
     assert!(matches!(
@@ -131,30 +131,30 @@ fn one_member_at_a_time_may_stop() {
     assert_eq!(ask(&configuration, 3), Ok(()));
 }
 
-/// Member 3 died a moment before the removal of member 2, or only has not answered yet.
+/// Member 3 died a moment before the removal of member 2, or only has not responded yet.
 #[test]
 fn a_removal_waits_until_it_is_known_who_lives() {
     let (store, configuration, mut liveness) = scene();
     let ago = Duration::from_millis;
     liveness.last_heard = [(id(2), ago(5)), (id(3), ago(50))].into();
     let mut changes = queue();
-    let (answer, mut answered) = oneshot::channel();
-    changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
+    let (response, mut receiver) = oneshot::channel();
+    changes.add(ClusterChange::Remove(id(2)), Some(response), Duration::ZERO);
     let next = changes.next(&store, &configuration, &liveness, ago(40));
     assert!(matches!(next, Next::Wait));
-    assert!(answered.try_recv().is_err(), "not decided");
-    let mut answers = liveness.clone();
-    answers.last_heard.insert(id(3), ago(10));
-    let removes = proposed(changes.next(&store, &configuration, &answers, ago(50)));
+    assert!(receiver.try_recv().is_err(), "not decided");
+    let mut responses = liveness.clone();
+    responses.last_heard.insert(id(3), ago(10));
+    let removes = proposed(changes.next(&store, &configuration, &responses, ago(50)));
     assert_eq!(removes.steps, [Step::Remove(2)]);
 
     let mut changes = queue();
-    let (answer, mut answered) = oneshot::channel();
-    changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
+    let (response, mut receiver) = oneshot::channel();
+    changes.add(ClusterChange::Remove(id(2)), Some(response), Duration::ZERO);
     liveness.last_heard.insert(id(3), ago(1_050));
     let next = changes.next(&store, &configuration, &liveness, LATER);
     assert!(matches!(next, Next::Wait));
-    let refused = answered.try_recv();
+    let refused = receiver.try_recv();
     assert!(matches!(refused, Ok(Err(Refusal::CannotRemove(_)))));
 }
 
@@ -163,9 +163,9 @@ fn an_overwritten_entry_and_a_lost_leadership_are_reported() {
     let (store, configuration, liveness) = scene();
     let mut changes = queue();
     let ask = |changes: &mut Changes| {
-        let (answer, answered) = oneshot::channel();
-        changes.add(ClusterChange::Remove(id(2)), Some(answer), Duration::ZERO);
-        answered
+        let (response, receiver) = oneshot::channel();
+        changes.add(ClusterChange::Remove(id(2)), Some(response), Duration::ZERO);
+        receiver
     };
     let mut replaced = ask(&mut changes);
     let proposal = proposed(changes.next(&store, &configuration, &liveness, LATER));
@@ -189,29 +189,29 @@ fn an_overwritten_entry_and_a_lost_leadership_are_reported() {
 fn a_leader_that_is_to_be_removed_waits_for_a_successor() {
     let (store, configuration, liveness) = scene();
     let mut changes = queue();
-    let (answer, mut answered) = oneshot::channel();
+    let (response, mut receiver) = oneshot::channel();
     changes.add(ClusterChange::Remove(id(3)), None, Duration::ZERO);
-    changes.add(ClusterChange::Remove(id(1)), Some(answer), Duration::ZERO);
+    changes.add(ClusterChange::Remove(id(1)), Some(response), Duration::ZERO);
     // With member 2 dead, no other can be removed.
     for _ in 0..2 {
         let next = changes.next(&store, &configuration, &liveness, LATER);
         assert!(matches!(next, Next::Wait));
     }
     assert!(matches!(
-        answered.try_recv(),
+        receiver.try_recv(),
         Ok(Err(Refusal::CannotRemove(_)))
     ));
 
     let mut well = liveness;
     well.last_heard.insert(id(2), Duration::ZERO);
-    let (answer, mut answered) = oneshot::channel();
-    changes.add(ClusterChange::Remove(id(1)), Some(answer), Duration::ZERO);
+    let (response, mut receiver) = oneshot::channel();
+    changes.add(ClusterChange::Remove(id(1)), Some(response), Duration::ZERO);
     for _ in 0..2 {
         let next = changes.next(&store, &configuration, &well, LATER);
         assert!(matches!(next, Next::TransferLeadership));
     }
     changes.refuse_next(Refusal::NoSuccessor);
-    assert_eq!(answered.try_recv(), Ok(Err(Refusal::NoSuccessor)));
+    assert_eq!(receiver.try_recv(), Ok(Err(Refusal::NoSuccessor)));
 }
 
 #[test]

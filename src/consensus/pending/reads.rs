@@ -19,7 +19,7 @@ use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::response::Refused;
 use crate::consensus::settings::Settings;
 
-/// Heartbeat intervals after which an unanswered query is followed by another: queries are dropped silently.
+/// Heartbeat intervals after which a pending query is followed by another: queries are dropped silently.
 const RETRY_HEARTBEATS: u32 = 2;
 
 /// The pending reads of one member.
@@ -33,12 +33,12 @@ pub(crate) struct PendingReads {
     waiting: Vec<PendingRead>,
     /// At the leader: the contexts of the queries of followers that are not part of a query yet.
     waiting_followers: Followers,
-    /// The unanswered queries, oldest first; each is dropped after `timeout`.
+    /// The pending queries, oldest first; each is dropped after `timeout`.
     in_flight: VecDeque<ReadIndexQuery>,
     /// Whether to send a query even without reads, to measure the round trip.
     needs_probe: bool,
     round_trip: RoundTrip,
-    /// The latency of the last answered query.
+    /// The latency of the last query that got a response.
     latency: Duration,
     /// Reads whose commit index is confirmed and not applied here yet.
     confirmed: Vec<(u64, Vec<PendingRead>)>,
@@ -48,7 +48,7 @@ pub(crate) struct PendingReads {
 type Followers = BTreeMap<MemberId, Bytes>;
 
 struct PendingRead {
-    answer: oneshot::Sender<Result<(), Refused>>,
+    responder: oneshot::Sender<Result<(), Refused>>,
     since: Duration,
 }
 
@@ -78,12 +78,15 @@ impl PendingReads {
         }
     }
 
-    /// Add a read.
-    pub(crate) fn add(&mut self, answer: oneshot::Sender<Result<(), Refused>>, now: Duration) {
-        self.waiting.push(PendingRead { answer, since: now });
+    /// Adds a read.
+    pub(crate) fn add(&mut self, responder: oneshot::Sender<Result<(), Refused>>, now: Duration) {
+        self.waiting.push(PendingRead {
+            responder,
+            since: now,
+        });
     }
 
-    /// Add the query of a follower, at the leader.
+    /// Adds the query of a follower, at the leader.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }
@@ -136,7 +139,7 @@ impl PendingReads {
     }
 
     /// Handles the response to a query of this term: `index` covers all that was committed when the query was sent. Returns the
-    /// queries of followers that it answers as well.
+    /// queries of followers that it covers as well.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],
@@ -144,9 +147,9 @@ impl PendingReads {
         term: u64,
         now: Duration,
     ) -> Followers {
-        let is_answered = |query: &ReadIndexQuery| query.context == context && query.term == term;
+        let has_response = |query: &ReadIndexQuery| query.context == context && query.term == term;
         let mut followers = Followers::new();
-        if let Some(position) = self.in_flight.iter().position(is_answered) {
+        if let Some(position) = self.in_flight.iter().position(has_response) {
             self.latency = now.saturating_sub(self.in_flight[position].at);
             self.round_trip.record(self.latency, now);
             for query in self.in_flight.drain(..=position) {
@@ -157,7 +160,7 @@ impl PendingReads {
         followers
     }
 
-    /// The log is applied up to `index`: release the reads that waited for it.
+    /// Releases the reads that waited until the log is applied up to `index`.
     pub(crate) fn release(&mut self, index: u64) {
         let released = self
             .confirmed
@@ -165,7 +168,7 @@ impl PendingReads {
         batch_wakeups(Waiter::Request, || {
             for read in released.flat_map(|(_, reads)| reads) {
                 // The client may have disconnected.
-                let _ = read.answer.send(Ok(()));
+                let _ = read.responder.send(Ok(()));
             }
         });
     }
@@ -177,7 +180,7 @@ impl PendingReads {
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
         for reads in in_flight.chain(confirmed).chain([&mut self.waiting]) {
             for read in reads.extract_if(.., |read| is_late(read.since)) {
-                let _ = read.answer.send(Err(reason));
+                let _ = read.responder.send(Err(reason));
             }
         }
         self.in_flight.retain(|query| !is_late(query.at));
@@ -227,13 +230,13 @@ mod tests {
         reads.add_query(two, Bytes::from("b"));
         reads.add_query(three, Bytes::from("c"));
         reads.add_query(three, Bytes::from("d"));
-        let answered = reads.confirm(&first, 10, 3, MS);
-        assert_eq!(answered, Followers::from([(two, Bytes::from("a"))]));
+        let covered = reads.confirm(&first, 10, 3, MS);
+        assert_eq!(covered, Followers::from([(two, Bytes::from("a"))]));
         let second = reads.start_query(3, MS).expect("followers ask");
         assert!(reads.confirm(&first, 11, 3, MS).is_empty());
-        let answered = reads.confirm(&second, 11, 3, MS);
+        let covered = reads.confirm(&second, 11, 3, MS);
         let latest = [(two, Bytes::from("b")), (three, Bytes::from("d"))];
-        assert_eq!(answered, Followers::from(latest));
+        assert_eq!(covered, Followers::from(latest));
     }
 
     /// Adds a read and starts its query in term 3.

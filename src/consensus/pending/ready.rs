@@ -26,25 +26,25 @@ pub(crate) struct PendingReady {
 }
 
 impl PendingReadies {
-    /// Add a `Ready`.
+    /// Adds a `Ready`.
     pub(crate) fn add(&mut self, ready: PendingReady) {
         self.pending.push_back(ready);
     }
 
-    /// Whether a change of term or vote is not on disk yet.
+    /// Returns whether a change of term or vote is not on disk yet.
     pub(crate) fn has_vote(&self) -> bool {
         self.pending.iter().any(|ready| ready.has_vote)
     }
 
-    /// The number of the oldest write that is not on disk.
+    /// Returns the number of the oldest write that is not on disk.
     pub(crate) fn oldest_write(&self) -> Option<u64> {
         let mut writes = self.pending.iter().filter(|ready| ready.has_write);
         writes.next().map(|ready| ready.number)
     }
 
-    /// All writes up to `number` are on disk. Returns the highest number that is persisted now and the
-    /// messages that may be sent; none if no number was added. With 0, only `Ready`s without writes that
-    /// have no write before them are released.
+    /// Records that all writes up to `number` are on disk. Returns the highest number that is persisted now and the messages
+    /// that may be sent; none if no number was added. With 0, only `Ready`s without writes that have no write before them
+    /// are released.
     pub(crate) fn take_persisted(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
         let mut reached = None;
         let mut messages = Vec::new();

@@ -17,7 +17,7 @@ use crate::consensus::metrics::Metrics;
 use crate::consensus::response::Position;
 use crate::store::{Event, Interest, Store, WatcherIndex};
 
-/// Number of events of the history that one answer carries at most; a stream asks again for more.
+/// Number of events of the history that one response carries at most; a stream asks again for more.
 const PAST_EVENTS_MAX: usize = 1_000;
 
 /// Number of events that a live watch may lag behind before it is ended; its client resumes at the next index.
@@ -40,7 +40,7 @@ struct Subscriber {
 }
 
 impl Subscriptions {
-    /// No watches yet. A dropped watch reports itself to `tasks`.
+    /// Creates an empty set. A dropped watch reports itself to `tasks`.
     pub(crate) fn new(tasks: WatchTasks, metrics: Arc<Metrics>) -> Self {
         Self {
             index: WatcherIndex::default(),
@@ -50,7 +50,7 @@ impl Subscriptions {
         }
     }
 
-    /// Start a watch: the events of the history since `since`, and a queue for later ones. No event can
+    /// Starts a watch: the events of the history since `since`, and a queue for later ones. No event can
     /// be missed between the two, because the caller is the thread that applies.
     pub(crate) fn subscribe(
         &mut self,
@@ -73,7 +73,7 @@ impl Subscriptions {
         }
     }
 
-    /// Deliver events to the watches that they match.
+    /// Delivers events to the watches that they match.
     pub(crate) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
         let mut deliveries = Vec::new();
         batch_wakeups(Waiter::Stream, || {
@@ -87,7 +87,7 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    /// Send an event to the next slice of its watchers.
+    /// Sends an event to the next slice of its watchers.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         batch_wakeups(Waiter::LongPoll, || self.send_slice(delivery));
     }
@@ -104,19 +104,19 @@ impl Subscriptions {
         });
     }
 
-    /// End a watch.
+    /// Ends a watch.
     pub(crate) fn remove(&mut self, id: &WatcherId) {
         self.index.remove(id.number, &id.path);
         self.publish_count();
     }
 
-    /// End all watches, because the tree was replaced; their clients resume from the new history.
+    /// Ends all watches, because the tree was replaced; their clients resume from the new history.
     pub(crate) fn remove_all(&mut self) {
         self.index = WatcherIndex::default();
         self.publish_count();
     }
 
-    /// Send an event to its streams. Returns its long polls, if it has any.
+    /// Sends an event to its streams. Returns its long polls, if it has any.
     fn send_to_streams(&mut self, event: Arc<Event>) -> Option<Delivery> {
         let ended = self.index.extract_matches(&event, |subscriber| {
             if !subscriber.stream {
@@ -169,8 +169,8 @@ impl Subscriptions {
     }
 }
 
-/// The next events of the history for a watch, from index `from` on. There may be more, from the next index of the store on
-/// at least, unless the watch is done.
+/// Returns the next events of the history for a watch, from index `from` on. There may be more, from the next index of the
+/// store on at least, unless the watch is done.
 pub(crate) fn search_history(
     store: &Store,
     position: Position,

@@ -1,7 +1,7 @@
-//! The writes this member accepted and has not answered yet.
+//! The writes that this member accepted and that have no response yet.
 //!
-//! A write is forwarded to the leader, and again after a change of leader or a timeout; its id ensures that
-//! the store applies it once. It is answered when this member has applied it.
+//! A write is forwarded to the leader, and again after a change of leader or a timeout; its id ensures that the store
+//! applies it once. It gets its response when this member has applied it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl PendingWrites {
         }
     }
 
-    /// The id for a command of this member that is not a pending write.
+    /// Returns the id for a command of this member that is not a pending write.
     pub(crate) fn next_id(&mut self) -> CommandId {
         let id = CommandId {
             member: self.member,
@@ -66,7 +66,7 @@ impl PendingWrites {
         id
     }
 
-    /// Add a write.
+    /// Adds a write.
     pub(crate) fn add(&mut self, write: Write, now: Duration) {
         let id = self.next_id();
         let pending = PendingWrite {
@@ -78,7 +78,7 @@ impl PendingWrites {
         self.pending.insert(id.sequence, pending);
     }
 
-    /// The writes that were never sent to a leader; they count as sent in `term` from now on.
+    /// Returns the writes that were never sent to a leader; they count as sent in `term` from now on.
     pub(crate) fn take_new(&mut self, term: u64, now: Duration) -> Vec<Forwarded> {
         let from = std::mem::replace(&mut self.first_new, self.next);
         let member = self.member;
@@ -87,7 +87,7 @@ impl PendingWrites {
             .collect()
     }
 
-    /// The writes that have to be sent again: those not sent in this term, and at a follower those sent
+    /// Returns the writes that have to be sent again: those not sent in this term, and at a follower those sent
     /// [`FORWARD_RETRY`] ago.
     pub(crate) fn take_retries(&mut self, term: u64, leads: bool, now: Duration) -> Vec<Forwarded> {
         let member = self.member;
@@ -102,7 +102,7 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Mark writes that could not be proposed as not sent.
+    /// Marks writes that could not be proposed as not sent.
     pub(crate) fn mark_unsent(&mut self, ids: impl IntoIterator<Item = CommandId>) {
         for id in ids {
             if id.member == self.member
@@ -113,7 +113,7 @@ impl PendingWrites {
         }
     }
 
-    /// Remove the write with this id, whose entry was applied; none if it is not pending here.
+    /// Removes the write with this id, whose entry was applied; none if it is not pending here.
     pub(crate) fn take(&mut self, id: CommandId) -> Option<Responder> {
         if id.member != self.member {
             return None;
@@ -123,7 +123,7 @@ impl PendingWrites {
             .map(|pending| pending.write.responder)
     }
 
-    /// Refuse the writes that timed out. Returns their number.
+    /// Refuses the writes that timed out. Returns their number.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {
@@ -147,7 +147,7 @@ impl PendingWrites {
         expired
     }
 
-    /// Whether no write is pending.
+    /// Returns whether no write is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
@@ -232,10 +232,10 @@ mod tests {
     fn a_write_that_was_ever_sent_may_be_applied() {
         let settings = settings();
         let mut writes = PendingWrites::new(&settings);
-        let (first, mut first_answer) = oneshot::channel();
+        let (first, mut first_result) = oneshot::channel();
         writes.add(write(Responder::V2(V2Responder::Channel(first)), None), MS);
         let new = writes.take_new(1, MS);
-        let (second, mut second_answer) = oneshot::channel();
+        let (second, mut second_result) = oneshot::channel();
         writes.add(write(Responder::V2(V2Responder::Channel(second)), None), MS);
         // Both are sent to another leader, which drops them.
         let retries = writes.take_retries(2, true, 2 * MS);
@@ -246,13 +246,13 @@ mod tests {
             2
         );
         let refused =
-            |answer: Result<_, _>| answer.map(|answer: Result<V2Written, _>| answer.err());
+            |response: Result<_, _>| response.map(|response: Result<V2Written, _>| response.err());
         assert_eq!(
-            refused(first_answer.try_recv()),
+            refused(first_result.try_recv()),
             Ok(Some(Refused::Unanswered))
         );
         assert_eq!(
-            refused(second_answer.try_recv()),
+            refused(second_result.try_recv()),
             Ok(Some(Refused::NoLeader))
         );
     }

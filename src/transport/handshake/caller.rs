@@ -17,12 +17,11 @@ use crate::transport::wire::kind::Kind;
 use crate::transport::wire::stream::{Ended, FrameStream};
 use crate::transport::{Local, Purpose};
 
-/// Time for which a connection may take to say who opened it, and for what. The timeout of a write as well.
+/// The timeout for the caller's hello, and for each write.
 pub(in crate::transport) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A caller that holds the key in its hello; whether it is a member is not known yet.
 pub(in crate::transport) struct Caller {
-    /// The open connection.
     pub(in crate::transport) stream: FrameStream<LinkStream>,
     /// Its identity and purpose.
     pub(in crate::transport) hello: Hello,
@@ -43,13 +42,13 @@ pub(in crate::transport) enum NoCaller {
     /// The connection ended, or sent something that is not a frame.
     #[error("{0}")]
     Ended(#[from] Ended),
-    /// The hello is not valid; that was answered.
+    /// The hello is not valid; the refusal was sent.
     #[error("{0}")]
     Refused(Refusal),
 }
 
 impl Caller {
-    /// Complete the handshake of a connection between these addresses, and read the caller's hello.
+    /// Completes the handshake of a connection between these addresses, and reads the caller's hello.
     ///
     /// # Errors
     ///
@@ -77,22 +76,22 @@ impl Caller {
                 is_loopback: ends.iter().all(|end| end.ip().to_canonical().is_loopback()),
             }),
             Err(refusal) => {
-                refuse_unheard(&mut stream, &refusal).await?;
+                refuse_without_hello(&mut stream, &refusal).await?;
                 Err(NoCaller::Refused(refusal))
             }
         }
     }
 
-    /// Answer with the hello of `local`, and accept the link.
+    /// Sends the hello of `local`, and accepts the link.
     ///
     /// # Errors
     ///
     /// The connection ended.
     pub(in crate::transport) async fn accept(&mut self, local: &Local) -> Result<(), Ended> {
-        self.answer(local, None).await
+        self.respond(local, None).await
     }
 
-    /// Answer with the hello of `local`, and refuse the link: the caller knows for certain who refuses.
+    /// Sends the hello of `local`, and refuses the link, so that the refusal is authenticated.
     ///
     /// # Errors
     ///
@@ -102,24 +101,24 @@ impl Caller {
         local: &Local,
         refusal: &Refusal,
     ) -> Result<(), Ended> {
-        self.answer(local, Some(refusal)).await?;
+        self.respond(local, Some(refusal)).await?;
         let _ = self.stream.shut_down().await;
         Ok(())
     }
 
-    /// Refuse the link without a hello: this host has no identity.
+    /// Refuses the link without a hello: this host has no identity.
     ///
     /// # Errors
     ///
     /// The connection ended.
-    pub(in crate::transport) async fn refuse_unheard(
+    pub(in crate::transport) async fn refuse_without_hello(
         &mut self,
         refusal: &Refusal,
     ) -> Result<(), Ended> {
-        refuse_unheard(&mut self.stream, refusal).await
+        refuse_without_hello(&mut self.stream, refusal).await
     }
 
-    async fn answer(&mut self, local: &Local, refusal: Option<&Refusal>) -> Result<(), Ended> {
+    async fn respond(&mut self, local: &Local, refusal: Option<&Refusal>) -> Result<(), Ended> {
         let (purpose, to) = (self.hello.purpose, Some(self.hello.identity.id));
         let signed_for = (Side::Listener, &self.binding);
         let out = self.stream.batch();
@@ -137,7 +136,7 @@ impl Caller {
     }
 }
 
-async fn refuse_unheard(
+async fn refuse_without_hello(
     stream: &mut FrameStream<LinkStream>,
     refusal: &Refusal,
 ) -> Result<(), Ended> {

@@ -27,7 +27,6 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 /// The name, the address and the key of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transport) struct Target {
-    /// Its name.
     pub(in crate::transport) name: String,
     /// The address of its peer port.
     pub(in crate::transport) address: Address,
@@ -62,7 +61,7 @@ pub enum DialError {
     /// The expected member reports that this member was removed from the cluster.
     #[error("the peer reports that this member was removed from the cluster")]
     Removed,
-    /// The expected member reports that another process with this member's key runs, in this sentence.
+    /// The expected member reports that another process with this member's key runs; with its description.
     #[error("link refused by the peer: {0}")]
     IsCopy(String),
 }
@@ -98,11 +97,11 @@ impl From<Ended> for Failure {
     }
 }
 
-/// Open a link for this purpose at `address`: to the member with this id and this key, or to any.
+/// Opens a link for this purpose at `address`: to the member with this id and this key, or to any.
 ///
 /// # Errors
 ///
-/// - [`DialError::Failed`]: the address cannot be reached, the answer did not come in time, it is not that of a peer
+/// - [`DialError::Failed`]: the address cannot be reached, the response did not come in time, it is not that of a peer
 ///   port, or the listener does not hold the expected key.
 /// - [`DialError::Refused`], [`DialError::Later`], [`DialError::Standby`], [`DialError::Removed`], [`DialError::IsCopy`]:
 ///   the listener refused the link.
@@ -139,14 +138,14 @@ async fn open(
     };
     frame::put(Kind::Hello, stream.batch(), put).map_err(too_large)?;
     stream.flush().await?;
-    let answer = stream.next(scaled(DIAL_TIMEOUT)).await?;
-    if answer.kind == Kind::Refused {
-        return Err(read_unsigned_refusal(answer.body)?);
+    let response = stream.next(scaled(DIAL_TIMEOUT)).await?;
+    if response.kind == Kind::Refused {
+        return Err(read_unsigned_refusal(response.body)?);
     }
-    if answer.kind != Kind::Hello {
+    if response.kind != Kind::Hello {
         return Err(unexpected("a frame that is not a hello").into());
     }
-    let listener = Hello::read(&answer.body, (Side::Listener, &binding))
+    let listener = Hello::read(&response.body, (Side::Listener, &binding))
         .map_err(|refusal| Failure::Answer(refusal.to_string()))?;
     let listener = listener.identity;
     let is_expected = expected.is_none_or(|expected| expected == (listener.id, listener.key));
@@ -154,10 +153,10 @@ async fn open(
     if verdict.kind == Kind::Refused {
         let (code, text) = read_refusal(verdict.body)?;
         let is_own_cluster = listener.cluster.is_some() && listener.cluster == local.cluster;
-        let is_believed = expected.is_some() && is_expected && is_own_cluster;
+        let is_authenticated = expected.is_some() && is_expected && is_own_cluster;
         return Err(match code {
-            RefusalCode::Removed if is_believed => DialError::Removed,
-            RefusalCode::Copy if is_believed => DialError::IsCopy(text),
+            RefusalCode::Removed if is_authenticated => DialError::Removed,
+            RefusalCode::Copy if is_authenticated => DialError::IsCopy(text),
             RefusalCode::Later => DialError::Later(text),
             RefusalCode::Other
             | RefusalCode::Removed
@@ -184,7 +183,7 @@ async fn open(
     })
 }
 
-/// Read the refusal of a listener that sent no hello. Nobody knows who refuses: only the text counts.
+/// Reads the refusal of a listener that sent no hello. It is not authenticated, so it cannot end this member.
 fn read_unsigned_refusal(body: Bytes) -> Result<DialError, Failure> {
     let (code, text) = read_refusal(body)?;
     Ok(match code {
@@ -198,7 +197,7 @@ fn read_refusal(body: Bytes) -> Result<(RefusalCode, String), Failure> {
     refusal::read(body).map_err(|error| Failure::Answer(error.to_string()))
 }
 
-/// A port that answers a TLS handshake with something else, such as an HTTP error, is not a peer port.
+/// Classifies a failed TLS handshake. A port that sends something else, such as an HTTP error, is not a peer port.
 fn describe_handshake(error: io::Error) -> Failure {
     if error.kind() == io::ErrorKind::InvalidData {
         return Failure::Answer(format!("not an oxetcd peer port, or another CA: {error}"));
@@ -215,20 +214,20 @@ fn too_large(TooLarge(bytes): TooLarge) -> Failure {
 }
 
 impl Link {
-    /// Send a request and wait for its answer. The time limit grows with an election timeout above one second.
+    /// Sends a request and waits for its response. The time limit grows with an election timeout above one second.
     ///
     /// # Errors
     ///
     /// - [`Failure::Unreachable`]: the link was lost, or the timeout passed.
-    /// - [`Failure::Answer`]: the answer is not one.
+    /// - [`Failure::Answer`]: the response is not one.
     pub async fn ask(mut self, request: &[u8], time_limit: Duration) -> Result<Bytes, Failure> {
         let end = Instant::now() + scaled(time_limit);
         self.stream.send(Kind::Request, request).await?;
         let left = end.saturating_duration_since(Instant::now());
-        let answer = self.stream.next(left).await?;
-        if answer.kind != Kind::Answer {
+        let response = self.stream.next(left).await?;
+        if response.kind != Kind::Answer {
             return Err(unexpected("a frame of another kind"));
         }
-        Ok(answer.body)
+        Ok(response.body)
     }
 }

@@ -49,10 +49,9 @@ impl Side {
     }
 }
 
-/// A hello.
+/// The content of a hello frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transport) struct Hello {
-    /// The purpose of the link.
     pub(in crate::transport) purpose: Purpose,
     /// The sender.
     pub(in crate::transport) identity: Identity,
@@ -63,7 +62,7 @@ pub(in crate::transport) struct Hello {
 }
 
 impl Hello {
-    /// Append the hello of `local`, signed for the connection of `binding`.
+    /// Appends the hello of `local`, signed for the connection of `binding`.
     pub(in crate::transport) fn put(
         local: &Local,
         purpose: Purpose,
@@ -89,7 +88,7 @@ impl Hello {
         out.put_slice(&signature);
     }
 
-    /// Append what the signature covers.
+    /// Appends what the signature covers.
     pub(in crate::transport) fn put_content(&self, out: &mut BytesMut) {
         let sender = &self.identity;
         out.put_u8(PROTOCOL_VERSION);
@@ -109,7 +108,7 @@ impl Hello {
         }
     }
 
-    /// Decode a hello that `side` sent on the connection of `binding`, and verify its signature.
+    /// Decodes a hello that `side` sent on the connection of `binding`, and verifies its signature.
     ///
     /// # Errors
     ///
@@ -130,7 +129,7 @@ impl Hello {
         }
     }
 
-    /// Decode a hello and its signature.
+    /// Decodes a hello and its signature.
     ///
     /// # Errors
     ///
@@ -155,7 +154,7 @@ fn signed(side: Side, binding: &Binding, content: &[u8]) -> Vec<u8> {
     [side.label(), binding, content].concat()
 }
 
-/// Decode what is before the signature; the version was checked.
+/// Decodes what is before the signature; the version was checked.
 fn decode(content: Bytes) -> Result<Hello, Malformed> {
     let mut cursor = Cursor::new(content);
     let (_, purpose) = (cursor.u8()?, cursor.u8()?);

@@ -11,7 +11,7 @@ use super::refusal::Refusal;
 use crate::cluster::{ClusterId, Member, MemberId, PublicKey};
 use crate::transport::Identity;
 
-/// The keys of the members. The sending side sets them, the receiving side asks for them.
+/// The keys of the members. The sending side sets them, the receiving side reads them.
 pub struct KnownMembers {
     /// The ids of removed members, as far as the removal is on this member's disk.
     removed_ids: watch::Receiver<BTreeSet<MemberId>>,
@@ -29,7 +29,7 @@ struct Keys {
 }
 
 impl KnownMembers {
-    /// Nobody yet. A peer whose id is in `removed_ids` was removed from the cluster.
+    /// Creates an empty set. A peer whose id is in `removed_ids` was removed from the cluster.
     pub fn new(removed_ids: watch::Receiver<BTreeSet<MemberId>>) -> Arc<Self> {
         Arc::new(Self {
             removed_ids,
@@ -38,17 +38,17 @@ impl KnownMembers {
         })
     }
 
-    /// The ids of removed members, now and later.
+    /// Returns the ids of removed members, now and later.
     pub(in crate::transport) fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.clone()
     }
 
-    /// The members of the applied configuration, now and later.
+    /// Returns the members of the applied configuration, now and later.
     pub fn members(&self) -> watch::Receiver<Vec<Member>> {
         self.members.subscribe()
     }
 
-    /// Set the members of the applied configuration.
+    /// Sets the members of the applied configuration.
     pub fn set(&self, members: &[Member]) {
         self.members.send_replace(members.to_vec());
         let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
@@ -58,13 +58,13 @@ impl KnownMembers {
         admitted.retain(|id, _| !members.contains_key(id) && !self.is_removed(*id));
     }
 
-    /// The member with this id, if it is known only by its chain of admissions.
+    /// Returns the member with this id, if it is known only by its chain of admissions.
     pub(in crate::transport) fn admitted(&self, id: MemberId) -> Option<Identity> {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         keys.admitted.get(&id).cloned()
     }
 
-    /// Check that the sender of `hello`, which holds its key, is a member of `cluster`.
+    /// Checks that the sender of `hello`, which holds its key, is a member of `cluster`.
     ///
     /// # Errors
     ///
@@ -81,7 +81,7 @@ impl KnownMembers {
             return Err(Refusal::Removed);
         }
         let known = self.key_of(id);
-        // An admission counts as long as a member stands for it: it is looked at each time.
+        // An admission is valid only while its signer is a member, so it is checked each time.
         if let Some(known) = known {
             return if known == key {
                 Ok(())
@@ -102,7 +102,7 @@ impl KnownMembers {
         Ok(())
     }
 
-    /// The key of a member of the applied configuration.
+    /// Returns the key of a member of the applied configuration.
     fn key_of(&self, id: MemberId) -> Option<PublicKey> {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         keys.members.get(&id).copied()

@@ -75,7 +75,6 @@ pub(in crate::transport) enum Refusal {
 /// The location of a process: the peer URL that it names, and the address that its links come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transport) struct Place {
-    /// Its peer URL.
     pub(in crate::transport) peer_url: String,
     /// The source of its links.
     pub(in crate::transport) source: IpAddr,
@@ -86,7 +85,6 @@ pub(in crate::transport) struct Place {
 pub(in crate::transport) struct TwoProcesses {
     /// The name of the member.
     pub(in crate::transport) name: String,
-    /// Its id.
     pub(in crate::transport) id: MemberId,
     /// The location of the linked process.
     pub(in crate::transport) first: Place,
@@ -103,9 +101,9 @@ pub(in crate::transport) enum RefusalCode {
     Other,
     /// The caller was removed from the cluster.
     Removed,
-    /// A standby answered; the text is the leader's peer URL, or empty.
+    /// The listener is a standby; the text is the leader's peer URL, or empty.
     Standby,
-    /// The same may be accepted a moment later.
+    /// The link may be accepted a moment later.
     Later,
     /// The caller uses a copy of the data directory of a member that runs.
     Copy,
@@ -137,7 +135,7 @@ impl Refusal {
         }
     }
 
-    /// Append the body of the frame that refuses a link: `u8` version · `u8` code · text. It has this form in every
+    /// Appends the body of the frame that refuses a link: `u8` version · `u8` code · text. It has this form in every
     /// version of the protocol.
     pub(in crate::transport) fn put(&self, out: &mut BytesMut) {
         let number = CODES.iter().find(|(code, _)| *code == self.code());
@@ -151,7 +149,7 @@ impl Refusal {
     }
 }
 
-/// Decode the body of a frame that refuses a link. An unknown code is [`RefusalCode::Other`].
+/// Decodes the body of a frame that refuses a link. An unknown code is [`RefusalCode::Other`].
 ///
 /// # Errors
 ///

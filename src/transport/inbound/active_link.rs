@@ -1,5 +1,5 @@
-//! The link on which a member sends its messages, and how a second process with the key of that member is told from the
-//! member itself after a restart or a move: both are alive at the same time.
+//! The link on which a member sends its messages, and the detection of a second process with that member's key. Unlike a
+//! restart or a move, a copy runs at the same time as the original.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,6 @@ pub(in crate::transport) enum Caller {
 
 /// The current link of a member for messages.
 pub(in crate::transport) struct ActiveLink {
-    /// Its number.
     pub(in crate::transport) number: u64,
     /// The location of the member.
     pub(in crate::transport) place: Place,
@@ -37,7 +36,7 @@ pub(in crate::transport) struct ActiveLink {
 }
 
 impl ActiveLink {
-    /// The link that was opened now.
+    /// Creates a link that was opened at `now`.
     pub(in crate::transport) fn new(number: u64, place: Place, now: Instant) -> Self {
         Self {
             number,
@@ -48,12 +47,12 @@ impl ActiveLink {
         }
     }
 
-    /// Record that a frame arrived.
+    /// Records that a frame arrived.
     pub(in crate::transport) fn record_frame(&mut self, now: Instant) {
         self.heard = now;
     }
 
-    /// Decide who the caller at `place` is. A frame on the link after the first refusal proves that there are two.
+    /// Decides who the caller at `place` is. A frame on the link after the first refusal proves that there are two.
     pub(in crate::transport) fn identify(&mut self, place: &Place, now: Instant) -> Caller {
         if self.place == *place || now.saturating_duration_since(self.heard) >= SILENCE_MAX {
             return Caller::Successor;

@@ -70,7 +70,7 @@ struct Accepted {
 }
 
 impl Listener {
-    /// A listener for the member `local`, whose peers are `known`. What they send goes to the `handlers`; `stats` counts
+    /// Creates a listener for the member `local`, whose peers are `known`. What they send goes to the `handlers`; `stats` counts
     /// it.
     pub fn new(
         local: Local,
@@ -81,7 +81,7 @@ impl Listener {
         Self::with_unhandled_max(local, known, stats, handlers, UNHANDLED_KIB_MAX)
     }
 
-    /// As [`Listener::new`], with another limit on the unhandled messages of each peer.
+    /// Creates a listener as [`Listener::new`] does, with another limit on the unhandled messages of each peer.
     pub(in crate::transport) fn with_unhandled_max(
         local: Local,
         known: Arc<KnownMembers>,
@@ -103,24 +103,24 @@ impl Listener {
         })
     }
 
-    /// Close all links, and accept no more.
+    /// Closes all links, and accepts no more.
     pub fn close(&self) {
         self.closed.send_replace(true);
     }
 
-    /// Whether a member has a link for messages to this one now.
+    /// Returns whether a member has a link for messages to this one now.
     pub fn is_linked(&self, id: MemberId) -> bool {
         self.peers()
             .get(&id)
             .is_some_and(|peer| peer.link.is_some())
     }
 
-    /// Serve a link to its end. Before the caller is known to be a member nothing else has an effect, and the link keeps
+    /// Serves a link to its end. Before the caller is known to be a member nothing else has an effect, and the link keeps
     /// its `ticket`.
     ///
     /// # Errors
     ///
-    /// The refusal, which was answered.
+    /// The refusal, which was sent.
     pub(in crate::transport) async fn serve(
         self: Arc<Self>,
         mut caller: Caller,
@@ -139,7 +139,7 @@ impl Listener {
             return Ok(());
         }
         let (hello, source) = (caller.hello.clone(), caller.source);
-        // A member may ask for its own removal, and waits for the answer.
+        // A member may ask for its own removal, and waits for the response.
         let lasts = matches!(caller.hello.purpose, Purpose::Messages | Purpose::Snapshot);
         let serving = async {
             match (caller.hello.purpose, slot) {
@@ -160,7 +160,7 @@ impl Listener {
         let ended = tokio::select! {
             ended = serving => ended,
             // The peer learns of its removal when it connects again.
-            () = self.expelled(&hello), if lasts => Ok(()),
+            () = self.wait_for_removal(&hello), if lasts => Ok(()),
             _ = closed.wait_for(|closed| *closed) => Ok(()),
         };
         if let Err(ended) = ended {
@@ -169,9 +169,9 @@ impl Listener {
         Ok(())
     }
 
-    /// Wait until the sender of `hello` is not a member any more: it was removed, or the member that admitted it was before its
+    /// Waits until the sender of `hello` is not a member any more: it was removed, or the member that admitted it was before its
     /// admission was applied.
-    async fn expelled(&self, hello: &Hello) {
+    async fn wait_for_removal(&self, hello: &Hello) {
         let mut removed_ids = self.known.removed_ids();
         while removed_ids.changed().await.is_ok() {
             let cluster = self.local.cluster;
@@ -182,7 +182,7 @@ impl Listener {
         std::future::pending().await
     }
 
-    /// Check what the caller wants against who it is. Returns the slot for a snapshot.
+    /// Authorizes the purpose of the caller's link. Returns the slot for a snapshot.
     fn check(&self, caller: &Caller) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
         let hello = &caller.hello;
         if let (Some(own), Some(theirs)) = (self.local.cluster, hello.identity.cluster)
@@ -217,8 +217,8 @@ impl Listener {
         slot.map(Some).map_err(|_| Refusal::SnapshotBusy)
     }
 
-    /// Check that no other process with the caller's key has a link. Of two, the one that the leader knows goes on, or the
-    /// leader itself.
+    /// Checks that no other process with the caller's key has a link. Of two processes, the leader continues, or the one
+    /// that is linked to it.
     fn check_for_copy(&self, caller: &Caller) -> Result<(), Refusal> {
         let Identity { id, name, .. } = &caller.hello.identity;
         let place = place_of(caller);
@@ -243,7 +243,7 @@ impl Listener {
         })))
     }
 
-    /// A new link for messages replaces the old one of the same member.
+    /// Registers a link for messages, which replaces the previous one of the same member.
     fn register(&self, id: MemberId, place: Place) -> Accepted {
         let number = self.accepted.fetch_add(1, Ordering::Relaxed);
         let mut peers = self.peers();
@@ -281,7 +281,7 @@ impl Listener {
         }
     }
 
-    /// Receive messages until the link ends.
+    /// Receives messages until the link ends.
     async fn receive_messages(&self, caller: Caller, accepted: &Accepted) -> Result<(), Ended> {
         let from = caller.hello.identity.id;
         let mut stream = caller.stream;
@@ -348,7 +348,7 @@ impl Listener {
         let message = received.inspect_err(|ended| {
             warn!(peer = %peer.name, error = %ended, "snapshot not received");
         })?;
-        // Before the answer to the sender, which continues from the snapshot once it has the answer.
+        // Before the response to the sender, which continues from the snapshot once it has the response.
         let permit = slot;
         (self.handlers.inbox)(Report::Received(Received { message, permit }));
         stream.send(Kind::Stored, &[]).await
@@ -371,7 +371,7 @@ impl Listener {
             let what = "a frame that is not a request";
             return Err(FrameError::from(Malformed::Impossible(what)).into());
         }
-        let answer = (self.handlers.answer)(Request {
+        let response = (self.handlers.answer)(Request {
             purpose: caller.hello.purpose,
             caller: caller.hello.identity,
             binding: caller.binding,
@@ -380,12 +380,12 @@ impl Listener {
             certificate: stream.certificate(),
             body: frame.body,
         });
-        stream.send(Kind::Answer, &answer.await).await?;
+        stream.send(Kind::Answer, &response.await).await?;
         let _ = stream.shut_down().await;
         Ok(())
     }
 
-    /// Log the end of a link: a warning if the peer broke the protocol. A peer that merely disconnects
+    /// Logs the end of a link: a warning if the peer broke the protocol. A peer that merely disconnects
     /// is reported by this member's own link to it.
     fn log_end(&self, hello: &Hello, source: IpAddr, ended: &Ended) {
         let Identity { name, id, .. } = &hello.identity;
@@ -416,7 +416,7 @@ fn place_of(caller: &Caller) -> Place {
     }
 }
 
-/// A link for messages while it lasts.
+/// The registration of a link for messages; dropping it unregisters the link.
 struct Registered<'a> {
     listener: &'a Listener,
     id: MemberId,

@@ -1,5 +1,4 @@
-//! The peer port as far as the peer protocol is concerned: whom it is answered by changes when a host joins a cluster,
-//! becomes a standby, or leaves.
+//! The dispatch of links at the peer port. Their handler changes when a host joins a cluster, becomes a standby, or leaves.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -51,7 +50,7 @@ impl fmt::Display for ForeignMember {
 /// The peer port of this host, for links.
 pub struct PeerPort {
     tls: LinkTls,
-    answering: RwLock<Answering>,
+    dispatch: RwLock<Dispatch>,
     /// Notified when the host begins to join a cluster: then its port must be open.
     joining: Notify,
     foreign: watch::Sender<Option<ForeignMember>>,
@@ -60,9 +59,9 @@ pub struct PeerPort {
 
 /// The current owner of the port.
 #[derive(Clone)]
-struct Answering {
+struct Dispatch {
     role: Role,
-    /// The identity with which the host asks to join a cluster: the leader checks that it answers at its address.
+    /// The identity with which the host asks to join a cluster: the leader checks that it responds at its address.
     joining: Option<Arc<Local>>,
 }
 
@@ -77,11 +76,11 @@ enum Role {
 }
 
 impl PeerPort {
-    /// The port of a host that is neither a member nor a standby yet.
+    /// Creates the port of a host that is neither a member nor a standby yet.
     pub fn new(tls: LinkTls) -> Arc<Self> {
         Arc::new(Self {
             tls,
-            answering: RwLock::new(Answering {
+            dispatch: RwLock::new(Dispatch {
                 role: Role::Starting,
                 joining: None,
             }),
@@ -91,14 +90,14 @@ impl PeerPort {
         })
     }
 
-    /// The TLS of links.
+    /// Returns the TLS of links.
     pub fn tls(&self) -> &LinkTls {
         &self.tls
     }
 
-    /// From now on show the identity `local` to those that check an address.
+    /// Presents the identity `local` to later address checks.
     pub fn join_as(&self, local: Local) {
-        self.change(|answering| answering.joining = Some(Arc::new(local)));
+        self.change(|dispatch| dispatch.joining = Some(Arc::new(local)));
         self.open();
     }
 
@@ -112,41 +111,41 @@ impl PeerPort {
         self.foreign.subscribe()
     }
 
-    /// Wait until the host begins to join a cluster.
+    /// Waits until the host begins to join a cluster.
     pub async fn joining(&self) {
         self.joining.notified().await;
     }
 
-    /// From now on refer callers to the leader.
+    /// Redirects later callers to the leader.
     pub fn stand_by(&self, leader: watch::Receiver<Option<Member>>) {
-        self.change(|answering| {
-            *answering = Answering {
+        self.change(|dispatch| {
+            *dispatch = Dispatch {
                 role: Role::Standby(leader),
                 joining: None,
             };
         });
     }
 
-    /// From now on pass links to the listener of a member.
+    /// Passes later links to the listener of a member.
     pub fn serve(&self, listener: Arc<Listener>) {
-        self.change(|answering| {
-            *answering = Answering {
+        self.change(|dispatch| {
+            *dispatch = Dispatch {
                 role: Role::Member(listener),
                 joining: None,
             };
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Answering)) {
+    fn change(&self, change: impl FnOnce(&mut Dispatch)) {
         change(
             &mut self
-                .answering
+                .dispatch
                 .write()
                 .unwrap_or_else(PoisonError::into_inner),
         );
     }
 
-    /// Take over a connection between these addresses (the caller's first) that begins as a link. It keeps its `ticket`
+    /// Takes over a connection between these addresses (the caller's first) that begins as a link. It keeps its `ticket`
     /// until a member has proved that it opened it. Must be called on a tokio runtime.
     pub fn take(self: &Arc<Self>, incoming: Incoming, ends: [SocketAddr; 2], ticket: Ticket) {
         let port = self.clone();
@@ -166,22 +165,22 @@ impl PeerPort {
                 Err(_) => return debug!(%source, "link closed: no hello in time"),
             };
             let (name, id) = (caller.hello.identity.name.clone(), caller.hello.identity.id);
-            let answering = port.answering.read();
-            let answering = answering.unwrap_or_else(PoisonError::into_inner).clone();
+            let dispatch = port.dispatch.read();
+            let dispatch = dispatch.unwrap_or_else(PoisonError::into_inner).clone();
             let foreign = ForeignMember::from_caller(&caller);
-            let is_starting = matches!(answering.role, Role::Starting);
-            let answered = match answering {
-                Answering {
+            let is_starting = matches!(dispatch.role, Role::Starting);
+            let responded = match dispatch {
+                Dispatch {
                     joining: Some(joining),
                     ..
                 } if caller.hello.purpose == Purpose::AddressCheck => {
-                    answer_check(caller, &joining).await
+                    handle_address_check(caller, &joining).await
                 }
-                Answering {
+                Dispatch {
                     role: Role::Member(listener),
                     ..
                 } => listener.serve(caller, ticket).await,
-                Answering {
+                Dispatch {
                     role: Role::Standby(leader),
                     ..
                 } => {
@@ -191,17 +190,17 @@ impl PeerPort {
                         .map(|leader| leader.peer_url.clone());
                     refuse(caller, Refusal::Standby(leader)).await
                 }
-                Answering {
+                Dispatch {
                     role: Role::Starting,
                     ..
                 } => refuse(caller, Refusal::Starting).await,
             };
             if foreign.is_some()
-                && (is_starting || matches!(answered, Err(Refusal::Cluster { .. })))
+                && (is_starting || matches!(responded, Err(Refusal::Cluster { .. })))
             {
                 port.foreign.send_replace(foreign);
             }
-            if let Err(reason) = answered
+            if let Err(reason) = responded
                 && let Some(suppressed) = port.log_limit.allow(network(source.ip()), Instant::now())
             {
                 warn!(%source, peer = name, %id, %reason, suppressed, "link refused");
@@ -209,7 +208,7 @@ impl PeerPort {
         });
     }
 
-    /// Anybody may connect as often as they like, so the rate of these lines is limited.
+    /// Logs a failed handshake, with a rate limit: any host can connect.
     fn log_no_caller(&self, source: SocketAddr, error: &NoCaller) {
         if let NoCaller::Ended(_) = error {
             debug!(%source, %error, "link closed before the hello");
@@ -220,16 +219,16 @@ impl PeerPort {
     }
 }
 
-/// Show who answers at this address.
-async fn answer_check(mut caller: Caller, local: &Local) -> Result<(), Refusal> {
-    // A caller that is gone has no use for the answer.
+/// Responds to an address check with the identity `local`.
+async fn handle_address_check(mut caller: Caller, local: &Local) -> Result<(), Refusal> {
+    // The caller may have disconnected.
     let _ = caller.accept(local).await;
     let _ = caller.stream.shut_down().await;
     Ok(())
 }
 
 async fn refuse(mut caller: Caller, refusal: Refusal) -> Result<(), Refusal> {
-    let _ = caller.refuse_unheard(&refusal).await;
+    let _ = caller.refuse_without_hello(&refusal).await;
     // Both are a normal part of joining.
     if matches!(refusal, Refusal::Standby(_) | Refusal::Starting) {
         Ok(())

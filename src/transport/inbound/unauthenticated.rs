@@ -1,5 +1,4 @@
-//! The budget for connections that have not proved yet who they are: anybody may open them, so they must not take the
-//! place of members.
+//! The budget for unauthenticated connections: any host can open them, so they must not displace members.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,7 +11,7 @@ use tracing::warn;
 use crate::host::log_limit::LogLimit;
 use crate::limits::{Budget, Resource};
 
-/// The connections to the peer port without a proof: those that have not sent a hello yet, and those for pages.
+/// The connections to the peer port without a proof: those that have not sent a hello yet, and those for endpoints.
 pub struct UnauthenticatedConnections {
     budget: Arc<Budget>,
     tickets: Mutex<Tickets>,
@@ -26,7 +25,7 @@ struct Tickets {
     open: Vec<(u64, IpAddr, Arc<Notify>)>,
 }
 
-/// The place of one connection; it is free again when this is dropped.
+/// The slot of one connection; dropping it frees the slot.
 pub struct Ticket {
     number: u64,
     closed: Arc<Notify>,
@@ -34,8 +33,8 @@ pub struct Ticket {
 }
 
 impl UnauthenticatedConnections {
-    /// As many connections as the `budget` of the peer port allows. For another one, the oldest of the host with the most
-    /// is closed.
+    /// Creates a set that is limited by the `budget` of the peer port. When it is full, a new connection closes the oldest
+    /// of the host with the most.
     pub fn new(budget: Arc<Budget>) -> Arc<Self> {
         Arc::new(Self {
             budget,
@@ -44,7 +43,7 @@ impl UnauthenticatedConnections {
         })
     }
 
-    /// Enter a connection from `source`.
+    /// Registers a connection from `source`.
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Ticket {
         let closed = Arc::new(Notify::new());
         let mut tickets = self.lock();
@@ -53,7 +52,7 @@ impl UnauthenticatedConnections {
         tickets.open.push((number, source, closed.clone()));
         let limit = self.budget.limit(Resource::UnprovedConnections).total;
         if tickets.open.len() > limit
-            && let Some(position) = greediest(&tickets.open)
+            && let Some(position) = find_eviction(&tickets.open)
         {
             let (_, source, closed) = tickets.open.remove(position);
             closed.notify_one();
@@ -81,8 +80,8 @@ impl UnauthenticatedConnections {
     }
 }
 
-/// The position of the oldest connection of the host with the most.
-fn greediest(open: &[(u64, IpAddr, Arc<Notify>)]) -> Option<usize> {
+/// Returns the position of the oldest connection of the host with the most.
+fn find_eviction(open: &[(u64, IpAddr, Arc<Notify>)]) -> Option<usize> {
     let mut counts: HashMap<IpAddr, usize> = HashMap::new();
     for (_, source, _) in open {
         *counts.entry(*source).or_default() += 1;
@@ -93,7 +92,7 @@ fn greediest(open: &[(u64, IpAddr, Arc<Notify>)]) -> Option<usize> {
 }
 
 impl Ticket {
-    /// Wait until the connection has to be closed in favour of another one.
+    /// Waits until the connection has to be closed in favour of another one.
     pub async fn closed(&self) {
         self.closed.notified().await;
     }

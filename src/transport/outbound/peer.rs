@@ -38,7 +38,7 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 /// Time by which a ping is advanced if it can go with a message, such as a heartbeat: then it wakes neither member.
 const PING_EARLY: Duration = Duration::from_millis(200);
 
-/// The timeout for the answer to a ping. A host that lost power does not close its connections.
+/// The timeout for the response to a ping. A host that lost power does not close its connections.
 const PONG_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns the longest pause between two attempts to reach a peer. A host listens for longer before it founds a cluster.
@@ -78,7 +78,7 @@ impl From<Ended> for End {
 }
 
 impl Peer {
-    /// The task of a new peer.
+    /// Creates the task of a new peer.
     pub(in crate::transport) fn new(
         local: Arc<Local>,
         id: MemberId,
@@ -98,7 +98,7 @@ impl Peer {
         }
     }
 
-    /// Connect, send, and reconnect, until the peer is removed.
+    /// Connects, sends and reconnects, until the peer is removed.
     pub(in crate::transport) async fn run(mut self) {
         // The limit depends on the address, which may change.
         let mut backoff = Backoff::new(PAUSE_MIN, Duration::MAX);
@@ -152,7 +152,7 @@ impl Peer {
         }
     }
 
-    /// Drop the queued messages, report to the driver, and log a reason that is new.
+    /// Drops the queued messages, reports to the driver, and logs a reason that is new.
     fn report_lost(&mut self, reason: &str) {
         let dropped = std::iter::from_fn(|| self.queue.try_next());
         let counted = dropped.filter(stats::is_counted).count();
@@ -218,7 +218,7 @@ impl Peer {
         }
     }
 
-    /// Send the batch of `stream`, with `first` and the messages that are queued behind it, up to [`BATCH_BYTES_MAX`].
+    /// Sends the batch of `stream`, with `first` and the messages that are queued behind it, up to [`BATCH_BYTES_MAX`].
     async fn send<Io>(
         &mut self,
         first: Option<Body>,
@@ -255,7 +255,7 @@ impl Peer {
         sent
     }
 
-    /// Send the queued messages to a peer that was removed: they may contain the entry that removes it.
+    /// Sends the queued messages to a peer that was removed: they may contain the entry that removes it.
     async fn send_rest<Io>(&mut self, mut stream: FrameStream<Io>) -> End
     where
         Io: AsyncRead + AsyncWrite + Unpin,

@@ -53,8 +53,8 @@ impl Drop for Route {
 }
 
 impl Peers {
-    /// No peers yet; `known` is told of them. Their tasks run on `runtime`, report to `inbox`, read snapshots by `open`,
-    /// and count in `stats`.
+    /// Creates an empty set, whose members are reported to `known`. Their tasks run on `runtime`, report to `inbox`, read
+    /// snapshots by `open`, and count in `stats`.
     pub fn new(
         local: Local,
         known: Arc<KnownMembers>,
@@ -74,7 +74,7 @@ impl Peers {
         }
     }
 
-    /// Set the peers: connects to new ones, disconnects from removed ones after sending their queued messages,
+    /// Sets the peers: connects to new ones, disconnects from removed ones after sending their queued messages,
     /// and reconnects to those whose address changed. The list may contain this member itself.
     pub fn set_members(&mut self, members: &[Member]) {
         self.known.set(members);
@@ -131,7 +131,7 @@ impl Peers {
         self.routes.insert(id, route);
     }
 
-    /// Queue a message; it is sent at most once. Never blocks: a message is dropped if the queue is full or
+    /// Queues a message; it is sent at most once. Never blocks: a message is dropped if the queue is full or
     /// the peer cannot be reached, and [`Report::Unreachable`] reports it. A message to an unknown member is
     /// dropped without a report.
     pub fn send(&mut self, message: Message) {
@@ -144,7 +144,7 @@ impl Peers {
                 ..
             }) = self.known.admitted(message.to)
         {
-            // A leader that joined after the last entry applied here: without an answer it could not send more.
+            // A leader that joined after the last entry applied here: without a response it could not send more.
             self.set_member(id, key, &name, &peer_url);
         }
         let Some(route) = self.routes.get_mut(&message.to) else {
@@ -161,7 +161,7 @@ impl Peers {
         }
     }
 
-    /// Send a snapshot on a separate connection, one at a time to each peer.
+    /// Sends a snapshot on a separate connection, one at a time to each peer.
     fn send_snapshot(&mut self, message: Message) {
         let (to, index) = (message.to, transfer::index(&message));
         let Some(route) = self.routes.get_mut(&to) else {

@@ -28,7 +28,7 @@ pub(in crate::transport) struct Queue {
     bulk_bytes: Arc<AtomicUsize>,
 }
 
-/// Creates a priority queue of two channels. Heartbeats, votes and answers overtake entries and forwarded commands, so that a
+/// Creates a priority queue of two channels. Heartbeats, votes and responses overtake entries and forwarded commands, so that a
 /// long append does not delay a heartbeat. Raft allows any order between them. If a channel is full, the message
 /// is dropped; Raft repeats it if necessary.
 pub(in crate::transport) fn queue() -> (Sender, Queue) {
@@ -49,7 +49,7 @@ pub(in crate::transport) fn queue() -> (Sender, Queue) {
 }
 
 impl Sender {
-    /// Add `body` to its channel. Returns false if the channel is full; the message is then dropped.
+    /// Adds `body` to its channel. Returns false if the channel is full; the message is then dropped.
     pub(in crate::transport) fn push(&self, body: Body) -> bool {
         if is_urgent(&body) {
             return self.urgent.try_send(body).is_ok();
@@ -66,7 +66,7 @@ impl Sender {
 }
 
 impl Queue {
-    /// The next message; none if the driver's end was dropped and the queue is empty. Cancel safe.
+    /// Returns the next message; none if the driver's end was dropped and the queue is empty. Cancel safe.
     pub(in crate::transport) async fn next(&mut self) -> Option<Body> {
         let body = tokio::select! {
             biased;
@@ -77,7 +77,7 @@ impl Queue {
         Some(self.take_bytes(body))
     }
 
-    /// The next message, if the queue is not empty.
+    /// Returns the next message, if the queue is not empty.
     pub(in crate::transport) fn try_next(&mut self) -> Option<Body> {
         if let Ok(body) = self.urgent.try_recv() {
             return Some(body);
@@ -86,7 +86,7 @@ impl Queue {
         Some(self.take_bytes(body))
     }
 
-    /// Subtract a message that was taken from the bulk channel.
+    /// Subtracts a message that was taken from the bulk channel.
     fn take_bytes(&self, body: Body) -> Body {
         let bytes = message::weight(&body);
         self.bulk_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! The transfer of a snapshot: on a separate link, in chunks, acknowledged once it is durable.
 //!
 //! The sender sends the length of the image and Raft's message with the snapshot's metadata, then the image in chunks.
-//! The receiver answers when the image is on disk under its final name, or with the reason why it is not.
+//! The receiver responds when the image is on disk under its final name, or with the reason why it is not.
 
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const CHUNKS_MAX: usize = 4;
 /// The timeout for receiving or sending one chunk.
 pub(in crate::transport) const IDLE_MAX: Duration = Duration::from_secs(15);
 
-/// The timeout for the receiver's answer after the last chunk.
+/// The timeout for the receiver's response after the last chunk.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Time to wait for the receiver's reason after it stopped reading.
@@ -47,7 +47,7 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 /// Time for which a snapshot waits until its sender is known to lead: its first heartbeat may still be on its way.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// The time between two looks meanwhile.
+/// The polling interval during that time.
 const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Number of bytes of the receiver's reason that are logged.
@@ -93,18 +93,18 @@ enum SendError {
     /// The message with the metadata is too large for a frame; its size in bytes.
     #[error("its metadata is too large: {0} bytes")]
     TooLarge(usize),
-    /// The connection ended before the answer.
+    /// The connection ended before the response.
     #[error("{0}")]
     Ended(Ended),
     /// The receiver could not store it, for this reason.
     #[error("the receiver could not store it: {0}")]
     Refused(String),
-    /// The receiver's answer is a frame of another kind.
+    /// The receiver's response is a frame of another kind.
     #[error("unexpected answer of the receiver")]
-    UnexpectedAnswer,
+    UnexpectedResponse,
 }
 
-/// The index of the snapshot in `message`; 0 if there is none.
+/// Returns the index of the snapshot in `message`; 0 if there is none.
 pub(in crate::transport) fn index(message: &Message) -> u64 {
     let raft = snapshot_message(message);
     let meta = raft.and_then(|raft| raft.snapshot.as_ref());
@@ -123,13 +123,13 @@ fn snapshot_message(message: &Message) -> Option<&RaftMessage> {
 pub(in crate::transport) enum Delivery {
     /// The receiver has it on disk.
     Stored,
-    /// It does not.
+    /// The transfer failed.
     Failed,
-    /// It does not, because the file cannot be read here.
+    /// The file cannot be read here.
     Unreadable,
 }
 
-/// Send a snapshot.
+/// Sends a snapshot.
 pub(in crate::transport) async fn deliver(
     local: &Local,
     target: &Target,
@@ -185,7 +185,7 @@ async fn send(
         sent += chunk.len() as u64;
         // The receiver may have sent a reason before it closed the connection.
         if let Err(ended) = stream.send(Kind::Chunk, &chunk).await {
-            let reason = read_answer(&mut stream, scaled(REASON_WAIT)).await.err();
+            let reason = read_response(&mut stream, scaled(REASON_WAIT)).await.err();
             return Err(reason.unwrap_or(SendError::Ended(ended)));
         }
     }
@@ -196,18 +196,18 @@ async fn send(
             expected: length,
         });
     }
-    read_answer(&mut stream, STORE_TIMEOUT).await?;
+    read_response(&mut stream, STORE_TIMEOUT).await?;
     Ok(length)
 }
 
-/// Wait for the receiver's answer.
+/// Waits for the receiver's response.
 ///
 /// # Errors
 ///
 /// - [`SendError::Refused`]: the receiver could not store the snapshot.
 /// - [`SendError::UnexpectedAnswer`]: it sent another frame.
-/// - [`SendError::Ended`]: the connection ended, or the answer did not come in time.
-async fn read_answer<Io>(stream: &mut FrameStream<Io>, wait: Duration) -> Result<(), SendError>
+/// - [`SendError::Ended`]: the connection ended, or the response did not come in time.
+async fn read_response<Io>(stream: &mut FrameStream<Io>, wait: Duration) -> Result<(), SendError>
 where
     Io: AsyncRead + AsyncWrite + Unpin,
 {
@@ -219,7 +219,7 @@ where
             let reason = String::from_utf8_lossy(reason).escape_debug().to_string();
             Err(SendError::Refused(reason))
         }
-        Ok(_) => Err(SendError::UnexpectedAnswer),
+        Ok(_) => Err(SendError::UnexpectedResponse),
         Err(ended) => Err(SendError::Ended(ended)),
     }
 }
@@ -241,7 +241,7 @@ fn read_chunks(mut bytes: Box<dyn io::Read + Send>, to: &mpsc::Sender<Bytes>) ->
     }
 }
 
-/// Receive a snapshot for the member `to` on a new link and store it. Returns Raft's message.
+/// Receives a snapshot for the member `to` on a new link and stores it. Returns Raft's message.
 ///
 /// # Errors
 ///
@@ -302,7 +302,7 @@ where
     }
 }
 
-/// Tell the sender why the snapshot is not stored.
+/// Tells the sender why the snapshot is not stored.
 async fn fail<Io, T>(stream: &mut FrameStream<Io>, error: io::Error) -> Result<T, Ended>
 where
     Io: AsyncRead + AsyncWrite + Unpin,
@@ -314,7 +314,7 @@ where
     Err(error.into())
 }
 
-/// Whether the sender leads in this term, or is known to within a moment.
+/// Returns whether the sender leads in this term, or is known to within a moment.
 async fn is_from_leader(is_leader: &IsLeader, from: MemberId, term: u64) -> bool {
     let started = Instant::now();
     while !is_leader(from, term) {
@@ -326,7 +326,7 @@ async fn is_from_leader(is_leader: &IsLeader, from: MemberId, term: u64) -> bool
     true
 }
 
-/// Pass the received chunks, `length` bytes in all, to the storing thread. Returns early, without an error, if that
+/// Passes the received chunks, `length` bytes in all, to the storing thread. Returns early, without an error, if that
 /// thread has ended: its result is the error.
 async fn receive_parts<Io>(
     stream: &mut FrameStream<Io>,

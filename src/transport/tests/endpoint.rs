@@ -42,7 +42,7 @@ pub(crate) fn local(cluster: u64, id: u64) -> Local {
     }
 }
 
-/// The member `local` as it is on record.
+/// Returns the member `local` as it is on record.
 fn member(local: &Local, peer_url: String) -> Member {
     Member {
         id: local.id,
@@ -68,14 +68,14 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// A member without peers and snapshots.
+    /// Creates a member without peers and snapshots.
     pub(super) async fn new(cluster: u64, id: u64) -> Self {
         let none: OpenSnapshot = Arc::new(|_| Err(io::Error::other("no snapshot here")));
         let refuse: ReceiveSnapshot = Arc::new(|_, _, _| Err(io::Error::other("no room here")));
         Self::with(cluster, id, none, refuse, 65_537).await
     }
 
-    /// A member that names this peer URL, without peers and snapshots.
+    /// Returns a member that names this peer URL, without peers and snapshots.
     pub(super) async fn at(cluster: u64, id: u64, peer_url: &str) -> Self {
         let mut local = local(cluster, id);
         peer_url.clone_into(&mut local.peer_url);
@@ -89,16 +89,16 @@ impl Endpoint {
         id: u64,
         open: OpenSnapshot,
         receive: ReceiveSnapshot,
-        room_kib: usize,
+        unhandled_kib: usize,
     ) -> Self {
-        Self::of(local(cluster, id), open, receive, room_kib).await
+        Self::of(local(cluster, id), open, receive, unhandled_kib).await
     }
 
     async fn of(
         local: Local,
         open: OpenSnapshot,
         receive: ReceiveSnapshot,
-        room_kib: usize,
+        unhandled_kib: usize,
     ) -> Self {
         let cluster = local.cluster.map_or(0, ClusterId::get);
         // Each leads, to its own knowledge.
@@ -125,7 +125,7 @@ impl Endpoint {
             known.clone(),
             stats.clone(),
             handlers.clone(),
-            room_kib,
+            unhandled_kib,
         );
         let peer_port = PeerPort::new(local.tls.clone());
         peer_port.serve(listener.clone());
@@ -156,7 +156,7 @@ impl Endpoint {
         member(&self.local, format!("http://127.0.0.1:{}", self.port))
     }
 
-    /// Send `body` to `to`.
+    /// Sends `body` to `to`.
     pub(super) fn send(&mut self, to: &Endpoint, body: Body) {
         self.peers.send(Message {
             from: self.local.id,
@@ -165,13 +165,13 @@ impl Endpoint {
         });
     }
 
-    /// The next report.
+    /// Returns the next report.
     pub(super) async fn report(&mut self) -> Report {
         let report = timeout(PATIENCE, self.reports.recv()).await;
         report.expect("a report in time").expect("the inbox lives")
     }
 
-    /// The next report within a moment, other than of an address.
+    /// Returns the next report within a moment, other than of an address.
     pub(super) async fn report_soon(&mut self) -> Option<Report> {
         loop {
             let soon = timeout(Duration::from_millis(50), self.reports.recv()).await;
@@ -182,7 +182,7 @@ impl Endpoint {
         }
     }
 
-    /// The next message, with its permit.
+    /// Returns the next message, with its permit.
     pub(super) async fn received(&mut self) -> Received {
         loop {
             match self.report().await {
@@ -197,14 +197,14 @@ impl Endpoint {
         }
     }
 
-    /// Mark a member as removed, at this one.
+    /// Marks a member as removed, at this one.
     pub(super) fn forget(&self, member: &Endpoint) {
         self.gone.send_modify(|gone| {
             gone.insert(member.local.id);
         });
     }
 
-    /// Send `body` to `to` until it is received: repeatedly while there is no link.
+    /// Sends `body` to `to` until it is received: repeatedly while there is no link.
     pub(super) async fn send_until_received(&mut self, to: &mut Endpoint, body: Body) -> Message {
         for _ in 0..400 {
             self.send(to, body.clone());
@@ -228,7 +228,7 @@ impl Endpoint {
     }
 }
 
-/// Serve a peer port, for links only, at a free port of the loopback interface.
+/// Serves a peer port, for links only, at a free port of the loopback interface.
 pub(crate) async fn serve(peer_port: Arc<PeerPort>) -> u16 {
     let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = socket.local_addr().expect("bound").port();
@@ -247,15 +247,15 @@ pub(crate) async fn serve(peer_port: Arc<PeerPort>) -> u16 {
     port
 }
 
-/// A member that gives these answers to requests, at the address of the loopback interface with the returned port.
-pub(crate) async fn serve_answers(local: Local, answer: Answer) -> u16 {
+/// Starts a member on loopback that passes requests to `handler`. Returns its port.
+pub(crate) async fn serve_requests(local: Local, handler: Answer) -> u16 {
     let gone = watch::Sender::new(BTreeSet::new());
     let handlers = Handlers {
         inbox: Arc::new(|_| ()),
         receive: Arc::new(|_, _, _| Err(io::Error::other("no room here"))),
         is_leader: Arc::new(|_, _| false),
         leader: Arc::new(|| None),
-        answer,
+        answer: handler,
     };
     let peer_port = PeerPort::new(local.tls.clone());
     let known = KnownMembers::new(gone.subscribe());

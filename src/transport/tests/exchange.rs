@@ -36,10 +36,10 @@ async fn appends_arrive_in_order_and_complete() {
     }
     let mut next = (1..).zip(sizes);
     while let Some((index, bytes)) = next.next().filter(|(index, _)| *index <= 7) {
-        let (mut message, mut _room) = two.received().await.into_parts();
+        let (mut message, mut _permit) = two.received().await.into_parts();
         // On a busy host the heartbeat was sent more than once.
         while message.body == heartbeat(0) {
-            (message, _room) = two.received().await.into_parts();
+            (message, _permit) = two.received().await.into_parts();
         }
         assert_eq!(message.body, append(index, bytes));
     }
@@ -104,7 +104,7 @@ async fn queued_messages_reach_a_removed_peer() {
     one.send(&two, append(10, 100));
     // More heartbeats may have been under way.
     loop {
-        let (message, _room) = two.received().await.into_parts();
+        let (message, _permit) = two.received().await.into_parts();
         if message.body != heartbeat(1) {
             assert_eq!(message.body, append(9, 100));
             break;

@@ -27,7 +27,7 @@ async fn call(caller: &Local, to: &Endpoint, purpose: Purpose) -> Result<Link, D
     dial(caller, expected, &address, purpose).await
 }
 
-/// The reason why a call is refused.
+/// Returns the reason why a call is refused.
 async fn refusal(caller: &Local, to: &Endpoint, purpose: Purpose) -> String {
     match call(caller, to, purpose).await {
         Ok(_) => panic!("let in"),
@@ -35,7 +35,7 @@ async fn refusal(caller: &Local, to: &Endpoint, purpose: Purpose) -> String {
     }
 }
 
-/// Send bytes, and wait until the other side closes the link.
+/// Sends bytes, and wait until the other side closes the link.
 async fn is_closed_after(mut link: Link, bytes: &[u8]) -> bool {
     link.stream.batch().extend_from_slice(bytes);
     let _ = link.stream.flush().await;
@@ -88,8 +88,8 @@ async fn only_members_get_further_than_the_hello() {
     // Anybody may ask who is there, and ask to join.
     assert!(call(&stranger, &end, Purpose::AddressCheck).await.is_ok());
     let link = call(&stranger, &end, Purpose::Join).await.expect("let in");
-    let answer = link.ask(b"please", SOON).await.expect("answered");
-    assert_eq!(answer, &b"please"[..]);
+    let response = link.ask(b"please", SOON).await.expect("answered");
+    assert_eq!(response, &b"please"[..]);
 }
 
 #[tokio::test]
@@ -113,7 +113,7 @@ async fn a_stranger_does_not_replace_the_link_of_a_member() {
 }
 
 #[tokio::test]
-async fn the_expected_member_must_answer() {
+async fn the_expected_member_must_respond() {
     let (end, other) = (Endpoint::new(7, 1).await, Endpoint::new(7, 3).await);
     let mut wrong = Endpoint::new(7, 3).await;
     wrong.port = end.port;
@@ -127,7 +127,7 @@ async fn the_expected_member_must_answer() {
 }
 
 #[tokio::test]
-async fn a_member_that_joined_later_proves_it_and_is_answered() {
+async fn a_member_that_joined_later_proves_it_and_gets_responses() {
     let mut lagging = Endpoint::new(7, 1).await;
     let mut leader = Endpoint::new(7, 99).await;
     let (founder, cluster) = (local(7, 2), leader.local.cluster.expect("known"));
@@ -150,12 +150,12 @@ async fn a_member_that_joined_later_proves_it_and_is_answered() {
         .extend_from_slice(&frames(&[heartbeat(1)]));
     link.stream.flush().await.expect("sent");
     assert_eq!(lagging.received().await.message.from, leader.local.id);
-    // It answers, although it has not applied the leader's admission.
+    // It responds, although it has not applied the leader's admission.
     lagging.send_until_received(&mut leader, heartbeat(2)).await;
 }
 
 #[tokio::test]
-async fn another_version_is_refused_with_a_sentence() {
+async fn another_version_is_refused_with_a_reason() {
     let end = Endpoint::new(7, 1).await;
     let caller = local(7, 2);
     let stream = TcpStream::connect(("127.0.0.1", end.port)).await;
@@ -171,11 +171,11 @@ async fn another_version_is_refused_with_a_sentence() {
     put.expect("small");
     stream.write_all(&hello).await.expect("sent");
     stream.flush().await.expect("sent");
-    let mut answer = Vec::new();
-    let read = timeout(SOON, stream.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let read = timeout(SOON, stream.read_to_end(&mut response)).await;
     read.expect("closed").expect("closed in order");
-    assert_eq!(answer[4], Kind::Refused.to_number());
-    let text = String::from_utf8_lossy(&answer[7..]);
+    assert_eq!(response[4], Kind::Refused.to_number());
+    let text = String::from_utf8_lossy(&response[7..]);
     assert!(text.contains("version 9 by the caller"), "{text}");
 }
 

@@ -29,7 +29,7 @@ pub(in crate::transport) struct Cursor {
 }
 
 impl Cursor {
-    /// A cursor at the start of `body`.
+    /// Creates a cursor at the start of `body`.
     pub(in crate::transport) fn new(body: Bytes) -> Self {
         Self {
             frame_bytes: body.len(),
@@ -37,18 +37,18 @@ impl Cursor {
         }
     }
 
-    /// The next byte.
+    /// Reads the next byte.
     pub(in crate::transport) fn u8(&mut self) -> Result<u8, Malformed> {
         self.rest.try_get_u8().map_err(|_| Malformed::Short)
     }
 
-    /// The next four bytes, as a length or count.
+    /// Reads four bytes as a length or count.
     pub(in crate::transport) fn length(&mut self) -> Result<usize, Malformed> {
         let number = self.rest.try_get_u32_le().map_err(|_| Malformed::Short)?;
         usize::try_from(number).map_err(|_| Malformed::Short)
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes.
     pub(in crate::transport) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let mut array = [0; N];
         let copied = self.rest.try_copy_to_slice(&mut array);
@@ -56,12 +56,12 @@ impl Cursor {
         Ok(array)
     }
 
-    /// The next eight bytes.
+    /// Reads the next eight bytes.
     pub(in crate::transport) fn u64(&mut self) -> Result<u64, Malformed> {
         self.rest.try_get_u64_le().map_err(|_| Malformed::Short)
     }
 
-    /// A count of values that take at least `bytes_min` each; never more than the rest can hold.
+    /// Reads a count of values that take at least `bytes_min` each; never more than the rest can hold.
     pub(in crate::transport) fn count(&mut self, bytes_min: usize) -> Result<usize, Malformed> {
         let count = self.length()?;
         if count > self.rest.len() / bytes_min {
@@ -70,7 +70,7 @@ impl Cursor {
         Ok(count)
     }
 
-    /// A length, and that number of bytes.
+    /// Returns a length, and that number of bytes.
     ///
     /// A slice keeps the whole frame in memory as long as it lives, and a small value may live in the tree for
     /// years. So only a payload that makes up most of a large frame stays a slice; others are copied.
@@ -86,7 +86,7 @@ impl Cursor {
         Ok(Bytes::copy_from_slice(&slice))
     }
 
-    /// A length, and that number of bytes as text.
+    /// Reads a length, and that number of bytes as text.
     pub(in crate::transport) fn text(&mut self, bytes_max: usize) -> Result<String, Malformed> {
         let bytes = self.bytes()?;
         if bytes.len() > bytes_max {
@@ -96,12 +96,12 @@ impl Cursor {
         text.map_err(|_| Malformed::Impossible("a text that is not UTF-8"))
     }
 
-    /// The remaining bytes, as a slice of the frame.
+    /// Returns the remaining bytes, as a slice of the frame.
     pub(in crate::transport) fn rest(self) -> Bytes {
         self.rest
     }
 
-    /// Check that no bytes are left.
+    /// Checks that no bytes are left.
     ///
     /// # Errors
     ///

@@ -23,7 +23,7 @@ const FORWARD_BYTES_MAX: usize = 4 << 20;
 /// Number of bytes that the read buffer grows by at a time, independent of the length in a frame.
 const READ_STEP: usize = 64 * 1024;
 
-/// The read buffer grows when it has room for fewer bytes than this.
+/// The free capacity below which the read buffer grows.
 const READ_MIN: usize = 1024;
 
 /// The bytes of a frame before its body.
@@ -33,7 +33,7 @@ const HEAD_BYTES: usize = 4 + 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::transport) struct TooLarge(pub(in crate::transport) usize);
 
-/// Append a frame to `out`; `body` appends its body.
+/// Appends a frame to `out`; `body` appends its body.
 ///
 /// # Errors
 ///
@@ -60,7 +60,7 @@ pub(in crate::transport) fn put(
     }
 }
 
-/// Append the frames of a message: one, or several for many forwarded commands.
+/// Appends the frames of a message: one, or several for many forwarded commands.
 ///
 /// # Errors
 ///
@@ -76,7 +76,7 @@ pub(in crate::transport) fn put_message(body: &Body, out: &mut BytesMut) -> Resu
     }
 }
 
-/// Split the list into parts that fit a frame each, if every single command does.
+/// Splits the list into parts that fit a frame each, if every single command does.
 fn parts(list: &[Forwarded]) -> impl Iterator<Item = &[Forwarded]> {
     let mut rest = list;
     std::iter::from_fn(move || {
@@ -97,14 +97,12 @@ fn parts(list: &[Forwarded]) -> impl Iterator<Item = &[Forwarded]> {
 /// A received frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transport) struct Frame {
-    /// Its kind.
     pub(in crate::transport) kind: Kind,
-    /// Its body.
     pub(in crate::transport) body: Bytes,
 }
 
 impl Frame {
-    /// Its size on the connection, in bytes.
+    /// Returns its size on the connection, in bytes.
     pub(in crate::transport) fn bytes(&self) -> usize {
         HEAD_BYTES + self.body.len()
     }
@@ -121,7 +119,7 @@ pub(in crate::transport) enum FrameError {
     Body(#[from] Malformed),
 }
 
-/// Take the next frame from the front of `buffer`; none if it is incomplete, and then the buffer has capacity to read
+/// Takes the next frame from the front of `buffer`; none if it is incomplete, and then the buffer has capacity to read
 /// more. Its body has at most `bytes_max` bytes.
 ///
 /// # Errors

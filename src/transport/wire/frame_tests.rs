@@ -13,7 +13,7 @@ fn frames(bodies: &[Body]) -> BytesMut {
     out
 }
 
-/// All messages up to the first error or incomplete frame.
+/// Returns all messages up to the first error or incomplete frame.
 fn read_all(mut bytes: BytesMut) -> (Vec<Body>, Option<FrameError>) {
     let mut messages = Vec::new();
     loop {

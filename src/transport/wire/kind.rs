@@ -9,9 +9,9 @@ pub(in crate::transport) enum Kind {
     Accepted,
     /// The listener refuses the link; the body says why.
     Refused,
-    /// A question whether the peer is alive.
+    /// A liveness check.
     Ping,
-    /// The answer to [`Kind::Ping`].
+    /// The response to [`Kind::Ping`].
     Pong,
     /// A message of the Raft protocol.
     Raft,
@@ -29,7 +29,7 @@ pub(in crate::transport) enum Kind {
     Failed,
     /// A request to join, or an administrative one.
     Request,
-    /// The answer to [`Kind::Request`].
+    /// The response to [`Kind::Request`].
     Answer,
 }
 
@@ -52,18 +52,18 @@ const KINDS: [Kind; 14] = [
 ];
 
 impl Kind {
-    /// The number of the kind in a frame.
+    /// Returns the number of the kind in a frame.
     pub(in crate::transport) fn to_number(self) -> u8 {
         // The kinds are declared in the same order; a test checks it.
         self as u8 + 1
     }
 
-    /// The kind with this number.
+    /// Returns the kind with this number.
     pub(in crate::transport) fn from_number(number: u8) -> Option<Self> {
         KINDS.get(usize::from(number.checked_sub(1)?)).copied()
     }
 
-    /// Whether frames of the kind have no body.
+    /// Returns whether frames of the kind have no body.
     pub(in crate::transport) fn is_bare(self) -> bool {
         match self {
             Self::Accepted | Self::Ping | Self::Pong | Self::Stored => true,

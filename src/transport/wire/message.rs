@@ -27,7 +27,7 @@ const FORWARDED_BYTES_MIN: usize = 8 + 8 + 4;
 /// to them, would overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// The approximate number of bytes of `body`; never less than its payloads.
+/// Returns the approximate number of bytes of `body`; never less than its payloads.
 pub(in crate::transport) fn weight(body: &Body) -> usize {
     match body {
         Body::Raft(raft) => {
@@ -40,12 +40,12 @@ pub(in crate::transport) fn weight(body: &Body) -> usize {
     }
 }
 
-/// The number of bytes of a forwarded command.
+/// Returns the number of bytes of a forwarded command.
 pub(in crate::transport) fn forwarded_weight(forwarded: &Forwarded) -> usize {
     forwarded.command.len() + FORWARDED_BYTES_MIN
 }
 
-/// Append the body of a message.
+/// Appends the body of a message.
 pub(in crate::transport) fn put(body: &Body, out: &mut BytesMut) {
     match body {
         Body::Raft(raft) => put_raft(raft, out),
@@ -54,7 +54,7 @@ pub(in crate::transport) fn put(body: &Body, out: &mut BytesMut) {
     }
 }
 
-/// Append the body of a Raft message.
+/// Appends the body of a Raft message.
 pub(in crate::transport) fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
     out.put_u8(kind_number(raft.kind));
@@ -93,7 +93,7 @@ pub(in crate::transport) fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     }
 }
 
-/// Append the body of forwarded commands.
+/// Appends the body of forwarded commands.
 pub(in crate::transport) fn put_forward(list: &[Forwarded], out: &mut BytesMut) {
     put_length(list.len(), out);
     for forwarded in list {
@@ -103,19 +103,19 @@ pub(in crate::transport) fn put_forward(list: &[Forwarded], out: &mut BytesMut) 
     }
 }
 
-/// Append the body of a store's hash at an index.
+/// Appends the body of a store's hash at an index.
 pub(in crate::transport) fn put_store_hash(index: u64, hash: u64, out: &mut BytesMut) {
     out.put_u64_le(index);
     out.put_u64_le(hash);
 }
 
-/// Append the length of a snapshot's image, and the Raft message that it belongs to.
+/// Appends the length of a snapshot's image, and the Raft message that it belongs to.
 pub(in crate::transport) fn put_snapshot(length: u64, raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u64_le(length);
     put_raft(raft, out);
 }
 
-/// Decode what [`put_snapshot`] wrote.
+/// Decodes what [`put_snapshot`] wrote.
 ///
 /// # Errors
 ///
@@ -131,7 +131,7 @@ pub(in crate::transport) fn read_snapshot(body: Bytes) -> Result<(u64, RaftMessa
     }
 }
 
-/// Decode the message in a frame of this kind with this body; none for kinds without a message.
+/// Decodes the message in a frame of this kind with this body; none for kinds without a message.
 ///
 /// # Errors
 ///
@@ -207,7 +207,7 @@ fn raft(cursor: &mut Cursor) -> Result<RaftMessage, Malformed> {
     Ok(message)
 }
 
-/// The raft crate panics if its log would become inconsistent; a peer's bytes must not cause that.
+/// Validates a message. The raft crate panics if its log would become inconsistent; a peer's bytes must not cause that.
 fn check(message: &RaftMessage) -> Result<(), Malformed> {
     if (message.kind == RaftKind::Snapshot) != message.snapshot.is_some() {
         return Err(Malformed::Impossible(
@@ -341,7 +341,7 @@ fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(bytes);
 }
 
-/// A length that does not fit in four bytes makes a frame that is too large, which is refused when sending.
+/// Appends a length. One that does not fit in four bytes makes a frame that is too large, which is refused when sending.
 fn put_length(length: usize, out: &mut BytesMut) {
     out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
 }

@@ -3,12 +3,12 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A term, an index or a clock reading.
+/// Returns a term, an index or a clock reading.
 fn any_number() -> impl Strategy<Value = u64> {
     1..NUMBER_MAX
 }
 
-/// The kind of frame that carries `body`.
+/// Returns the kind of frame that carries `body`.
 fn kind(body: &Body) -> Kind {
     match body {
         Body::Raft(_) => Kind::Raft,

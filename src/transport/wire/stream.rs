@@ -39,14 +39,14 @@ pub(in crate::transport) enum Ended {
 }
 
 impl FrameStream<LinkStream> {
-    /// The verified TLS certificate of the other side; none if it was not asked for one.
+    /// Returns the verified TLS certificate of the other side; none if it was not asked for one.
     pub(in crate::transport) fn certificate(&self) -> Option<CertificateDer<'static>> {
         links::certificate(&self.io)
     }
 }
 
 impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
-    /// Frames over `io`. Writing a batch of [`BATCH_BYTES_MAX`], or a single larger message, times out after
+    /// Creates a stream over `io`. Writing a batch of [`BATCH_BYTES_MAX`], or a single larger message, times out after
     /// `write_max`. Frames whose body is larger than `frame_bytes_max` are not read.
     pub(in crate::transport) fn new(io: Io, write_max: Duration, frame_bytes_max: usize) -> Self {
         Self {
@@ -58,17 +58,17 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
         }
     }
 
-    /// Change the largest body that is read.
+    /// Changes the largest body that is read.
     pub(in crate::transport) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Change the timeout for writing a batch.
+    /// Changes the timeout for writing a batch.
     pub(in crate::transport) fn set_write_max(&mut self, write_max: Duration) {
         self.write_max = write_max;
     }
 
-    /// The next frame. Cancel safe.
+    /// Returns the next frame. Cancel safe.
     ///
     /// # Errors
     ///
@@ -84,7 +84,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
             match timeout(idle_max, reading).await {
                 Ok(Ok(0)) => return Err(Ended::Closed),
                 Ok(Ok(_)) => {}
-                // Frames have a length, so a connection that ends without the last word of TLS hides nothing.
+                // Frames have a length, so a missing TLS close_notify cannot hide a truncation.
                 Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Err(Ended::Closed);
                 }
@@ -96,12 +96,12 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
         }
     }
 
-    /// The buffer for frames, which [`FrameStream::flush`] then sends.
+    /// Returns the buffer for frames, which [`FrameStream::flush`] then sends.
     pub(in crate::transport) fn batch(&mut self) -> &mut BytesMut {
         &mut self.outgoing
     }
 
-    /// Send one frame, which is small by construction.
+    /// Sends one frame, which is small by construction.
     ///
     /// # Errors
     ///
@@ -118,7 +118,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
         }
     }
 
-    /// Send the batch. If the future fails or is dropped, the connection must be closed.
+    /// Sends the batch. If the future fails or is dropped, the connection must be closed.
     ///
     /// # Errors
     ///
@@ -139,7 +139,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> FrameStream<Io> {
         Ok(())
     }
 
-    /// Close the sending direction.
+    /// Closes the sending direction.
     ///
     /// # Errors
     ///

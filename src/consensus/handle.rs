@@ -275,12 +275,20 @@ mod tests {
             panic!("no requests");
         };
         assert_eq!(handle.pending_writes(), 3);
-        let kinds = requests.into_iter().map(|request| match request {
-            DriverRequest::Write(write) => write.command,
-            DriverRequest::TransferLeadership(_) => "transfer".into(),
-            _ => "other".into(),
-        });
-        assert_eq!(kinds.collect::<Vec<_>>(), ["v2", "v3", "transfer", "last"]);
+        let [
+            DriverRequest::Write(v2),
+            DriverRequest::Write(v3),
+            DriverRequest::TransferLeadership(_),
+            DriverRequest::Write(after),
+        ] = &requests[..]
+        else {
+            panic!("other requests than were sent");
+        };
+        assert_eq!(
+            [&v2.command, &v3.command, &after.command],
+            ["v2", "v3", "last"]
+        );
+        drop(requests);
         assert!(matches!(last.await, Err(Refused::Stopping)));
         assert_eq!(handle.pending_writes(), 0);
     }

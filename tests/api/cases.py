@@ -59,8 +59,8 @@ BREAKS = {
 COMPATIBLE = {
     'moved_to_private_module': (
         'pub struct S; impl S { pub fn new() -> Self { S } } pub fn f(_: S) {}',
-        'mod compat { pub struct S; pub fn f(_: S) {} } pub use compat::{S, f};'
-        'mod methods { impl super::S { pub fn new() -> super::S { super::S } } }',
+        '''mod compat { pub struct S; pub fn f(_: S) {} } pub use compat::{S, f};
+           mod methods { impl super::S { pub fn new() -> super::S { super::S } } }''',
     ),
     'shorter_path': (
         'pub mod a { pub struct S; pub fn f(_: S) {} }',

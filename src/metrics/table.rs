@@ -83,6 +83,7 @@ const fn row(
 #[rustfmt::skip]
 pub static TABLE: &[Metric] = &[
     row("oxetcd_build_info", Gauge, Count, &["version"], "Version of oxetcd; always 1."),
+    row("oxetcd_commit_info", Gauge, Count, &["commit"], "Commit from which the package was built, or unknown; always 1."),
     row("oxetcd_member_info", Gauge, Count, &["name", "id"], "Name and id of this member; always 1."),
     row("oxetcd_leader_info", Gauge, Count, &["leader"], "Name of the leader that this member follows, or is; always 1."),
     row("oxetcd_clock_timestamp_seconds", Gauge, Seconds, &[], "Wall clock of this host, in seconds since 1970."),

@@ -10,6 +10,9 @@ pub const API_VERSION: &str = "0.4.6";
 /// The version of oxetcd.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The commit that `packaging/build` compiled; none in other builds.
+pub(crate) const COMMIT: Option<&str> = option_env!("OXETCD_COMMIT");
+
 /// Maximum width of the help, in columns.
 const WIDTH: usize = 88;
 
@@ -23,7 +26,8 @@ pub fn version(program: &str) -> String {
 
 /// The first line of each program's help, with the version of oxetcd.
 pub fn heading(program: &str) -> String {
-    format!("{program} {API_VERSION} (oxetcd {VERSION})")
+    let commit = COMMIT.map_or_else(String::new, |commit| format!(", commit {commit}"));
+    format!("{program} {API_VERSION} (oxetcd {VERSION}){commit}")
 }
 
 /// The output of `etcd -h`: every flag with its variable and its default.

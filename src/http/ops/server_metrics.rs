@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::requests::Requests;
+use crate::config::help::COMMIT;
 use crate::host::process;
 use crate::limits::{Budget, Resource};
 use crate::metrics::Sample;
@@ -47,6 +48,7 @@ impl ServerMetrics {
     /// Add the metrics of the process and its ports to a sample.
     pub(crate) async fn sample(&self, sample: &mut Sample) {
         sample.set_for("oxetcd_build_info", [env!("CARGO_PKG_VERSION")], 1);
+        sample.set_for("oxetcd_commit_info", [COMMIT.unwrap_or("unknown")], 1);
         let now = Timestamp::now().as_duration().as_secs_f64();
         sample.set_fraction("oxetcd_clock_timestamp_seconds", now);
         let started = self.started.as_duration().as_secs_f64();

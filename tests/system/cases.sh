@@ -457,20 +457,28 @@ case_purge() {
 
 # build_later_version VERSION: print the path of a repository with the same files as a package of that version.
 build_later_version() {
-  local work=$HOSTS_STATE/h4/later name
+  local work=$HOSTS_STATE/h4/later
   rm -rf "$work"
   mkdir -p "$work/repository"
-  dpkg-deb -R "$SYSTEM_DEB" "$work/files"
-  sed -i "s/^Version: .*/Version: $1/" "$work/files/DEBIAN/control"
-  name=oxetcd_$1_amd64.deb
-  dpkg-deb -Znone -b "$work/files" "$work/repository/$name" >/dev/null
-  (
-    cd "$work/repository"
-    dpkg-deb -f "$name" | sed '/^$/d'
-    printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n' "$name" "$(stat -c %s "$name")" "$(sha256sum "$name" | cut -d' ' -f1)"
-  ) >"$work/Packages"
-  mv "$work/Packages" "$work/repository"
+  repack "$1" "$work/repository/oxetcd_$1_amd64.deb"
+  index_package "$work/repository/oxetcd_$1_amd64.deb"
   echo "$work/repository"
+}
+
+# repack VERSION FILE: write a package of that version with the same files.
+repack() {
+  dpkg-deb -R "$SYSTEM_DEB" "$2.files"
+  sed -i "s/^Version: .*/Version: $1/" "$2.files/DEBIAN/control"
+  dpkg-deb -Znone -b "$2.files" "$2" >/dev/null
+  rm -r "$2.files"
+}
+
+# index_package FILE: make the folder of a package an apt repository that offers it.
+index_package() {
+  {
+    dpkg-deb -f "$1" | sed '/^$/d'
+    printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n' "${1##*/}" "$(stat -c %s "$1")" "$(sha256sum "$1" | cut -d' ' -f1)"
+  } >"${1%/*}/Packages"
 }
 
 # upgrade HOST REPOSITORY: upgrade with apt.

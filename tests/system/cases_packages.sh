@@ -5,6 +5,8 @@
 # print_listeners HOST: print the TCP addresses that a host listens on, except that of sshd.
 print_listeners() { host_run "$1" ss -Hltn | awk '$4 !~ /:22$/ { print $4 }' | sort | xargs; }
 print_property() { host_run "$1" systemctl show -P "$3" "$2"; }
+# shellcheck disable=SC2016 # a field of dpkg-query
+print_version() { host_run "$1" dpkg-query -W -f '${Version}' oxetcd; }
 has_state() { [ "$(print_property "$1" "$2" ActiveState)" = "$3" ]; }
 has_restarted() { [ "$(print_property "$1" "$2" InvocationID)" != "$3" ]; }
 
@@ -51,6 +53,43 @@ case_first_boot() {
   is "" host_run h1 ls -A /var/lib/etcd
   is mine.yaml host_run h1 ls /etc/etcd/hooks.d
   is etcd.peer-secret host_run h1 ls /etc/credstore
+}
+
+# The packages are ordered after the previous release, and apt upgrades it.
+case_upgrade() {
+  local work=$HOSTS_STATE/h1 version previous before old=${SYSTEM_PREVIOUS_DEB-}
+  version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+  is "$version-1" sed -n '1s/^oxetcd (\(.*\)).*/\1/p' packaging/debian/changelog
+  is "$version-1" dpkg-deb -f "$SYSTEM_DEB" Version
+  is "9:$version-1" dpkg-deb -f "${SYSTEM_DEB%/*}"/etcd-server_*.deb Version
+  is "$version-1" rpm -qp --queryformat '%{EVR}' "${SYSTEM_DEB%/*}"/oxetcd-*.rpm
+  previous=$(sed -n '2,$s/^oxetcd (\(.*\)).*/\1/p' packaging/debian/changelog | sed -n 1p)
+  dpkg --compare-versions "$version-1" gt "$previous" || fail "dpkg does not order $version-1 after $previous"
+  is true rpm --eval "%{lua:print(rpm.ver('$version-1') > rpm.ver('$previous'))}"
+
+  boot_new h1
+  [ -n "$old" ] || { old=$work/old.deb && repack "$previous" "$old"; }
+  install h1 "$old"
+  is "$previous" print_version h1
+  within 20 is_active h1 etcd
+  host_run h1 'etcdctl set /kept v2 && etcdctl v3 put kept v3' >/dev/null
+  before=$(print_property h1 etcd InvocationID)
+
+  mkdir "$work/repository"
+  cp "$SYSTEM_DEB" "$work/repository/oxetcd.deb"
+  index_package "$work/repository/oxetcd.deb"
+  upgrade h1 "$work/repository"
+  is "$version-1" print_version h1
+  within 20 has_restarted h1 etcd "$before"
+  within 20 is_active h1 etcd
+  is v2 host_run h1 etcdctl get /kept
+  is v3 host_run h1 etcdctl v3 get --print-value-only kept
+
+  is "oxetcd/$version" host_run h1 curl -s -o /dev/null -w '%header{server}' http://127.0.0.1:4001/v2/keys/kept
+  host_run h1 "curl -s http://127.0.0.1:4001/metrics | grep -xF 'oxetcd_build_info{version=\"$version\"} 1'"
+  host_run h1 "etcdctl status | grep -wF $version"
+  is 4 host_run h1 "for name in etcd etcdctl etcd-cloudinit etcd-discovery; do \$name --help; done | grep -cF '(oxetcd $version)'"
+  is "etcd version 0.4.6" host_run h1 etcd --version
 }
 
 # Debian's etcd replaces oxetcd, which is then purged.

@@ -1,4 +1,4 @@
-//! The configuration: from flags, variables and a file to a validated [`MemberConfig`], in three stages.
+//! The configuration: from flags, variables and a file to a validated `MemberConfig`, in three stages.
 //!
 //! 1. Parsed: `sources/` reads each source into a layer of text values, by the options of `table/`.
 //! 2. Merged: each option has the value of the highest layer that sets it, else its default.

@@ -1,4 +1,4 @@
-//! Connections to other hosts: [`connect`] opens one, TLS included, and [`staggered_race`] tries several
+//! Connections to other hosts: [`connect()`] opens one, TLS included, and [`staggered_race`] tries several
 //! hosts at once. [`links`] is the TLS of links between members.
 
 #[cfg(test)]

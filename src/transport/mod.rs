@@ -7,7 +7,7 @@
 //! Only members get further. Then it carries frames: messages in one direction, responses to pings in the other.
 //!
 //! - `wire`: frames and messages. [`codec`] encodes them without a link.
-//! - `handshake`: [`dial`] opens a link; [`KnownMembers`] says whom a member accepts as a peer.
+//! - `handshake`: [`dial()`] opens a link; [`KnownMembers`] says whom a member accepts as a peer.
 //! - `outbound`: [`Peers`], owned by the driver; one task per peer.
 //! - `inbound`: the [`PeerPort`] passes links to the [`Listener`] of a member. [`UnauthenticatedConnections`] limits those of
 //!   hosts that are not known to be members.

@@ -77,7 +77,7 @@ enum Expected {
 ///
 /// - [`ImageError::Foreign`]: it does not start with the magic.
 /// - [`ImageError::Version`]: it has another version.
-/// - [`ImageError::Malformed`]: it is not the result of [`encode`](super::encode).
+/// - [`ImageError::Malformed`]: it is not the result of [`encode`](super::encode()).
 pub fn decode(image: &[u8], limits: HistoryLimits) -> Result<Store, ImageError> {
     let mut decoder = Decoder::new(limits);
     let rest = decoder.read(image)?;

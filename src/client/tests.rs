@@ -98,8 +98,7 @@ fn ok(body: &'static str) -> Act {
 
 /// An address without a listener.
 async fn unused_address() -> Address {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("bound");
+    let address = crate::net::ports::free_ports(1)[0];
     Address::parse(&address.to_string()).expect("an address")
 }
 

@@ -101,8 +101,7 @@ async fn stranger(bytes: &'static [u8]) -> Address {
 }
 
 async fn nobody() -> Address {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let address = crate::net::ports::free_ports(1)[0].to_string();
     peer_address(&address).expect("an address")
 }
 

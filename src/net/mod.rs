@@ -13,6 +13,10 @@ pub(crate) mod http;
 pub mod links;
 pub(crate) mod pem;
 mod pinned;
+#[cfg(test)]
+#[path = "../../tests/daemon/ports.rs"]
+#[allow(unreachable_pub, reason = "the daemon's tests use it too")]
+pub(crate) mod ports;
 mod proxy;
 mod race;
 pub(crate) mod roles;

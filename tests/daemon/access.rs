@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use oxetcd::client::{Body, Client, Request};
 use oxetcd::cluster::Address;
@@ -12,7 +11,7 @@ use tokio::runtime::Runtime;
 
 use crate::authority::Authority;
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::http::request_with;
+use crate::http::{open_watch, receive, request_with};
 
 /// A request, and whether it goes to the peer port.
 pub type Route = (&'static str, &'static str, &'static str, bool);
@@ -383,33 +382,28 @@ fn answers_do_not_show_what_may_not_be_read() {
     let since = index.expect("an index") + 1;
     root("PUT", "/v2/keys/b/secret", "value=hidden");
     let path = format!("/v2/keys/?wait=true&recursive=true&waitIndex={since}");
-    std::thread::scope(|scope| {
-        let watching = scope.spawn(|| ask("alice:al", "GET", &path, ""));
-        std::thread::sleep(Duration::from_millis(200));
-        root("PUT", "/v2/keys/b/secret", "value=hidden");
-        root("PUT", "/v2/keys/a/seen", "value=shown");
-        let event = watching.join().expect("no panic");
-        assert!(event.body.contains("shown"), "{event:?}");
-        assert!(!event.body.contains("hidden"), "{event:?}");
-    });
+    let watch = open_watch(member.client, &path, &basic("alice:al"));
+    root("PUT", "/v2/keys/b/secret", "value=hidden");
+    root("PUT", "/v2/keys/a/seen", "value=shown");
+    let event = receive(watch).expect("an event");
+    assert!(event.body.contains("shown"), "{event:?}");
+    assert!(!event.body.contains("hidden"), "{event:?}");
 
     // A stream ends with the rights of its user.
-    std::thread::scope(|scope| {
-        let path = "/v2/keys/a?wait=true&recursive=true&stream=true";
-        let watching = scope.spawn(|| ask("alice:al", "GET", path, ""));
-        std::thread::sleep(Duration::from_millis(200));
-        root("PUT", "/v2/keys/a/1", "value=before");
-        root(
-            "PUT",
-            "/v2/auth/users/alice",
-            r#"{"user":"alice","password":"new"}"#,
-        );
-        root("PUT", "/v2/keys/a/1", "value=after");
-        let events = watching.join().expect("no panic");
-        assert!(events.body.contains("before"), "{events:?}");
-        let after = events.body.matches("\"value\":\"after\"").count();
-        assert_eq!(after, 0, "{events:?}");
+    let path = "/v2/keys/a?wait=true&recursive=true&stream=true";
+    let watch = open_watch(member.client, path, &basic("alice:al"));
+    root("PUT", "/v2/keys/a/1", "value=before");
+    let mut received = [0; 4096];
+    cluster.wait_for(0, |_| {
+        let length = watch.peek(&mut received).expect("it is open");
+        String::from_utf8_lossy(&received[..length]).contains("before")
     });
+    let password = r#"{"user":"alice","password":"new"}"#;
+    root("PUT", "/v2/auth/users/alice", password);
+    root("PUT", "/v2/keys/a/1", "value=after");
+    let events = receive(watch).expect("the stream ends");
+    let after = events.body.matches("\"value\":\"after\"").count();
+    assert_eq!(after, 0, "{events:?}");
     assert_eq!(ask("alice:al", "GET", "/v2/keys/a/1", "").status, 401);
     assert_eq!(ask("alice:new", "GET", "/v2/keys/a/1", "").status, 200);
 }

@@ -1,18 +1,16 @@
 //! A cluster of real member processes in a temporary directory.
 
 use std::io::Read;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::http::{Answer, request};
-
-/// Timeout for what usually takes less than a second.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+pub use crate::ports::free_ports;
+pub use crate::wait::TIMEOUT;
+use crate::wait::wait;
 
 /// A cluster of processes.
 pub struct Cluster {
@@ -41,11 +39,7 @@ impl Cluster {
         for number in 0..size {
             cluster.members[number].start();
             if number == 0 {
-                cluster.wait_for(0, |member| {
-                    member
-                        .get("/v2/keys/")
-                        .is_ok_and(|answer| answer.status == 200)
-                });
+                cluster.wait_for(0, Member::serves);
             }
         }
         cluster.wait_until_formed();
@@ -95,47 +89,36 @@ impl Cluster {
                     .get("/v2/machines")
                     .is_ok_and(|answer| answer.body.split(", ").count() == size)
                     && member.is_voter()
-                    && member
-                        .put("/v2/keys/formed", "value=yes")
-                        .is_ok_and(|answer| answer.status < 300)
+                    && member.try_set("/formed", "yes")
             });
         }
     }
 
     /// Wait until a condition holds for a member. Panics with its log after [`TIMEOUT`].
-    pub fn wait_for(&self, number: usize, holds: impl Fn(&Member) -> bool) {
-        let member = &self.members[number];
-        let started = Instant::now();
-        while !holds(member) {
-            assert!(
-                started.elapsed() < TIMEOUT,
-                "member {number} did not get there:\n{}",
-                self.members
-                    .iter()
-                    .map(Member::log)
-                    .collect::<Vec<_>>()
-                    .join("\n")
-            );
-            std::thread::sleep(Duration::from_millis(10));
-        }
+    #[track_caller]
+    pub fn wait_for(&self, number: usize, mut holds: impl FnMut(&Member) -> bool) {
+        let logs = || self.members.iter().map(Member::log).collect::<Vec<_>>();
+        wait(
+            || holds(&self.members[number]),
+            || format!("member {number}\n{}", logs().join("\n")),
+        );
     }
 
     /// Wait until this member sees `size` members, is a voter, and serves a write.
     pub fn wait_for_size(&self, number: usize, size: usize) {
         self.wait_for(number, |member| {
-            member.members().len() == size
-                && member.is_voter()
-                && member
-                    .put("/v2/keys/formed", "value=yes")
-                    .is_ok_and(|answer| answer.status < 300)
+            member.members().len() == size && member.is_voter() && member.try_set("/formed", "yes")
         });
     }
 
     /// Wait until a member knows the leader. Returns the leader's number.
     pub fn wait_for_leader(&self, number: usize) -> usize {
-        let led = |member: &Member| member.leader().and_then(|name| name[1..].parse().ok());
-        self.wait_for(number, |member| led(member).is_some());
-        led(&self.members[number]).expect("it was known a moment ago")
+        let mut leader = None;
+        self.wait_for(number, |member| {
+            leader = member.leader().and_then(|name| name[1..].parse().ok());
+            leader.is_some()
+        });
+        leader.expect("the wait ended with a leader")
     }
 
     /// Change the cluster settings through a member.
@@ -266,6 +249,31 @@ impl Member {
         request(self.client, "PUT", path, form, TIMEOUT)
     }
 
+    /// Sets a key, and panics unless the write is acknowledged.
+    #[track_caller]
+    pub fn set(&self, key: &str, value: &str) {
+        let response = self.put(&format!("/v2/keys{key}"), &format!("value={value}"));
+        let response = response.expect("it serves");
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
+    }
+
+    /// Sets a key, and returns whether the write was acknowledged.
+    pub fn try_set(&self, key: &str, value: &str) -> bool {
+        self.put(&format!("/v2/keys{key}"), &format!("value={value}"))
+            .is_ok_and(|response| matches!(response.status, 200 | 201))
+    }
+
+    /// Returns whether its store has this key.
+    pub fn has(&self, key: &str) -> bool {
+        self.get(&format!("/v2/keys{key}"))
+            .is_ok_and(|response| response.status == 200)
+    }
+
+    /// Returns whether it serves reads.
+    pub fn serves(&self) -> bool {
+        self.has("/")
+    }
+
     /// Send a request to its peer port; `body` is JSON or empty.
     pub fn request_peer(&self, method: &str, path: &str, body: &str) -> std::io::Result<Answer> {
         request(self.peer, method, path, body, TIMEOUT)
@@ -322,28 +330,4 @@ impl Drop for Member {
 /// Whether a process exited with this status.
 pub fn exited_with(status: ExitStatus, code: i32) -> bool {
     status.signal().is_none() && status.code() == Some(code)
-}
-
-/// Returns free ports that no other test gets, in this process or in another.
-///
-/// They are below the range for outgoing connections, which could take the port of a member while it restarts. A process
-/// takes its ports from blocks, and reserves a block by holding its first port for UDP.
-pub fn free_ports(count: usize) -> Vec<SocketAddr> {
-    const BLOCK: u16 = 50;
-    static RESERVED: Mutex<(Range<u16>, Vec<UdpSocket>)> = Mutex::new((0..0, Vec::new()));
-    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let (ports, blocks) = &mut *RESERVED.lock().expect("no test failed for lack of ports");
-    let candidates = std::iter::repeat_with(|| {
-        if Range::is_empty(ports) {
-            let (first, block) = (11_000..31_000)
-                .step_by(BLOCK.into())
-                .find_map(|first| Some((first, UdpSocket::bind(address(first)).ok()?)))
-                .expect("a free block of ports");
-            *ports = first..first + BLOCK;
-            blocks.push(block);
-        }
-        address(ports.next().expect("the block has a port left"))
-    });
-    let free = candidates.filter(|address| TcpListener::bind(address).is_ok());
-    free.take(count).collect()
 }

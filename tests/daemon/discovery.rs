@@ -1,6 +1,5 @@
 //! Bootstrap with a discovery token.
 
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -149,8 +148,7 @@ fn a_used_token_is_reported() {
     );
 
     // An entry of a member that is no longer there.
-    let gone = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    let form = format!("ttl=1000&value=http://{}", gone.expect("a port"));
+    let form = format!("ttl=1000&value=http://{}", crate::ports::free_ports(1)[0]);
     assert_eq!(
         service.ask("PUT", &format!("{token}/old"), &form).status,
         201

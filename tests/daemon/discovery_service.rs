@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use oxetcd::client::{Client, Request};
 use oxetcd::cluster::Address;
@@ -68,14 +67,11 @@ impl Service {
             .stderr(log.expect("a log"))
             .spawn();
         self.process = Some(process.expect("the service starts"));
-        let started = Instant::now();
-        while self
-            .try_ask("GET", "/health", "")
-            .is_none_or(|answer| answer.status != 200)
-        {
-            assert!(started.elapsed() < TIMEOUT, "no service:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let health = || self.try_ask("GET", "/health", "");
+        crate::wait::wait(
+            || health().is_some_and(|answer| answer.status == 200),
+            || self.log(),
+        );
     }
 
     /// Kill the process.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use oxetcd::bootstrap::{Contacts, SeatRequest, request_seat};
 use oxetcd::cluster::{ClusterId, MemberId, MemberKey, MemberSpec, peer_address};
@@ -20,9 +19,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::cluster::{Cluster, Member};
-
-/// Time in which a member would act on a false answer.
-const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A host with a peer port of its own.
 struct FalsePeer {
@@ -117,7 +113,7 @@ fn assert_kept(cluster: &Cluster) {
 #[test]
 fn a_lone_member_does_not_believe_a_guest() {
     let mut cluster = Cluster::start(1);
-    assert!(cluster.members[0].put("/v2/keys/kept", "value=1").is_ok());
+    cluster.members[0].set("/kept", "1");
     let (_, ids) = list_members(&cluster.members[0]);
     let guest = FalsePeer::open();
     let folder = tempfile::tempdir().expect("a directory");
@@ -138,7 +134,10 @@ fn a_lone_member_does_not_believe_a_guest() {
         let log = member.log();
         log.contains("a member reports that this one was removed")
     });
-    std::thread::sleep(PATIENCE);
+    // The member has rejected the report. It must also reject the repetitions.
+    let calls = || guest.calls.load(Ordering::Relaxed);
+    let before = calls();
+    cluster.wait_for(0, |_| calls() >= before + 2);
     assert_kept(&cluster);
     cluster.members[0].kill();
     cluster.members[0].start();
@@ -148,8 +147,8 @@ fn a_lone_member_does_not_believe_a_guest() {
 /// It claims to be another member that moved, so that the others would ask it.
 #[test]
 fn members_do_not_believe_who_claims_the_id_of_another() {
-    let cluster = Cluster::start(3);
-    assert!(cluster.members[0].put("/v2/keys/kept", "value=1").is_ok());
+    let mut cluster = Cluster::start(3);
+    cluster.members[0].set("/kept", "1");
     let (id, ids) = list_members(&cluster.members[0]);
     let liar = FalsePeer::open();
     for (victim, claimed) in cluster.members.iter().zip(ids.iter().cycle().skip(1)) {
@@ -173,7 +172,12 @@ fn members_do_not_believe_who_claims_the_id_of_another() {
             "{refused}"
         );
     }
-    std::thread::sleep(PATIENCE);
+    // After a restart of a member, the others dial the address that they have for it.
+    for number in 0..3 {
+        cluster.members[number].kill();
+        cluster.members[number].start();
+        cluster.wait_until_formed();
+    }
     assert_eq!(liar.calls.load(Ordering::Relaxed), 0);
     assert_kept(&cluster);
 }

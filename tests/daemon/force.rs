@@ -17,11 +17,11 @@ fn has(member: &Member, key: &str) -> bool {
 #[test]
 fn the_data_is_kept_aside() {
     let mut cluster = Cluster::start(1);
-    assert!(cluster.members[0].put("/v2/keys/old", "value=1").is_ok());
+    cluster.members[0].set("/old", "1");
     cluster.members[0].kill();
     cluster.members[0].add_argument("-force");
     cluster.members[0].start();
-    cluster.wait_for(0, |member| member.put("/v2/keys/new", "value=1").is_ok());
+    cluster.wait_for(0, |member| member.try_set("/new", "1"));
     assert!(!has(&cluster.members[0], "old"));
     let log = cluster.members[0].log();
     assert!(
@@ -50,7 +50,7 @@ fn the_key_that_was_set_aside_admits_the_host_again() {
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).expect("closed");
     let option = format!("-peer-secret-file={}", secret.display());
     let mut cluster = Cluster::start_with(3, &[&option]);
-    assert!(cluster.members[0].put("/v2/keys/kept", "value=1").is_ok());
+    cluster.members[0].set("/kept", "1");
     cluster.members[2].kill();
     cluster.members[2].remove_argument(&option);
     cluster.members[2].add_argument("-force");
@@ -71,7 +71,7 @@ fn the_key_that_was_set_aside_admits_the_host_again() {
 #[test]
 fn a_start_continues_with_what_force_new_cluster_set_aside() {
     let mut cluster = Cluster::start(1);
-    assert!(cluster.members[0].put("/v2/keys/kept", "value=1").is_ok());
+    cluster.members[0].set("/kept", "1");
     cluster.members[0].kill();
     let directory = cluster.directory().join("m0.etcd");
     DataDir::open(&directory)
@@ -86,7 +86,7 @@ fn a_start_continues_with_what_force_new_cluster_set_aside() {
 #[test]
 fn an_interrupted_force_new_cluster_is_completed_by_the_next_start() {
     let mut cluster = Cluster::start(3);
-    assert!(cluster.members[0].put("/v2/keys/kept", "value=1").is_ok());
+    cluster.members[0].set("/kept", "1");
     cluster.members.iter_mut().for_each(Member::kill);
     let directory = cluster.directory().join("m0.etcd");
     let mut directory = DataDir::open(&directory).expect("ours");

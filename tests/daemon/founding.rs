@@ -1,7 +1,6 @@
 //! A host without data joins or refuses; it never founds a second cluster.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use crate::authority::Authority;
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
@@ -32,10 +31,7 @@ fn wait_for_log(cluster: &Cluster, number: usize, text: &str) {
 pub fn reinstall_each(cluster: &mut Cluster) {
     cluster.members.iter_mut().for_each(Member::start);
     // The founder listens for other members first, which must not use up the time for joining.
-    let started = Instant::now();
-    while count_founded(cluster) == 0 && started.elapsed() < TIMEOUT * 3 {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    cluster.wait_for(0, |_| count_founded(cluster) > 0);
     cluster.wait_until_formed();
     for number in 0..cluster.members.len() {
         wipe(cluster, number);
@@ -92,7 +88,7 @@ fn a_first_host_that_founded_while_all_were_down_yields_unless_it_has_keys() {
         if is_used {
             wait_for_log(&cluster, 0, "two clusters");
         } else {
-            let status = cluster.members[0].end(TIMEOUT * 2);
+            let status = cluster.members[0].end(TIMEOUT);
             assert!(
                 status.is_some_and(|status| exited_with(status, 1)),
                 "{}",

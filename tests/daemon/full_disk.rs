@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::http::request;
+use crate::wait::eventually;
 
 /// The size of the small file system: for the log, its next segment, and little else.
 const SIZE: &str = "size=48m,mode=0700";
@@ -94,13 +94,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         member.get("/v2/keys/short").expect("it serves").status == 404
     });
     let client = cluster.members[0].client;
-    let deleted = request(
-        client,
-        "DELETE",
-        "/v2/keys/large",
-        "",
-        Duration::from_secs(5),
-    );
+    let deleted = request(client, "DELETE", "/v2/keys/large", "", TIMEOUT);
     assert!(matches!(deleted.expect("it serves").status, 200 | 404));
 
     cluster.members[0].kill();
@@ -139,7 +133,7 @@ fn deletes_make_room_on_a_disk_that_is_full_of_keys() {
     let mut cluster = Cluster::prepare(1, &["-snapshot-count=100", "-watch-history-bytes=100000"]);
     let _disk = SmallDisk::mount(&cluster.directory().join("m0.etcd"));
     cluster.members[0].start();
-    cluster.wait_for(0, |member| member.get("/v2/keys/").is_ok());
+    cluster.wait_for(0, |member| member.serves());
     let member = &cluster.members[0];
     let form = format!("value={}", "x".repeat(1_000_000));
     let mut keys = 0..200;
@@ -147,14 +141,11 @@ fn deletes_make_room_on_a_disk_that_is_full_of_keys() {
     let full = keys.find(|key| put(*key).expect("it serves").status == 503);
     assert!(full.is_some_and(|key| key > 5), "{full:?}");
     let target = "/v2/keys/d?recursive=true";
-    let deleted = request(member.client, "DELETE", target, "", Duration::from_secs(5));
+    let deleted = request(member.client, "DELETE", target, "", TIMEOUT);
     assert_eq!(deleted.expect("it serves").status, 200);
-    let started = Instant::now();
-    while put(0).expect("it serves").status >= 300 {
-        let waited = started.elapsed();
-        assert!(waited < Duration::from_secs(40), "{}", member.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    // Space is freed by a snapshot, which is retried after a pause of up to 10 s.
+    let is_writable = || eventually(|| put(0).expect("it serves").status < 300);
+    assert!(is_writable() || is_writable(), "{}", member.log());
 }
 
 #[test]
@@ -165,14 +156,8 @@ fn a_store_at_its_quota_accepts_only_what_needs_no_space() {
     let answer = member.put("/v2/keys/large", &form).expect("it serves");
     assert_eq!(answer.status, 201);
     cluster.wait_for(0, |member| {
-        let answer = request(
-            member.client,
-            "POST",
-            "/v2/keys/queue",
-            "value=1",
-            Duration::from_secs(10),
-        )
-        .expect("it serves");
+        let answer = request(member.client, "POST", "/v2/keys/queue", "value=1", TIMEOUT)
+            .expect("it serves");
         answer.status == 507
             && answer.body.contains("\"errorCode\":302")
             && answer
@@ -185,37 +170,19 @@ fn a_store_at_its_quota_accepts_only_what_needs_no_space() {
         "{ready}"
     );
     // An alarm that is ended comes back while its cause remains.
-    let disarmed = request(
-        member.client,
-        "DELETE",
-        "/v2/alarms",
-        "",
-        Duration::from_secs(5),
-    );
+    let disarmed = request(member.client, "DELETE", "/v2/alarms", "", TIMEOUT);
     let disarmed = disarmed.expect("it serves");
     assert!(
         disarmed.status == 200 && disarmed.body.contains("quota"),
         "{disarmed:?}"
     );
     cluster.wait_for(0, |member| {
-        request(
-            member.client,
-            "POST",
-            "/v2/keys/queue",
-            "value=1",
-            Duration::from_secs(10),
-        )
-        .expect("it serves")
-        .status
+        request(member.client, "POST", "/v2/keys/queue", "value=1", TIMEOUT)
+            .expect("it serves")
+            .status
             == 507
     });
-    let deleted = request(
-        member.client,
-        "DELETE",
-        "/v2/keys/large",
-        "",
-        Duration::from_secs(5),
-    );
+    let deleted = request(member.client, "DELETE", "/v2/keys/large", "", TIMEOUT);
     assert_eq!(deleted.expect("it serves").status, 200);
     cluster.wait_for(0, |member| {
         member

@@ -4,15 +4,11 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use crate::cluster::{Cluster, Member, TIMEOUT};
 use crate::v3_keys::Keys;
 
 const BLOCK: usize = 4096;
-
-/// The time after which an idle member has written its commit index.
-const IDLE: Duration = Duration::from_millis(500);
 
 fn write(member: &Member, key: &str) {
     let answer = member.put(&format!("/v2/keys/{key}"), "value=x");
@@ -69,7 +65,7 @@ fn a_damaged_member_comes_back_by_itself() {
     for (number, harm) in harms.into_iter().enumerate() {
         cluster.wait_for_size(number, 3);
         write(&cluster.members[number], &format!("before-{number}"));
-        std::thread::sleep(IDLE);
+        wait_for_witness(&cluster, number);
         let name = format!("m{number}");
         let before = id_of(&cluster.members[number], &name);
         cluster.members[number].kill();
@@ -89,7 +85,7 @@ fn a_damaged_member_alone_stops_and_can_go_on_with_what_is_intact() {
     for key in ["kept", "damaged", "later"] {
         write(&cluster.members[0], key);
     }
-    std::thread::sleep(IDLE);
+    wait_for_witness(&cluster, 0);
     cluster.members[0].kill();
     damage_record(&cluster.directory().join("m0.etcd"), "damaged");
     let log = cluster.members[0].start_failing(65);
@@ -119,12 +115,12 @@ fn a_damaged_member_that_is_needed_waits_for_the_others() {
     write(&cluster.members[0], "first");
     cluster.wait_for(1, |member| has(member, "first"));
     cluster.wait_for(2, |member| has(member, "first"));
-    std::thread::sleep(IDLE);
+    wait_for_witness(&cluster, 2);
     cluster.members[1].kill();
     cluster.members[2].kill();
     damage_record(&cluster.directory().join("m2.etcd"), "first");
     cluster.members[2].start();
-    let status = cluster.members[2].end(3 * TIMEOUT).expect("it ends");
+    let status = cluster.members[2].end(2 * TIMEOUT).expect("it ends");
     let log = cluster.members[2].log();
     assert!(crate::cluster::exited_with(status, 65), "{log}");
     assert!(

@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use crate::wait::TIMEOUT;
+
 /// A response.
 #[derive(Debug)]
 pub struct Answer {
@@ -49,6 +51,24 @@ pub fn request_with(
     form: &str,
     timeout: Duration,
 ) -> std::io::Result<Answer> {
+    receive(send(to, method, path, head, form, timeout)?)
+}
+
+/// Starts a watch, and returns its connection once the response has begun: the member has registered the watch then.
+pub fn open_watch(to: SocketAddr, path: &str, head: &str) -> TcpStream {
+    let stream = send(to, "GET", path, head, "", TIMEOUT).expect("it listens");
+    assert_eq!(stream.peek(&mut [0]).expect("a response head"), 1);
+    stream
+}
+
+fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    head: &str,
+    form: &str,
+    timeout: Duration,
+) -> std::io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&to, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
     stream.set_nodelay(true)?;
@@ -62,6 +82,11 @@ pub fn request_with(
         "{method} {path} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n\
          Content-Type: {kind}\r\n{head}Content-Length: {length}\r\n\r\n{form}"
     )?;
+    Ok(stream)
+}
+
+/// Reads a response to its end. Fails if it is incomplete.
+pub fn receive(mut stream: TcpStream) -> std::io::Result<Answer> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     let cut_short = || std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "no whole answer");

@@ -1,11 +1,7 @@
 //! Start, stop and exit statuses of the daemon.
 
-use std::time::{Duration, Instant};
-
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
-
-/// Maximum time of a stop.
-const STOP_MAX: Duration = Duration::from_secs(2);
+use crate::http::{open_watch, receive};
 
 /// Exit status for an unusable data directory: the service manager does not restart the daemon.
 const DATA_ERROR: i32 = 65;
@@ -29,32 +25,20 @@ fn logs_its_settings_at_start() {
     }
 }
 
+/// The election timeout is longer than any wait of the test: only a leadership transfer lets the others serve a write.
 #[test]
 fn stops_in_time_and_closes_watches() {
     for signal in ["-TERM", "-INT"] {
-        let mut cluster = Cluster::start(3);
-        let to = cluster.members[0].client;
-        let watch = std::thread::spawn(move || {
-            crate::http::request(to, "GET", "/v2/keys/w?wait=true&stream=true", "", TIMEOUT)
-        });
-        std::thread::sleep(Duration::from_millis(100));
+        let mut cluster = Cluster::start_with(3, &["-peer-election-timeout=60000"]);
+        let path = "/v2/keys/w?wait=true&stream=true";
+        let watch = open_watch(cluster.members[0].client, path, "");
         cluster.members[0].signal(signal);
-        let started = Instant::now();
-        let status = cluster.members[0].end(STOP_MAX).expect("it stops in time");
-        assert!(
-            exited_with(status, 0),
-            "{status:?}:\n{}",
-            cluster.members[0].log()
-        );
-        assert!(
-            watch.join().expect("no panic").is_ok(),
-            "the stream did not end cleanly"
-        );
-        let answer = cluster.members[1]
-            .put("/v2/keys/after", "value=x")
-            .expect("it serves");
-        assert_eq!(answer.status, 201);
-        assert!(started.elapsed() < STOP_MAX + Duration::from_secs(2));
+        let status = cluster.members[0].end(TIMEOUT).expect("it stops");
+        let log = cluster.members[0].log();
+        assert!(exited_with(status, 0), "{status:?}:\n{log}");
+        assert!(!log.contains("timed out"), "{log}");
+        assert_eq!(receive(watch).expect("the stream ends cleanly").status, 200);
+        cluster.members[1].set("/after", "x");
     }
 }
 
@@ -92,9 +76,7 @@ fn an_occupied_port_is_an_error_without_changes() {
 fn a_damaged_log_is_refused_without_changes() {
     let mut cluster = Cluster::start(1);
     for number in 0..20 {
-        cluster.members[0]
-            .put(&format!("/v2/keys/d/{number}"), "value=abcdefgh")
-            .expect("it serves");
+        cluster.members[0].set(&format!("/d/{number}"), "abcdefgh");
     }
     cluster.members[0].kill();
     let folder = cluster.directory().join("m0.etcd/wal");

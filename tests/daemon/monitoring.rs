@@ -52,7 +52,7 @@ fn a_member_has_every_metric_of_the_table() {
         ));
     }
     cluster.members[0].start();
-    cluster.wait_for(0, |member| member.get("/health").is_ok());
+    cluster.wait_for(0, |member| member.is_voter());
     cluster.members[1].start();
     cluster.wait_until_formed();
     let leads = |member: &Member| {

@@ -102,7 +102,7 @@ fn a_reload_reads_its_options() {
     reload("verbose = maybe", "cannot reload the configuration, ");
     reload("snapshot_count = 5\n", "need a restart");
     reload("very_verbose = true\n", "configuration reloaded\n");
-    assert!(cluster.members[0].put("/v2/keys/a", "value=1").is_ok());
+    cluster.members[0].set("/a", "1");
     let log = cluster.members[0].log();
     let (_, after) = log.rsplit_once("configuration reloaded").expect("said");
     assert!(after.contains("TRACE") || after.contains("DEBUG"), "{log}");
@@ -140,7 +140,7 @@ fn a_stuck_disk_stops_the_keep_alives() {
     manager.start(&mut cluster, 0, &["WATCHDOG_USEC=900000"]);
     manager.receive("READY=1", &cluster);
     manager.receive("WATCHDOG=1", &cluster);
-    let tracer = crate::sync::slow_down(&cluster.members[0], Duration::from_secs(60));
+    let tracer = crate::sync::slow_down(&cluster.members[0], 10 * TIMEOUT);
     let client = cluster.members[0].client;
     std::thread::spawn(move || {
         crate::http::request(client, "PUT", "/v2/keys/stuck", "value=1", TIMEOUT)

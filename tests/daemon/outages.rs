@@ -1,7 +1,5 @@
 //! Repeated kills, as in the functional tests of etcd 0.4.
 
-use std::time::Duration;
-
 use crate::cluster::{Cluster, Member};
 
 /// Default number of rounds; `OXETCD_OUTAGES` sets another one.
@@ -63,7 +61,6 @@ fn repeated_kills_of_four_of_nine() {
         for victim in &victims {
             cluster.wait_for_size(*victim, 9);
         }
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

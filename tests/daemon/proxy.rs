@@ -49,7 +49,7 @@ fn it_follows_new_members_and_restarts_without_its_peer() {
 
     // A watch at a frozen member ends, so that its client can resume.
     let mut watch = TcpStream::connect(address).expect("it listens");
-    watch.set_read_timeout(Some(TIMEOUT * 3)).expect("set");
+    watch.set_read_timeout(Some(TIMEOUT)).expect("set");
     let head = format!(
         "GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
     );

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use crate::cluster::{Cluster, Member};
+use crate::wait::eventually;
 
 const WRITERS: usize = 64;
 
@@ -56,7 +56,8 @@ fn keys(member: &Member) -> BTreeMap<String, (usize, u64)> {
 
 #[test]
 fn a_backup_under_load_is_restored_at_exactly_one_index() {
-    let cluster = Cluster::start(3);
+    // Every write must succeed, so the load must not cause an election.
+    let cluster = Cluster::start_with(3, &["-peer-election-timeout=10000"]);
     let backup = cluster.directory().join("backup.snap");
     let path = backup.to_str().expect("text");
     let stop = AtomicBool::new(false);
@@ -68,10 +69,12 @@ fn a_backup_under_load_is_restored_at_exactly_one_index() {
                 scope.spawn(move || write(member, &key, stop))
             })
             .collect();
-        std::thread::sleep(Duration::from_millis(500));
+        let have_begun = eventually(|| keys(&cluster.members[1]).len() == WRITERS);
         let saved = etcdctl(Some(&cluster.members[1]), &["snapshot", "save", path]);
-        std::thread::sleep(Duration::from_millis(100));
+        let at_the_end = keys(&cluster.members[1]);
+        let have_continued = eventually(|| keys(&cluster.members[1]) != at_the_end);
         stop.store(true, Ordering::Relaxed);
+        assert!(have_begun && have_continued, "the writers are stalled");
         assert!(saved.status.success(), "{}", text(&saved));
         let joined = writers.into_iter().map(|writer| writer.join());
         joined.map(|written| written.expect("no panic")).collect()
@@ -84,7 +87,7 @@ fn a_backup_under_load_is_restored_at_exactly_one_index() {
     let directory = restored.directory().join("m0.etcd");
     restore(&backup, &directory);
     restored.members[0].start();
-    restored.wait_for(0, |member| member.get("/v2/keys/w").is_ok());
+    restored.wait_for(0, |member| member.has("/w"));
     let expected = written.iter().enumerate().filter_map(|(number, indices)| {
         let last = indices.iter().rposition(|at| *at <= index)?;
         Some((format!("/w/{number}"), (last, indices[last])))
@@ -159,18 +162,21 @@ fn a_damaged_backup_is_refused_and_old_ones_are_removed() {
 fn a_part_of_a_backup_is_imported_into_a_running_cluster() {
     let cluster = Cluster::start(1);
     let member = &cluster.members[0];
-    let put = |key: &str, form: &str| member.put(&format!("/v2/keys{key}"), form);
-    put("/a/_hidden/b", "value=1").expect("written");
-    put("/a/leased", "value=2&ttl=600").expect("written");
-    put("/a/empty", "dir=true").expect("written");
-    put("/other", "value=before").expect("written");
+    let put = |key: &str, form: &str| {
+        let response = member.put(&format!("/v2/keys{key}"), form);
+        assert!(response.expect("it serves").status < 300, "{key}");
+    };
+    put("/a/_hidden/b", "value=1");
+    put("/a/leased", "value=2&ttl=600");
+    put("/a/empty", "dir=true");
+    put("/other", "value=before");
     let backup = cluster.directory().join("backup.snap");
     let path = backup.to_str().expect("text");
     let saved = etcdctl(Some(member), &["snapshot", "save", path]);
     assert!(saved.status.success(), "{}", text(&saved));
     let removed = etcdctl(Some(member), &["rm", "--recursive", "/a"]);
     assert!(removed.status.success(), "{}", text(&removed));
-    put("/other", "value=after").expect("written");
+    put("/other", "value=after");
 
     let imported = etcdctl(Some(member), &["import", "--prefix", "/a", path]);
     assert!(imported.status.success(), "{}", text(&imported));

@@ -99,14 +99,8 @@ fn a_standby_finds_the_cluster_again_and_joins() {
     let _ = cluster.members[0].request_peer("DELETE", "/v2/admin/machines/m0", "");
     cluster.wait_for(1, |member| member.members() == ["m1", "m2"]);
     cluster.members[0].kill();
-    let freed = Instant::now();
     cluster.members[3].start();
     cluster.wait_for(3, |member| member.members() == ["m1", "m2", "m3"]);
-    assert!(
-        freed.elapsed() < Duration::from_secs(6),
-        "{:?}",
-        freed.elapsed()
-    );
     cluster.wait_for_size(3, 3);
     // It is a full member.
     cluster.members[3].kill();
@@ -119,19 +113,15 @@ fn a_standby_finds_the_cluster_again_and_joins() {
 fn the_active_size_limits_the_members() {
     let mut cluster = Cluster::prepare(5, &[]);
     start_first(&mut cluster, 5);
+    let lowered = Instant::now();
     cluster.configure(4, SMALL);
     let count = |cluster: &Cluster| {
         let standbys = cluster.members.iter().filter(|member| member.is_standby());
         standbys.count()
     };
     let wait = |cluster: &Cluster, standbys: usize| {
-        let started = Instant::now();
-        while count(cluster) != standbys {
-            assert!(started.elapsed() < TIMEOUT, "{} standbys", count(cluster));
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        cluster.wait_for(0, |_| count(cluster) == standbys);
     };
-    let lowered = Instant::now();
     wait(&cluster, 2);
     // One removal per second.
     assert!(

@@ -24,7 +24,7 @@ fn one_member_answers_after_its_sync() {
         ],
     );
     slow(&mut cluster.members[0]);
-    cluster.wait_for(0, |member| member.put("/v2/keys/warm", "value=1").is_ok());
+    cluster.wait_for(0, |member| member.try_set("/warm", "1"));
     for number in 0..3 {
         let started = Instant::now();
         let answer = cluster.members[0]

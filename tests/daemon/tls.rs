@@ -10,7 +10,7 @@ use oxetcd::config::TlsFiles;
 use oxetcd::net::tls::{Connector, Trust};
 
 use crate::authority::Authority;
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::Cluster;
 use crate::discovery_service::Service;
 
 /// The flags for a certificate of `name`; `prefix` is empty for the client port.
@@ -96,15 +96,16 @@ fn a_client_without_a_certificate_is_refused() {
     };
     let connector = |trust: &Path, own| Connector::open(Trust::Only(trust.to_path_buf()), own);
     let good = connector(&ca, Some(own.clone())).expect("good files");
-    let started = std::time::Instant::now();
-    while let Err(why) = ask(&cluster, good.clone()) {
-        assert!(
-            started.elapsed() < TIMEOUT,
-            "{why}\n{}",
-            cluster.members[0].log()
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    crate::wait::wait(
+        || ask(&cluster, good.clone()).is_ok(),
+        || {
+            format!(
+                "{:?}\n{}",
+                ask(&cluster, good.clone()),
+                cluster.members[0].log()
+            )
+        },
+    );
     let nobody = connector(&ca, None).expect("good files");
     let why = ask(&cluster, nobody).expect_err("refused");
     assert!(why.to_lowercase().contains("certificate"), "{why}");

@@ -85,7 +85,10 @@ fn one_of_three_stops_and_joins_again_and_two_acknowledge_nothing() {
     for number in others {
         succeed(&cluster, &format!("rm -r m{number}.etcd"));
     }
-    let (leader, limit) = (cluster.members[leader].client, TIMEOUT / 10);
+    let (leader, limit) = (
+        cluster.members[leader].client,
+        std::time::Duration::from_secs(1),
+    );
     let written = crate::http::request(leader, "PUT", "/v2/keys/lost", "value=x", limit);
     assert!(!written.is_ok_and(|response| response.status < 300));
     for number in others {

@@ -9,6 +9,8 @@ mod expect;
 mod limits;
 mod malformed;
 mod pattern;
+#[path = "../daemon/ports.rs"]
+mod ports;
 mod scenario;
 mod server;
 mod socket;

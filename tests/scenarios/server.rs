@@ -1,19 +1,16 @@
 //! The server that scenarios are played against.
 
-use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::exchange::{Exchange, Request};
+use crate::ports::free_ports;
 
 /// Timeout of a start, also on a busy host.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// Attempts of a start: another program may take its port.
-const STARTS_MAX: usize = 10;
-
-/// Gives every server its own name, so that another server on its port is noticed.
+/// Gives every server its own name.
 static NUMBER: AtomicUsize = AtomicUsize::new(0);
 
 /// A running server with a temporary directory.
@@ -33,15 +30,13 @@ impl Server {
 
     /// The same, with a limit on open files, as the shell's `ulimit` takes it.
     pub fn start_with_files(options: &[&str], files_max: &str) -> Self {
-        let mut starts =
-            (0..STARTS_MAX).filter_map(|_| Self::launch(options, files_max).wait_until_it_serves());
-        starts.next().expect("the server starts")
+        Self::launch(options, files_max).wait_until_it_serves()
     }
 
     fn launch(options: &[&str], files_max: &str) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let name = format!("member{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        let [client, peer] = free_addresses().map(|address| address.to_string());
+        let [client, peer] = [(); 2].map(|()| free_ports(1)[0].to_string());
         // More than the hard limit is refused, and the limit stays as it is.
         let limited = format!("ulimit -n {files_max} 2>/dev/null; exec \"$0\" \"$@\"");
         let process = Command::new("sh")
@@ -68,17 +63,15 @@ impl Server {
         }
     }
 
-    /// Wait until it serves; none if it exited.
-    fn wait_until_it_serves(mut self) -> Option<Self> {
+    /// Wait until it serves.
+    fn wait_until_it_serves(mut self) -> Self {
         let started = Instant::now();
         while !self.serves() {
-            if self.process.try_wait().expect("a child").is_some() {
-                return None;
-            }
+            assert_eq!(self.process.try_wait().expect("a child"), None);
             assert!(started.elapsed() < START_MAX, "the server does not serve");
             std::thread::sleep(Duration::from_millis(20));
         }
-        Some(self)
+        self
     }
 
     fn serves(&self) -> bool {
@@ -97,10 +90,4 @@ impl Drop for Server {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Two free addresses. The server needs a fixed address, which it announces.
-fn free_addresses() -> [SocketAddr; 2] {
-    let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    bound.map(|listener| listener.local_addr().expect("an address"))
 }

@@ -140,9 +140,7 @@ async fn a_removed_member_learns_of_its_removal() {
 async fn an_unreachable_peer_is_reported() {
     let (mut one, two) = (Endpoint::new(7, 1).await, Endpoint::new(7, 2).await);
     let mut gone = two.member();
-    let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await;
-    let closed = closed.and_then(|socket| socket.local_addr());
-    gone.peer_url = format!("http://{}", closed.expect("a port"));
+    gone.peer_url = format!("http://{}", crate::net::ports::free_ports(1)[0]);
     let mut nonsense = two.member();
     nonsense.peer_url = "not a url".to_owned();
     one.peers.set_members(&[gone]);

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::commands::Scene;
+use super::commands::{PRINT_CHANGE, Scene, with_script};
 use super::site::Site;
 use super::v3::start;
-use super::{Watcher, wait, wait_for_lines};
+use super::{wait, wait_for_lines};
 use crate::etcdctl::at;
 
 #[test]
@@ -40,30 +40,17 @@ fn the_rest_of_a_cleared_history_stays_events() {
     for key in ["/w/gone", "/w/d/below", "/w/both"] {
         scene.put(key, "0");
     }
-    let script = "echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
-    let arguments = [
-        "--state",
-        "state",
-        "--recursive",
-        "/w",
-        "--",
-        "sh",
-        "-c",
-        script,
-    ];
-    scene.watch(&arguments).stop(0);
+    scene.watch_with_state().stop(0);
     ctl("rm /w/gone");
     scene.put("/w/early", "1");
     scene.put("/w/both", "1");
-    for number in 0..200 {
-        scene.put("/elsewhere", &number.to_string());
-    }
+    scene.put_elsewhere(200);
     scene.put("/w/o/1", "new");
     scene.put("/w/o/1", "paid");
     ctl("rm /w/o/1");
     ctl("rm --recursive /w/d");
     scene.put("/w/both", "2");
-    let watcher = scene.watch(&arguments);
+    let watcher = scene.watch_with_state();
     watcher.wait_until_said("7 changes");
     scene.put("/w/last", "3");
     let expected = [
@@ -186,11 +173,9 @@ fn the_backup_is_the_last_file_that_worked() {
 fn a_compaction_repeats_no_change_that_was_handled_early() {
     let (site, keys) = start();
     keys.put("/c/gone", "0");
-    let script = "test $ETCD_WATCH_KEY != /c/a -o -e ok && echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE >>log";
-    let flags = "exec-watch --api v3 --recursive --retry 9 --state s /c -- sh -c";
-    let arguments: Vec<&str> = flags.split(' ').chain([script]).collect();
-    let member = site.0.scene.cluster.members[0].client;
-    let watch = || Watcher::start(&site.path(""), &[member], &arguments);
+    let script = format!("test $ETCD_WATCH_KEY != /c/a -o -e ok && {PRINT_CHANGE} >>log");
+    let arguments = with_script("--api v3 --recursive --retry 9 --state s /c", &script);
+    let watch = || site.0.scene.start(&arguments);
     let mut watcher = watch();
     wait(|| site.read("s").is_some(), || watcher.said());
     keys.put("/c/a", "1");

@@ -2,10 +2,12 @@
 
 use std::cell::Cell;
 use std::os::unix::net::UnixDatagram;
-use std::time::{Duration, Instant};
 
 use super::{Watcher, lines, wait, wait_for_lines};
 use crate::cluster::Cluster;
+
+/// A script that prints a line for each change.
+pub const PRINT_CHANGE: &str = "echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
 
 /// A cluster of one member, and a directory for the watcher.
 pub struct Scene {
@@ -21,17 +23,28 @@ impl Scene {
         }
     }
 
+    /// Starts `exec-watch` with these arguments.
+    pub fn start(&self, arguments: &[&str]) -> Watcher {
+        let all = [&["exec-watch"], arguments].concat();
+        let member = [self.cluster.members[0].client];
+        Watcher::start(self.directory.path(), &member, &all)
+    }
+
+    /// Starts `exec-watch` with the words of `flags` and a shell script, and waits until it watches.
+    pub fn watch_script(&self, flags: &str, script: &str) -> Watcher {
+        self.watch(&with_script(flags, script))
+    }
+
+    /// Starts a watch of `/w` with a state file, which prints a line for each change.
+    pub fn watch_with_state(&self) -> Watcher {
+        self.watch_script("--state state --recursive /w", PRINT_CHANGE)
+    }
+
     /// Start `exec-watch` with these arguments and wait until it watches.
     pub fn watch(&self, arguments: &[&str]) -> Watcher {
         // The watch of a process that was stopped may still be counted.
         let lowest = Cell::new(self.watchers());
-        let mut all = vec!["exec-watch"];
-        all.extend(arguments);
-        let watcher = Watcher::start(
-            self.directory.path(),
-            &[self.cluster.members[0].client],
-            &all,
-        );
+        let watcher = self.start(arguments);
         let is_watching = || {
             let now = self.watchers();
             lowest.set(lowest.get().min(now));
@@ -59,6 +72,12 @@ impl Scene {
             .expect("an index")
     }
 
+    /// Writes a key that no test watches `count` times, and returns the last index.
+    pub fn put_elsewhere(&self, count: usize) -> Option<u64> {
+        let put = |number: usize| self.put("/elsewhere", &number.to_string());
+        (0..count).map(put).max()
+    }
+
     /// Found another cluster at the same address, without keys.
     pub fn replace_cluster(&mut self) {
         self.cluster.members[0].kill();
@@ -73,8 +92,25 @@ impl Scene {
     }
 }
 
-/// The word in both reports of an outage: "trying all members" once the watch was established, and "retrying" before.
-const OUTAGE: &str = "trying";
+/// Returns the arguments of `exec-watch` for the words of `flags` and a shell script.
+pub fn with_script<'a>(flags: &'a str, script: &'a str) -> Vec<&'a str> {
+    flags.split(' ').chain(["--", "sh", "-c", script]).collect()
+}
+
+/// Starts a watch of `/a`, and kills the member after the watch has delivered the value 1, which proves that it was
+/// established. Checks the report of the outage.
+fn interrupt_watch(scene: &mut Scene) -> Watcher {
+    // The timeout is also the grace period of a stop, which then cannot end within a wait of the test.
+    let watcher = scene.watch_script("--timeout 600 /a", "echo $ETCD_WATCH_VALUE");
+    scene.put("/a", "1");
+    wait_for_lines(&scene.out(), &["1"]);
+    scene.cluster.members[0].kill();
+    watcher.wait_until_said("); trying all members\n");
+    let said = watcher.said();
+    assert!(said.contains("watch interrupted ("), "{said}");
+    assert!(!said.contains("retrying"), "{said}");
+    watcher
+}
 
 #[test]
 fn commands_get_the_whole_change() {
@@ -102,7 +138,7 @@ fn commands_get_the_whole_change() {
 fn a_stop_waits_for_the_running_command() {
     let scene = Scene::new(&[]);
     let arguments = ["--state", "state", "/a", "--", "sh", "-c"];
-    let slow = "echo begin $ETCD_WATCH_VALUE; sleep 1; echo end $ETCD_WATCH_VALUE";
+    let slow = "echo begin $ETCD_WATCH_VALUE; sleep 2; echo end $ETCD_WATCH_VALUE";
     let mut watcher = scene.watch(&[&arguments[..], &[slow]].concat());
     scene.put("/a", "1");
     scene.put("/a", "2");
@@ -123,8 +159,8 @@ fn a_second_stop_kills_the_command() {
     let mut watcher = scene.watch(&[&arguments[..], &["echo begin; sleep 60; echo end"]].concat());
     scene.put("/a", "1");
     wait_for_lines(&scene.out(), &["begin"]);
-    watcher.signal("-TERM");
-    std::thread::sleep(Duration::from_millis(200));
+    // Two different signals, because two pending ones of a kind are delivered as one.
+    watcher.signal("-INT");
     watcher.stop(0);
     assert!(
         watcher.said().contains("was terminated at shutdown"),
@@ -139,29 +175,15 @@ fn a_second_stop_kills_the_command() {
 #[test]
 fn it_stops_without_a_member() {
     let mut scene = Scene::new(&[]);
-    let mut watcher = scene.watch(&["/a", "--", "true"]);
-    scene.cluster.members[0].kill();
-    watcher.wait_until_said(OUTAGE);
-    let stopped = Instant::now();
-    watcher.stop(0);
-    assert!(
-        stopped.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        stopped.elapsed()
-    );
+    interrupt_watch(&mut scene).stop(0);
 }
 
 #[test]
 fn it_continues_when_the_member_is_back() {
     let mut scene = Scene::new(&[]);
-    let mut watcher = scene.watch(&["/a", "--", "sh", "-c", "echo $ETCD_WATCH_VALUE"]);
-    scene.put("/a", "1");
-    scene.cluster.members[0].kill();
-    watcher.wait_until_said(OUTAGE);
+    let mut watcher = interrupt_watch(&mut scene);
     scene.cluster.members[0].start();
-    scene
-        .cluster
-        .wait_for(0, |member| member.get("/v2/keys/").is_ok());
+    scene.cluster.wait_for(0, |member| member.serves());
     scene.put("/a", "2");
     wait_for_lines(&scene.out(), &["1", "2"]);
     watcher.stop(0);

@@ -11,7 +11,7 @@ use super::{lines, wait, wait_for_lines};
 fn a_failure_is_logged_and_the_watch_continues() {
     let scene = Scene::new(&[]);
     let script = "echo $ETCD_WATCH_VALUE; [ $ETCD_WATCH_VALUE = 1 ] && exit 3; kill -9 $$";
-    let mut watcher = scene.watch(&["--on-failure", "continue", "/a", "--", "sh", "-c", script]);
+    let mut watcher = scene.watch_script("--on-failure continue /a", script);
     scene.put("/a", "1");
     scene.put("/a", "2");
     wait_for_lines(&scene.out(), &["1", "2"]);
@@ -23,20 +23,11 @@ fn a_failure_is_logged_and_the_watch_continues() {
 #[test]
 fn on_failure_stop_exits_and_the_change_is_not_handled() {
     let scene = Scene::new(&[]);
-    let arguments = [
-        "--state",
-        "state",
-        "--on-failure",
-        "stop",
-        "/a",
-        "--",
-        "sh",
-        "-c",
-    ];
-    let mut watcher = scene.watch(&[&arguments[..], &["exit 7"]].concat());
+    let flags = "--state state --on-failure stop /a";
+    let mut watcher = scene.watch_script(flags, "exit 7");
     scene.put("/a", "1");
     assert_eq!(watcher.end().code(), Some(7), "{}", watcher.said());
-    let mut watcher = scene.watch(&[&arguments[..], &["echo $ETCD_WATCH_VALUE"]].concat());
+    let mut watcher = scene.watch_script(flags, "echo $ETCD_WATCH_VALUE");
     wait_for_lines(&scene.out(), &["1"]);
     watcher.stop(0);
 }
@@ -45,7 +36,7 @@ fn on_failure_stop_exits_and_the_change_is_not_handled() {
 fn a_failed_command_is_retried() {
     let scene = Scene::new(&[]);
     let script = "echo x >> tries; [ $(wc -l < tries) = 2 ] && echo done $ETCD_WATCH_VALUE";
-    let mut watcher = scene.watch(&["--retry", "3", "/a", "--", "sh", "-c", script]);
+    let mut watcher = scene.watch_script("--retry 3 /a", script);
     scene.put("/a", "1");
     wait_for_lines(&scene.out(), &["done 1"]);
     assert!(
@@ -96,11 +87,10 @@ fn a_command_that_cannot_be_run_is_named() {
 fn a_command_that_hangs_is_killed_with_its_children() {
     let scene = Scene::new(&[]);
     let script = "sleep 1000 & echo $!; trap '' TERM; sleep 1000";
-    let arguments = ["--timeout", "0.3", "/a", "--", "sh", "-c", script];
-    let mut watcher = scene.watch(&arguments);
-    scene.put("/a", "1");
+    let mut watcher = scene.watch_script("--timeout 1 /a", script);
     let began = Instant::now();
-    watcher.wait_until_said("timed out after 0.3 s");
+    scene.put("/a", "1");
+    watcher.wait_until_said("timed out after 1 s");
     // It ignores SIGTERM, so it ran until SIGKILL.
     assert!(began.elapsed() > Duration::from_secs(5));
     let child = lines(&scene.out())[0].clone();
@@ -123,16 +113,7 @@ fn runs(id: &str) -> bool {
 fn output_is_complete_and_commands_are_reaped() {
     let scene = Scene::new(&[]);
     let script = "yes $ETCD_WATCH_VALUE | head -c 3000000";
-    let mut watcher = scene.watch(&[
-        "--concurrency",
-        "2",
-        "--recursive",
-        "/w",
-        "--",
-        "sh",
-        "-c",
-        script,
-    ]);
+    let mut watcher = scene.watch_script("--concurrency 2 --recursive /w", script);
     for key in ["/w/a", "/w/b", "/w/c"] {
         scene.put(key, "flood");
     }

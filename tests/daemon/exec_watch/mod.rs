@@ -23,10 +23,8 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
-/// Timeout for what usually takes one or two seconds.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub use crate::wait::{TIMEOUT, wait};
 
 /// A running `etcdctl` that watches.
 pub struct Watcher {
@@ -80,18 +78,13 @@ impl Watcher {
 
     /// Wait for its exit.
     pub fn end(&mut self) -> ExitStatus {
-        let started = Instant::now();
-        loop {
-            if let Some(status) = self.process.try_wait().expect("a child") {
-                return status;
-            }
-            assert!(
-                started.elapsed() < TIMEOUT,
-                "it does not end: {}",
-                self.said()
-            );
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let mut status = None;
+        let has_ended = crate::wait::eventually(|| {
+            status = self.process.try_wait().expect("a child");
+            status.is_some()
+        });
+        assert!(has_ended, "it does not end: {}", self.said());
+        status.expect("it has ended")
     }
 
     /// Stop it and check its exit status.
@@ -107,6 +100,7 @@ impl Watcher {
     }
 
     /// Wait until stderr has this text.
+    #[track_caller]
     pub fn wait_until_said(&self, text: &str) {
         wait(|| self.said().contains(text), || self.said());
     }
@@ -120,19 +114,6 @@ impl Drop for Watcher {
     }
 }
 
-/// Wait until a condition holds. Panics with `shown`.
-pub fn wait(holds: impl Fn() -> bool, shown: impl Fn() -> String) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(
-            started.elapsed() < TIMEOUT,
-            "it did not get there: {}",
-            shown()
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// The lines of a file, none if it does not exist.
 pub fn lines(path: &Path) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap_or_default();
@@ -140,6 +121,7 @@ pub fn lines(path: &Path) -> Vec<String> {
 }
 
 /// Wait until a file has these lines.
+#[track_caller]
 pub fn wait_for_lines(path: &Path, expected: &[&str]) {
     wait(
         || lines(path).len() >= expected.len(),

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::commands::PRINT_CHANGE;
 use super::hooks::Hooks;
 use super::{Watcher, wait};
 
@@ -88,7 +89,7 @@ impl Site {
     /// Adds an event hook `log` and a template hook `all` on `/a` of an API, and returns the command that writes its keys.
     pub fn add_both(&self, api: &str) -> &'static str {
         let head = format!("api: {api}\nkey: /a\nrecursive: true\n");
-        let command = "command: echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
+        let command = format!("command: {PRINT_CHANGE}");
         self.write("hooks.d/log.yaml", &format!("{head}{command}\n"));
         let text = "{% for n in tree('/a') %}{{ n.name }}{{ n.value }}{% endfor %}.";
         let template = json!({"dest": self.path("all"), "inline": text});

@@ -2,36 +2,24 @@
 
 use std::fs;
 
-use super::commands::Scene;
-use super::{Watcher, lines, wait, wait_for_lines};
-
-/// A watch of `/w` with a state file that prints a line for each change.
-const WATCH: [&str; 8] = [
-    "--state",
-    "state",
-    "--recursive",
-    "/w",
-    "--",
-    "sh",
-    "-c",
-    "echo $ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE",
-];
+use super::commands::{PRINT_CHANGE, Scene, with_script};
+use super::{lines, wait, wait_for_lines};
 
 #[test]
 fn missed_changes_run_at_the_start() {
     let scene = Scene::new(&[]);
     scene.put("/w/before", "0");
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     scene.put("/w/a", "1");
     wait_for_lines(&scene.out(), &["set /w/a 1"]);
     watcher.stop(0);
     scene.put("/w/a", "2");
     scene.put("/elsewhere", "x");
     scene.put("/w/b", "3");
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     wait_for_lines(&scene.out(), &["set /w/a 1", "set /w/a 2", "set /w/b 3"]);
     watcher.stop(0);
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     scene.put("/w/c", "4");
     wait_for_lines(
         &scene.out(),
@@ -45,7 +33,7 @@ fn existing_keys_run_at_the_start_if_configured() {
     let scene = Scene::new(&[]);
     scene.put("/w/a", "1");
     scene.put("/w/d/b", "2");
-    let arguments = [&["--initial"], &WATCH[..]].concat();
+    let arguments = with_script("--initial --state state --recursive /w", PRINT_CHANGE);
     let mut watcher = scene.watch(&arguments);
     scene.put("/w/a", "3");
     wait_for_lines(&scene.out(), &["get /w/a 1", "get /w/d/b 2", "set /w/a 3"]);
@@ -64,7 +52,7 @@ fn after_a_cleared_history_it_runs_for_differences() {
     for key in ["/w/kept", "/w/changed", "/w/gone", "/w/d/gone"] {
         scene.put(key, "1");
     }
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     scene.put("/w/late", "1");
     wait_for_lines(&scene.out(), &["set /w/late 1"]);
     watcher.stop(0);
@@ -76,10 +64,8 @@ fn after_a_cleared_history_it_runs_for_differences() {
         let answer = crate::http::request(member, "DELETE", &path, "", super::TIMEOUT);
         assert_eq!(answer.expect("it serves").status, 200);
     }
-    for number in 0..200 {
-        scene.put("/elsewhere", &number.to_string());
-    }
-    let mut watcher = scene.watch(&WATCH);
+    scene.put_elsewhere(200);
+    let mut watcher = scene.watch_with_state();
     watcher.wait_until_said("reading all keys");
     let expected = [
         "set /w/late 1",
@@ -93,7 +79,7 @@ fn after_a_cleared_history_it_runs_for_differences() {
     assert!(watcher.said().contains("5 changes"), "{}", watcher.said());
     watcher.stop(0);
     // All of that is handled.
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     scene.put("/w/last", "4");
     wait(|| lines(&scene.out()).len() == 7, || watcher.said());
     watcher.stop(0);
@@ -105,7 +91,7 @@ fn a_new_cluster_is_noticed() {
     for others in [0, 40] {
         let mut scene = Scene::new(&[]);
         scene.put("/w/gone", "1");
-        let mut watcher = scene.watch(&WATCH);
+        let mut watcher = scene.watch_with_state();
         for number in 0..20 {
             scene.put("/w/a", &number.to_string());
         }
@@ -114,16 +100,12 @@ fn a_new_cluster_is_noticed() {
         fs::remove_file(scene.out()).expect("removed");
         scene.replace_cluster();
         scene.put("/w/a", "new");
-        for number in 0..others {
-            scene.put("/elsewhere", &number.to_string());
-        }
+        scene.put_elsewhere(others);
         // It ends at the first change, and is started again.
-        let member = [scene.cluster.members[0].client];
-        let stops = ["exec-watch", "--on-failure", "stop"];
-        let failing = [&stops[..], &WATCH[..5], &["false"]].concat();
-        let mut watcher = Watcher::start(scene.directory.path(), &member, &failing);
+        let failing = with_script("--on-failure stop --state state --recursive /w", "false");
+        let mut watcher = scene.start(&failing);
         assert_eq!(watcher.end().code(), Some(1), "{}", watcher.said());
-        let mut watcher = scene.watch(&WATCH);
+        let mut watcher = scene.watch_with_state();
         wait_for_lines(&scene.out(), &["delete /w/gone", "set /w/a new"]);
         let said = watcher.said();
         assert!(said.contains("is of another cluster than before"), "{said}");
@@ -140,9 +122,7 @@ fn a_new_cluster_is_noticed() {
 fn an_unusable_state_file_is_refused() {
     let scene = Scene::new(&[]);
     let start = |state: &str, key: &str| {
-        let member = [scene.cluster.members[0].client];
-        let arguments = ["exec-watch", "--state", state, key, "--", "true"];
-        let mut watcher = Watcher::start(scene.directory.path(), &member, &arguments);
+        let mut watcher = scene.start(&["--state", state, key, "--", "true"]);
         (watcher.end().code(), watcher.said())
     };
     let mut holder = scene.watch(&["--state", "held", "/a", "--", "true"]);
@@ -177,7 +157,7 @@ fn an_unusable_state_file_is_refused() {
 #[test]
 fn an_unchanged_key_survives_a_busy_store() {
     let scene = Scene::new(&["-watch-history=1500"]);
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     let state = scene.directory.path().join("state");
     let handled = || {
         let lines = lines(&state);
@@ -187,8 +167,7 @@ fn an_unchanged_key_survives_a_busy_store() {
     };
     // Fewer changes at once than the history holds.
     for _ in 0..4 {
-        let indices = (0..500).map(|number| scene.put("/elsewhere", &number.to_string()));
-        let last = indices.max().expect("an index");
+        let last = scene.put_elsewhere(500).expect("an index");
         wait(
             || handled() + 900 >= last,
             || format!("{last} {}", handled()),
@@ -196,11 +175,9 @@ fn an_unchanged_key_survives_a_busy_store() {
     }
     watcher.signal("-KILL");
     watcher.end();
-    for number in 0..500 {
-        scene.put("/elsewhere", &number.to_string());
-    }
+    scene.put_elsewhere(500);
     scene.put("/w/a", "1");
-    let mut watcher = scene.watch(&WATCH);
+    let mut watcher = scene.watch_with_state();
     wait_for_lines(&scene.out(), &["set /w/a 1"]);
     assert_eq!(watcher.said(), "");
     watcher.stop(0);

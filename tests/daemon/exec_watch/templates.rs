@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::hooks::Hooks;
+use super::site::Site;
 use super::{lines, wait, wait_for_lines};
 
 const START: [&str; 4] = ["run", "--all", "--state-dir", "state"];
@@ -11,7 +12,7 @@ const START: [&str; 4] = ["run", "--all", "--state-dir", "state"];
 fn hook(hooks: &Hooks, name: &str, more: &str) {
     let dest = hooks.scene.directory.path().join(name);
     let text = format!(
-        "key: /w\nwait: {{min: 0.3, max: 5}}\ncommand: [echo, ran]\ntemplates:\n- dest: {}\n  inline: |\n    \
+        "key: /w\nwait: {{min: 1, max: 60}}\ncommand: [echo, ran]\ntemplates:\n- dest: {}\n  inline: |\n    \
          {{% for n in ls('/w') %}}{{{{ n.name }}}}={{{{ n.value }}}} {{% endfor %}}\n{more}",
         dest.display()
     );
@@ -27,8 +28,9 @@ fn status(hooks: &Hooks) -> serde_json::Value {
 
 #[test]
 fn a_file_follows_its_keys_and_the_command_runs_once() {
-    let hooks = Hooks::new(&[]);
-    hook(&hooks, "app", "");
+    let site = Site::new(&[]);
+    let hooks = &site.0;
+    hook(hooks, "app", "");
     let path = hooks.scene.directory.path().join("app");
     let content = || fs::read_to_string(&path).unwrap_or_default();
     let shown = || format!("{:?} {:?}", content(), lines(&hooks.scene.out()));
@@ -50,13 +52,13 @@ fn a_file_follows_its_keys_and_the_command_runs_once() {
     watcher.stop(0);
     // Nor does it run at a start without changes, but at one after changes.
     let mut watcher = hooks.start(&START);
-    wait(|| hooks.scene.watchers() == 1, || watcher.said());
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    site.wait_for_status("1 up to date");
     assert_eq!(lines(&hooks.scene.out()).len(), 3);
     watcher.stop(0);
     hooks.scene.put("/w/b", "1");
     let mut watcher = hooks.start(&START);
     wait(|| content() == "a=49 b=1 \n", shown);
+    wait_for_lines(&hooks.scene.out(), &["ran"; 4]);
     watcher.stop(0);
 }
 
@@ -102,21 +104,24 @@ fn a_refused_file_is_pending_and_a_stopped_hook_stays_stopped() {
 
 #[test]
 fn a_command_runs_once_for_all_changes_and_until_it_succeeds() {
-    let once = "key: /w\nonce: true\nwait: {min: 1, max: 60}\ncommand: 'echo $ETCD_HOOK_NAME $ETCDCTL_PEERS; [ -e go ]'\n";
-    let hooks = Hooks::new(&[("all.yaml", once)]);
+    let once = "key: /w\nonce: true\nwait: {min: 1, max: 60}\ncommand: 'echo $ETCD_HOOK_NAME $ETCDCTL_PEERS; echo >>tries; [ $(wc -l <tries) -gt 2 ]'\n";
+    let site = Site(Hooks::new(&[("all.yaml", once)]));
+    let hooks = &site.0;
     let member = hooks.scene.cluster.members[0].client;
     let line = format!("all http://{member}");
     let mut watcher = hooks.start(&START);
-    wait_for_lines(&hooks.scene.out(), &[&line, &line]);
     watcher.wait_until_said("all: /bin/sh exited with code 1; trying again in 2 s");
-    fs::write(hooks.scene.directory.path().join("go"), "").expect("written");
     wait_for_lines(&hooks.scene.out(), &[&line, &line, &line]);
-    for number in 0..50 {
-        hooks.scene.put("/w/a", &number.to_string());
-    }
-    wait_for_lines(&hooks.scene.out(), &[&line, &line, &line, &line]);
-    std::thread::sleep(std::time::Duration::from_secs(2));
-    assert_eq!(lines(&hooks.scene.out()).len(), 4);
+    let indices = (0..50).map(|number| hooks.scene.put("/w/a", &number.to_string()));
+    let last = indices.max();
+    // Once the last change is handled, no further run is due.
+    let handled = || {
+        let status = site.ctl("-o json hook status --state-dir state");
+        let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+        status["hooks"]["all"]["index"].as_u64()
+    };
+    wait(|| handled() >= last, || format!("{:?}", handled()));
+    assert_eq!(lines(&hooks.scene.out()), [line.as_str(); 4]);
     watcher.stop(0);
 }
 
@@ -146,7 +151,7 @@ fn templates_are_checked_and_shown_without_writing() {
 
 #[test]
 fn a_join_is_bounded() {
-    let site = super::site::Site::new(&[]);
+    let site = Site::new(&[]);
     let joins = [
         ("items", "([s] * 3000) | join"),
         ("separator", "range(3000) | join(s)"),

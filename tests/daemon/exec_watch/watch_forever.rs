@@ -23,9 +23,7 @@ fn it_continues_after_a_cleared_history() {
     scene.put("/w/a", "2");
     scene.put("/w/a", "3");
     scene.put("/w/b", "4");
-    for number in 0..200 {
-        scene.put("/elsewhere", &number.to_string());
-    }
+    scene.put_elsewhere(200);
     second.cut(false);
     // Of several missed changes only the last one is printed, and unchanged keys are not.
     wait_for_lines(&scene.out(), &["1", "3", "4"]);
@@ -42,9 +40,7 @@ fn it_continues_after_a_cleared_history() {
 fn it_prints_all_keys_of_a_new_cluster() {
     let mut scene = Scene::new(&[]);
     let member = scene.cluster.members[0].client;
-    for number in 0..20 {
-        scene.put("/elsewhere", &number.to_string());
-    }
+    scene.put_elsewhere(20);
     let arguments = ["watch", "--forever", "/a"];
     let mut watcher = Watcher::start(scene.directory.path(), &[member], &arguments);
     wait(|| scene.watchers() > 0, || watcher.said());

@@ -48,6 +48,7 @@ impl Cluster {
 
     /// Prepare a cluster without starting it.
     pub fn prepare(size: usize, arguments: &[&str]) -> Self {
+        crate::turn::run_together();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let ports = free_ports(2 * size);
         let first_peer = ports[1];

@@ -55,9 +55,8 @@ fn a_member_that_was_down_gets_a_snapshot() {
     cluster.members[2].kill();
     let value = "x".repeat(20_000);
     for number in 0..1_200 {
-        let form = format!("value={value}");
-        let answer = cluster.members[0].put(&format!("/v2/keys/away/{}", number % 10), &form);
-        assert!(answer.is_ok_and(|answer| answer.status < 300));
+        let key = format!("/away/{}", number % 10);
+        cluster.wait_for(0, |member| member.try_set(&key, &value));
     }
     cluster.members[2].start();
     cluster.wait_until_formed();

@@ -61,6 +61,8 @@ fn each_host_of_a_token_rejoins() {
 
 #[test]
 fn each_host_of_peers_rejoins_and_the_first_also_after_its_removal() {
+    // On loopback, the wiped first host waits only 300 ms for a call of the others.
+    crate::turn::run_alone();
     let mut cluster = Cluster::prepare(3, &["-retry-interval=0.2", "-max-retry-attempts=0"]);
     reinstall_each(&mut cluster);
     wipe(&mut cluster, 0);

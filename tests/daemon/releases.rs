@@ -1,11 +1,10 @@
 //! The stored data of every release opens whole. `tests/data/releases/make` recorded it.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 
@@ -28,7 +27,8 @@ const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=
 struct Fixture {
     cluster: Cluster,
     release: Release,
-    _addresses: MutexGuard<'static, ()>,
+    /// Keeps other tests, also of other processes, from the addresses of this release.
+    _addresses: UdpSocket,
 }
 
 fn shell(directory: &Path, script: &str) -> String {
@@ -75,17 +75,28 @@ fn get(member: &Member, path: &str) -> Value {
     timeless(member.get(path).expect("a response").json())
 }
 
+/// Binds an address for UDP, once its present holder has released it.
+fn reserve(address: SocketAddr) -> UdpSocket {
+    loop {
+        match UdpSocket::bind(address) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+                std::thread::sleep(std::time::Duration::from_millis(50));
+            }
+            bound => return bound.expect("an address on loopback"),
+        }
+    }
+}
+
 impl Fixture {
     fn new(release: Release, folder: &str, size: usize) -> Self {
-        static ADDRESSES: Mutex<()> = Mutex::new(());
-        let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = |port| SocketAddr::from(([127, 33, 0, release.1], port));
         let mut cluster = Cluster::prepare(size, &[]);
+        let _addresses = reserve(address(10400));
         unpack(
             release,
             &format!("--strip-components=1 {folder}"),
             cluster.directory(),
         );
-        let address = |port| SocketAddr::from(([127, 33, 0, release.1], port));
         let peers = format!("-peers={}", cluster.members[0].peer);
         for (member, number) in cluster.members.iter_mut().zip(0..) {
             member.move_to(address(10400 + number), address(10700 + number));

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use oxetcd::client::{Client, Get, Put};
 use oxetcd::cluster::Address;

@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from members import Cluster, UpstreamCluster
-from processes import Processes
+from fixture.members import Cluster, UpstreamCluster
+from fixture.processes import Processes
 
 FAILED = pytest.StashKey[bool]()
 
@@ -73,12 +73,12 @@ def processes(folder):
 
 @pytest.fixture
 def start_cluster(pytestconfig, programs, upstream, processes):
-    """A function that starts a cluster, with the options of `members.Cluster`."""
+    """A function that starts a cluster, with the options of `fixture.members.Cluster`."""
     with contextlib.ExitStack() as stack:
 
         def start(is_upstream=False, **options):
             if is_upstream or pytestconfig.getoption("against_upstream"):
-                return stack.enter_context(UpstreamCluster(upstream, processes, **options))
-            return stack.enter_context(Cluster(programs, processes, **options))
+                return stack.enter_context(UpstreamCluster(upstream / "etcd", processes, **options))
+            return stack.enter_context(Cluster(programs / "etcd", processes, **options))
 
         yield start

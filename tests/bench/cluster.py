@@ -2,32 +2,20 @@
 import glob
 import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
 
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+from fixture.ports import free_ports
+
 START_TIMEOUT = 30
 # The kinds that are builds of oxetcd.
 OURS = ("oxetcd", "baseline")
-
-
-def free_ports(count):
-    """Free ports below the range of ports for outgoing connections."""
-    held = []
-    while len(held) < count:
-        try:
-            held.append(socket.create_server(("127.0.0.1", random.randrange(10000, 32000))))
-        except OSError:
-            pass
-    ports = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
-    return ports
 
 
 class StartError(Exception):

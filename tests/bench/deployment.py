@@ -1,20 +1,18 @@
 """Three members as they are deployed: with a delay between them, and optionally with TLS and access control."""
 
-import base64
 import contextlib
 import json
 import os
 import select
-import ssl
 import subprocess
 import time
-import urllib.request
 from pathlib import Path
 
 from relay import relays
+from side import list_leader_first, prepare_cluster
 from usage import run
 
-from cluster import OURS, Cluster, fetch
+from cluster import fetch
 
 LEADER, FOLLOWER = 0, 1
 USER = "bench:secret"
@@ -29,62 +27,44 @@ ACCESS_CONTROL = (
 )
 
 
-class Deployment(Cluster):
+class Deployment(contextlib.ExitStack):
     """A cluster whose links go through relays, unless the shared value `round_trip_ms` is None."""
 
     def __init__(self, kind, path, args, round_trip_ms):
-        super().__init__(kind, path, 3, args.dir)
-        self.round_trip_ms, self.etcdctl = round_trip_ms, [args.etcdctl, "--no-sync"]
-        self.stack, self.relayed, self.tls = contextlib.ExitStack(), None, None
+        super().__init__()
+        self.kind, self.etcdctl = kind, [args.etcdctl, "--no-sync"]
+        self.cluster = self.enter_context(prepare_cluster(kind, path, args.dir))
+        self.dir, members = self.cluster.folder, self.cluster.members
+        if kind == "etcd":
+            self.cluster.options = ["--enable-v2"]
+        if round_trip_ms is not None:
+            addresses = self.enter_context(relays([member.peer_port for member in members], round_trip_ms))
+            for member, address in zip(members, addresses):
+                member.peer_address = address
 
-    def __exit__(self, *error):
-        super().__exit__(*error)
-        self.stack.close()
-        self.relayed = None
+    def __enter__(self):
+        self.enter_context(self.cluster)
+        return self
 
-    def address(self, number, peer=False):
-        if not peer or self.round_trip_ms is None:
-            return super().address(number, peer)
-        self.relayed = self.relayed or self.stack.enter_context(relays(self.ports[1::2], self.round_trip_ms))
-        return self.relayed[number]
-
-    def spawn(self, number, args):
-        bound = super().address(number, peer=True)
-        listen = ["-peer-bind-addr", bound] if self.kind in OURS else ["--listen-peer-urls", f"http://{bound}"]
-        return super().spawn(number, args + listen)
-
-    def url(self, number):
-        return f"{'https' if self.tls else 'http'}://{self.address(number)}"
-
-    def leads(self, number):
-        if not self.tls:
-            return super().leads(number)
-        headers = {"Authorization": b"Basic " + base64.b64encode(b"root:secret")}
-        request = urllib.request.Request(f"{self.url(number)}/v2/stats/self", headers=headers)
-        with urllib.request.urlopen(request, timeout=5, context=self.tls) as response:
-            return json.load(response)["state"] == "leader"
+    def url(self, role):
+        """Return the client URL of the leader or a follower."""
+        return list_leader_first(self.cluster)[role].client_url
 
     def command(self, role):
         """Return the etcdctl command line for the leader or a follower."""
-        return [*self.etcdctl, "-C", self.url(self.leader_first()[role])]
+        return [*self.etcdctl, "-C", self.url(role)]
 
     def secure(self):
         """Require a password, and restart the members with TLS for clients. Peer links always use TLS."""
-        command, files = self.command(LEADER), f"{self.dir}/tls/m"
-        run([*command, "tls", "init", f"{self.dir}/tls", "--hosts", "m=127.0.0.1"])
+        command, cluster = self.command(LEADER), self.cluster
         for line in ACCESS_CONTROL:
             run(command + line.split())
-        self.options = ["-cert-file", f"{files}/etcd.cert", "-key-file", f"{files}/etcd.key"]
-        self.etcdctl += ["--ca-file", f"{files}/etcd.ca", "-u", USER]
-        self.tls = ssl.create_default_context(cafile=f"{files}/etcd.ca")
-        for number, member in enumerate(self.members):
-            member.terminate()
-            member.wait()
-            self.members[number] = self.start(number)
-            write = [*self.etcdctl, "-C", self.url(number), "set", "/ready", "1"]
-            self.until(
-                number, lambda write=write: not subprocess.run(write, capture_output=True, check=False).returncode
-            )
+        cluster.tls, cluster.login = cluster.create_certificates(), ("root", "secret")
+        self.etcdctl += ["--ca-file", str(cluster.ca), "-u", USER]
+        for member in cluster.members:
+            member.stop()
+            member.start()
+        cluster.wait_until_serving()
 
     def bench(self, workload, role, clients, seconds):
         """Return the rate and the median latency of one turn."""
@@ -97,7 +77,7 @@ class Deployment(Cluster):
     def time_hook(self, samples):
         """Return the milliseconds from each PUT at the leader to the command of a hook at a follower."""
         Path(self.dir, "bench.yaml").write_text("key: /hooked\ncommand: echo $ETCD_WATCH_VALUE\n", encoding="utf-8")
-        url = f"{self.urls()[LEADER]}/v2/keys/hooked"
+        url = f"{self.url(LEADER)}/v2/keys/hooked"
         command = [
             *self.command(FOLLOWER),
             "hook",
@@ -120,7 +100,9 @@ class Deployment(Cluster):
                 return None
 
             try:
-                self.until(0, lambda: sample(0.3))
+                # The first changes may precede the watch.
+                if not any(sample(0.3) for _ in range(100)):
+                    raise RuntimeError("the hook does not run")
                 times = [sample(5) for _ in range(samples)]
             finally:
                 hook.terminate()

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import page
 from results import Results
+from side import list_leader_first, prepare_cluster
 from tables import SIDES, median_with_spread, table
 from usage import count_cpu
 
 import host
-from cluster import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]
 WORKLOADS = {"range": "linearizable range", "put": "put"}
@@ -43,7 +43,7 @@ def parse_arguments():
 
 
 def run_load(args, cluster, workload, *seconds):
-    addresses = [cluster.address(number) for number in range(cluster.count)]
+    addresses = [f"127.0.0.1:{member.client_port}" for member in cluster.members]
     command = [f"{args.programs}/examples/grpc-load", workload, str(args.keys), *map(str, seconds), *addresses]
     output, used = count_cpu(cluster, command)
     done = json.loads(output)
@@ -58,11 +58,12 @@ def measure(args, results):
     with contextlib.ExitStack() as stack:
         clusters = {}
         for side, program in zip(SIDES, (f"{args.programs}/etcd", args.theirs)):
-            cluster = clusters[side] = stack.enter_context(Cluster(side, program, 3, args.dir))
+            cluster = clusters[side] = stack.enter_context(prepare_cluster(side, program, args.dir))
+            stack.enter_context(cluster)
             run_load(args, cluster, "fill")
             time.sleep(SETTLE_SECONDS)
-            for number in cluster.leader_first():
-                results.add("memory", side, {"MB": read_resident_megabytes(cluster.members[number])})
+            for member in list_leader_first(cluster):
+                results.add("memory", side, {"MB": read_resident_megabytes(member)})
         for workload in WORKLOADS:
             for turn in range(args.rounds):
                 # Alternating, because the speed of a host varies.

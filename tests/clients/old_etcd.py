@@ -7,9 +7,7 @@ Starts that server on loopback, runs the commands for keys, and moves a tree of 
 to OUR_URL. The last line is `counted PASSED FAILED`.
 """
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -17,6 +15,9 @@ import time
 import urllib.request
 
 import move
+
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+from fixture.ports import free_ports
 
 SERVER = os.environ.get("OLD_ETCD", "/usr/bin/etcd")
 
@@ -62,20 +63,6 @@ CASES = [
     (["rm", "--recursive", "/old"], 0, ""),
     (["ls", "/old"], 4, ""),
 ]
-
-
-def free_ports(count):
-    """Free ports below the range of ports for outgoing connections."""
-    held = []
-    while len(held) < count:
-        try:
-            held.append(socket.create_server(("127.0.0.1", random.randrange(10000, 32000))))
-        except OSError:
-            pass
-    ports = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
-    return ports
 
 
 def start(directory):

@@ -4,12 +4,16 @@ import concurrent.futures
 import http.client
 import json
 import os
-import socket
-import subprocess
+import sys
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from pathlib import Path
+
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+from fixture import members
+from fixture.processes import Processes
 
 
 class Cluster:
@@ -18,31 +22,23 @@ class Cluster:
     def __init__(self, program, directory, size=3):
         self.program = program
         self.directory = directory
-        ports = free_ports(6)
-        self.client = {f'n{number + 1}': f'http://127.0.0.1:{ports[number]}' for number in range(size)}
-        self.peer = {f'n{number + 1}': f'127.0.0.1:{ports[number + 3]}' for number in range(size)}
-        self.processes = {}
-        for name in self.client:
-            self.start(name)
-            self.wait(name, lambda health: health['votes'])
+        self.processes = Processes(Path(directory))
+        cluster = members.Cluster(program, self.processes, size, election_ms=None)
+        self.members = {f'n{number + 1}': member for number, member in enumerate(cluster.members)}
+        self.client = {name: member.client_url for name, member in self.members.items()}
+        for name, member in self.members.items():
+            member.name, member.directory = name, f'{directory}/{name}'
+            member.options = [] if name == 'n3' else ['-console', 'edit']
+        cluster.form()
 
     def start(self, name):
-        arguments = [self.program, '-name', name, '-data-dir', f'{self.directory}/{name}',
-                     '-addr', self.client[name].removeprefix('http://'), '-peer-addr', self.peer[name]]
-        if name != 'n1':
-            arguments += ['-peers', self.peer['n1']]
-        if name != 'n3':
-            arguments += ['-console', 'edit']
-        with open(f'{self.directory}/{name}.log', 'ab') as log:
-            self.processes[name] = subprocess.Popen(arguments, stderr=log, stdout=log)
+        self.members[name].start()
 
     def kill(self, name):
-        self.processes[name].kill()
-        self.processes.pop(name).wait()
+        self.members[name].kill()
 
     def stop(self):
-        for name in list(self.processes):
-            self.kill(name)
+        self.processes.close()
 
     def wait(self, name, condition):
         """Wait until the health of a member is as expected."""
@@ -95,18 +91,3 @@ class Cluster:
                 return None
             raise
         return json.loads(answer)['node'].get('value')
-
-
-def free_ports(count):
-    """Ports that are free now, below the range of those for outgoing connections."""
-    found = []
-    port = 20000 + os.getpid() % 10000
-    while len(found) < count:
-        port += 1
-        with socket.socket() as tried:
-            try:
-                tried.bind(('127.0.0.1', port))
-                found.append(port)
-            except OSError:
-                pass
-    return found

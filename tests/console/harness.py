@@ -3,7 +3,6 @@
 import contextlib
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -31,14 +30,10 @@ def expect(condition, message):
 
 
 def find_chromium():
-    if not shutil.which('chromium'):
-        command = ['apt-get', 'install', '-y', '-q', '--no-install-recommends', 'chromium']
-        if os.getuid() != 0:
-            command = ['sudo', '-n', *command]
-        if subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode != 0:
-            print('console: cannot install chromium', file=sys.stderr)
-            sys.exit(2)
-    return shutil.which('chromium')
+    if path := shutil.which('chromium'):
+        return path
+    print('console: chromium is missing (Debian: apt-get install chromium)', file=sys.stderr)
+    sys.exit(2)
 
 
 def run_tests(cluster, page):

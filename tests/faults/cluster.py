@@ -1,62 +1,38 @@
 """Members as real processes, and the damage that is done to them."""
 import ctypes
-import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import time
-import urllib.parse
-from http.client import HTTPConnection, HTTPException
+
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+from fixture import processes
+from fixture.gateway import NoAnswer
+from fixture.member_process import MemberProcess, read_store_hashes
+from fixture.ports import free_ports
 
 TIMEOUT = 30
 
 
-class NoAnswer(Exception):
-    """The request may have been applied or not."""
-
-
 def wait_for(condition, what, timeout=TIMEOUT):
-    """Wait until `condition()` is true, and return its value."""
-    end = time.monotonic() + timeout
-    while True:
-        found = condition()
-        if found:
-            return found
-        if time.monotonic() > end:
-            raise AssertionError(f"{what}: not within {timeout} s")
-        time.sleep(0.05)
-
-
-def free_ports(count):
-    """Ports that nobody uses, outside the range that the system gives to outgoing connections."""
-    ports = set()
-    while len(ports) < count:
-        port = random.SystemRandom().randrange(10000, 32000)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-                ports.add(port)
-            except OSError:
-                continue
-    return list(ports)
+    return processes.wait_for(condition, what, timeout)
 
 
 def end_with_parent():
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)
 
 
-class Member:
+class Member(MemberProcess):
     """One member: its addresses, its data directory and its process."""
 
     def __init__(self, cluster, number, ports):
-        self.cluster, self.name, self.programs = cluster, f"m{number}", cluster.programs
-        self.client_port, self.peer_port = ports
+        super().__init__(f"m{number}", *ports)
+        self.cluster, self.programs = cluster, cluster.programs
         self.directory = f"{cluster.folder}/{self.name}"
         self.log = f"{self.directory}.log"
-        self.peers, self.process = [], None
+        self.peers = []
 
     def start(self, before=()):
         """Start the process; nothing else than the options of the first start is ever given. `before` goes in front of the
@@ -72,40 +48,6 @@ class Member:
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, preexec_fn=end_with_parent)
-
-    def is_running(self):
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self):
-        if self.process:
-            self.process.send_signal(signal.SIGCONT)
-            self.process.kill()
-            self.process.wait()
-
-    def stop(self):
-        """End it as the service manager does, and return its exit status."""
-        self.process.terminate()
-        return self.process.wait(TIMEOUT)
-
-    def pause(self, seconds):
-        self.process.send_signal(signal.SIGSTOP)
-        time.sleep(seconds)
-        self.process.send_signal(signal.SIGCONT)
-
-    def request(self, method, path, form=None, timeout=5):
-        """Status and body of one request, without redirects."""
-        connection = HTTPConnection("127.0.0.1", self.client_port, timeout=timeout)
-        try:
-            body = None if form is None else urllib.parse.urlencode(form)
-            kind = {"Content-Type": "application/x-www-form-urlencoded"} if body is not None else {}
-            connection.request(method, path, body, kind)
-            answer = connection.getresponse()
-            data = answer.read()
-            return answer.status, json.loads(data) if data else None
-        except (OSError, HTTPException, ValueError) as error:
-            raise NoAnswer(f"{self.name}: {error!r}") from error
-        finally:
-            connection.close()
 
     def is_voter(self):
         """Whether it votes, and takes a write itself."""
@@ -178,20 +120,7 @@ class Cluster:
 
     def store_hashes(self):
         """Index and hash of the store of each member, once all have the same index."""
-        def compare():
-            found = []
-            for member in self.members:
-                connection = HTTPConnection("127.0.0.1", member.peer_port, timeout=3)
-                try:
-                    connection.request("GET", "/hash")
-                    body = json.loads(connection.getresponse().read())
-                    found.append((body["index"], body["hash"]))
-                except (OSError, HTTPException, ValueError, KeyError):
-                    return None
-                finally:
-                    connection.close()
-            return found if len({index for index, _ in found}) == 1 else None
-        return wait_for(compare, "all members have applied the same entries")
+        return read_store_hashes(self.members)
 
 
 def flip_bit(path, offset, bit):

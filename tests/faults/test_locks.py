@@ -11,10 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
-from gateway import UNAVAILABLE, Refused, encode, get_revision, to_range
-from members import wait_for
-
-from cluster import NoAnswer
+from fixture.gateway import UNAVAILABLE, NoAnswer, Refused, encode, get_revision, to_range
+from fixture.processes import wait_for
 
 # The ids of the leases. The holder comes first, then the client that retries, then the one behind it.
 HOLDER, RETRIER, NEXT = 1, 2, 3

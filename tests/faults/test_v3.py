@@ -5,12 +5,9 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from gateway import UNAVAILABLE, Refused
-from members import wait_for
-from processes import TIMEOUT
+from fixture.gateway import UNAVAILABLE, NoAnswer, Refused
+from fixture.processes import TIMEOUT, wait_for
 from v3_load import Load
-
-from cluster import NoAnswer
 
 # The leader keeps 16 MiB of entries behind a snapshot; a follower that is further behind gets the snapshot.
 TRAILING_MEBIBYTES = 16

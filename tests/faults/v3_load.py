@@ -7,13 +7,10 @@ import threading
 import time
 from collections import defaultdict
 
-from gateway import NOT_FOUND, UNAVAILABLE, Refused, decode, encode, get_revision, to_range
-from members import wait_for
-from processes import TIMEOUT
+from fixture.gateway import NOT_FOUND, UNAVAILABLE, NoAnswer, Refused, decode, encode, get_revision, to_range
+from fixture.processes import TIMEOUT, wait_for
 from v3_check import check
 from v3_history import Event, History, KeyValue, Message, Partition, Read, Renewal, Watch, Write
-
-from cluster import NoAnswer
 
 COUNTER = "/counter"
 KEYS = [f"/keys/{number}" for number in range(6)]

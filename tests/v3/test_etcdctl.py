@@ -6,8 +6,8 @@ import subprocess
 import time
 
 import pytest
-from members import ROOT, wait_for
-from processes import TIMEOUT, run
+from fixture.members import ROOT
+from fixture.processes import TIMEOUT, run, wait_for
 
 
 class Etcdctl:

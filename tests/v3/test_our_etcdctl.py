@@ -4,9 +4,9 @@ import json
 import re
 import subprocess
 
-from gateway import encode
-from members import ROOT
-from processes import TIMEOUT, run
+from fixture.gateway import encode
+from fixture.members import ROOT
+from fixture.processes import TIMEOUT, run
 
 # Quotes, controls, bytes that are not UTF-8, and characters with and without a glyph.
 VALUE = b"\"\\'\x01\x07\t\n\x7f\xff\xc3 " + "ü\xa0\u200b e\u0301😀\U000e0001\ufffd".encode()

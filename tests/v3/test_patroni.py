@@ -10,11 +10,9 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from gateway import Gateway, Refused, to_range
-from members import wait_for
-from processes import kill_tree
-
-from cluster import free_ports
+from fixture.gateway import Gateway, Refused, to_range
+from fixture.ports import free_ports
+from fixture.processes import kill_tree, wait_for
 
 PREFIX = "/service/pg/"
 USER = ("patroni", "patroni-secret")

@@ -3,9 +3,8 @@
 import json
 
 import pytest
-from gateway import encode, get_revision, to_range
-from members import wait_for
-from processes import TIMEOUT, run
+from fixture.gateway import encode, get_revision, to_range
+from fixture.processes import TIMEOUT, run, wait_for
 
 
 @pytest.fixture

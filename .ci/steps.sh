@@ -1,0 +1,191 @@
+# shellcheck shell=bash
+# The steps of .ci/run, in their order. A new step is a `define` line and a function `step_NAME`.
+# shellcheck disable=SC2034,SC2154 # .ci/run reads the tables, and sets `work`.
+
+steps=()
+declare -A user=() tools=() summary=()
+
+# define NAME USER TOOLS SUMMARY: USER is `root` or `any`, and TOOLS are names that .ci/tools.sh can provide.
+define() {
+  steps+=("$1")
+  user[$1]=$2 tools[$1]=$3 summary[$1]=$4
+}
+
+list_steps() {
+  local name
+  for name in "${steps[@]}"; do
+    printf '%-13s %-5s %s\n' "$name" "${user[$name]/any/}" "${summary[$name]}"
+  done
+}
+
+target=${CARGO_TARGET_DIR:-target}
+programs=$target/release
+hosts='debootstrap iproute2 systemd-container curl openssl python3'
+
+# Optimized like the packages, but with LTO only within each crate. With unwinding, which tests need, so that the
+# simulation and the programs share one build.
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_LTO=false CARGO_PROFILE_RELEASE_PANIC=unwind
+
+# start_release: start one release build of what the selected steps use, if they use any.
+start_release() {
+  local name targets=()
+  for name in "${selected[@]}"; do
+    [[ $(declare -f "step_${name//-/_}") != *await_release* ]] || targets=(--bins)
+  done
+  ! is_selected instructions || targets+=(--example micro)
+  ! is_selected simulation || targets+=(--test simulation)
+  [ ${#targets[@]} = 0 ] || start_job release cargo build --quiet --release "${targets[@]}"
+}
+
+await_release() {
+  start_release
+  await_job release
+}
+
+# start_jobs_before STEP: start the jobs of later steps that run beside this one, whether it is selected or not.
+start_jobs_before() {
+  # The simulation only computes, and the suites from here on mostly wait.
+  if [ "$1" = faults ] && is_selected simulation; then
+    await_release
+    start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
+      cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
+  fi
+  # After the last use of the debug programs, which this moves away.
+  if [ "$1" = discovery ] && is_selected install; then
+    start_job install cargo install --quiet --locked --git "file://$PWD" --debug --root "$work/installed" --target-dir "$target"
+  fi
+}
+
+define format any '' 'cargo fmt and clippy'
+step_format() {
+  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+  counted cargo fmt --check
+  counted cargo clippy --quiet --all-targets -- -D warnings
+}
+
+define lint any 'git python3 python3-venv npm shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
+step_lint() { counted .ci/lint; }
+
+define workflows any '' 'actionlint on the workflows of GitHub Actions'
+step_workflows() { counted .ci/lint-workflows; }
+
+define rustdoc any '' 'cargo doc, without warnings'
+step_rustdoc() { counted env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib; }
+
+define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
+step_api() { counted tests/api/run; }
+
+define unit any '' 'unit tests, tidy and recorded cases'
+step_unit() { counted cargo test --quiet --lib --bins --test tidy --test scenarios; }
+
+define test any '' 'cargo test'
+step_test() { run_cargo_test; }
+
+define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
+step_test_all() { run_cargo_test --include-ignored --skip every_seed_holds; }
+
+run_cargo_test() {
+  cargo test --quiet --no-run
+  start_release
+  counted cargo test --quiet --no-fail-fast -- "$@"
+}
+
+define instructions any 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
+step_instructions() {
+  await_release
+  counted tests/bench/instructions --programs "$programs"
+}
+
+define faults any 'python3 strace' 'members under faults and load'
+step_faults() {
+  await_release
+  counted tests/faults/run --programs "$programs"
+}
+
+define v3 any 'python3 python3-venv openssl haproxy postgresql' 'the pytest suites: v3 under faults, and with real clients'
+step_v3() {
+  await_release
+  counted tests/v3/run --programs "$programs"
+}
+
+define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
+step_cloudinit() {
+  await_release
+  counted tests/system/cloudinit "$programs/etcd-cloudinit"
+}
+
+define discovery root 'iproute2 curl python3' 'discovery in network namespaces'
+step_discovery() {
+  await_release
+  counted env PROGRAMS="$programs" tests/system/discovery -n 1 -s 3
+}
+
+define clients any 'python3 python3-venv npm curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
+  'v2 clients of other projects'
+step_clients() {
+  await_release
+  counted env PROGRAMS="$programs" tests/clients/run
+}
+
+define console any 'python3 chromium' 'the console in Chromium'
+step_console() {
+  await_release
+  counted env PROGRAMS="$programs" tests/console/run
+  counted env PROGRAMS="$programs" tests/console/v3
+}
+
+define docs any 'python3 curl openssl' 'the commands in README.md and docs/'
+step_docs() {
+  await_release
+  counted tests/docs/run --programs "$programs"
+}
+
+define hooks any 'python3 nginx-light haproxy procps' 'hooks with nginx and HAProxy'
+step_hooks() {
+  await_release
+  counted tests/hooks/run --programs "$programs"
+}
+
+define alerts root 'python3 curl openssl strace prometheus' 'the alerts in Prometheus'
+step_alerts() {
+  await_release
+  counted tests/prometheus/run "$programs"
+}
+
+define dependencies any cargo-deny 'licenses, bans, sources and advisories'
+step_dependencies() {
+  await_job tools
+  counted cargo deny --log-level error check licenses bans sources
+  if timeout 120 cargo deny --log-level error fetch db 2>/dev/null; then
+    cargo deny --log-level error check advisories
+  else
+    echo "skipped: the database of advisories is not reachable"
+    skipped=$((skipped + 1))
+  fi
+}
+
+define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm" 'the packages, on booted hosts'
+step_packages() {
+  await_release
+  await_job tools
+  packaging/build --programs "$programs"
+  counted lintian --fail-on error,warning target/package/oxetcd_*.deb target/package/etcd-server_*.deb
+  counted rpm -K --nosignature target/package/oxetcd-*.rpm
+  counted env SYSTEM_DEB="$(echo target/package/oxetcd_*.deb)" tests/system/run
+}
+
+define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'
+step_simulation() {
+  local before=$failed
+  await_job simulation || [ "$failed" != "$before" ] || failed=$((failed + 1))
+}
+
+define install any git 'cargo install of the last commit'
+step_install() {
+  local program
+  await_job install
+  for program in etcd etcdctl etcd-cloudinit etcd-discovery; do
+    counted "$work/installed/bin/$program" --version
+  done
+}

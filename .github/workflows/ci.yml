@@ -1,0 +1,71 @@
+# Calls the steps of .ci/run, except `cloudinit` and `packages`. Those boot Debian 12 hosts with systemd-nspawn, and need a
+# Debian 12 machine instead of a container: run `.ci/run` there before a release.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+env:
+  CARGO_INCREMENTAL: "0"
+  CARGO_PROFILE_DEV_DEBUG: "0"
+
+jobs:
+  # Without root, as on a developer's host.
+  portable:
+    name: ${{ matrix.steps }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - format lint workflows rustdoc api
+          - test install
+          - simulation
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # `api` reads the sources of the releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install
+      - if: contains(matrix.steps, 'workflows')
+        run: |
+          go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+          echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
+      - run: .ci/run ${{ matrix.steps }}
+
+  # The steps that use packages of Debian 12, or root. Privileged for namespaces, mounts and ptrace.
+  debian:
+    name: ${{ matrix.steps }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - test-all
+          - instructions faults v3
+          - discovery clients console docs hooks alerts dependencies
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup toolchain install
+          apt-get update -q
+      - run: .ci/run --install ${{ matrix.steps }}

@@ -51,7 +51,9 @@ fn five_killed_members_restart() {
 /// A member that was down for longer than the log reaches back gets a snapshot.
 #[test]
 fn a_member_that_was_down_gets_a_snapshot() {
-    let mut cluster = Cluster::start_with(3, &["-snapshot-count=100"]);
+    // An election would abort the transfer of the snapshot.
+    let options = ["-snapshot-count=100", "-peer-election-timeout=10000"];
+    let mut cluster = Cluster::start_with(3, &options);
     cluster.members[2].kill();
     let value = "x".repeat(20_000);
     for number in 0..1_200 {

@@ -189,6 +189,9 @@ fn a_damaged_block_never_leaves_fewer_keys() {
         let (segment, mut blocks) = used_blocks(&cluster, 0);
         let original = fs::read(&segment).expect("readable");
         let witness = blocks.pop().expect("a header");
+        // A pause between two writes leaves an earlier witness beyond the end of the log, where damage loses nothing.
+        let end = original[witness + 24..][..8].try_into().expect("8 bytes");
+        blocks.retain(|at| (*at as u64) < u64::from_le_bytes(end));
         assert!(blocks.len() > 1, "{blocks:?}");
         for at in blocks {
             overwrite(&segment, at, &[fill; BLOCK]);

@@ -3,8 +3,8 @@
 use crate::cluster::{Cluster, Member, TIMEOUT};
 use crate::http::request;
 
-/// The shortest times that the settings allow.
-const QUICK: &str = r#"{"removeDelay":2,"syncInterval":1}"#;
+/// The shortest interval at which a standby tries to join.
+const QUICK: &str = r#"{"syncInterval":1}"#;
 
 /// Removed through any member, it is a standby, and a member again after a sync.
 #[test]
@@ -89,11 +89,13 @@ fn a_lost_directory_is_replaced_without_a_command() {
 #[test]
 fn a_paused_member_comes_back() {
     let cluster = Cluster::start(3);
-    cluster.configure(0, QUICK);
+    cluster.configure(0, r#"{"removeDelay":2,"syncInterval":1}"#);
     let paused = (cluster.wait_for_leader(0) + 1) % 3;
     let other = (paused + 1) % 3;
     cluster.members[paused].signal("-STOP");
     cluster.wait_for(other, |member| member.members().len() == 2);
+    // The delay also limits the time for a join.
+    cluster.configure(other, r#"{"removeDelay":1800}"#);
     cluster.members[paused].signal("-CONT");
     cluster.wait_for(paused, Member::is_standby);
     cluster.wait_for_size(paused, 3);

@@ -121,6 +121,11 @@ fn it_waits_for_a_leader_if_configured() {
     manager.receive("STATUS=leader of 2", &cluster);
     cluster.members[0].kill();
     cluster.members[1].kill();
+    // Drop the messages of the killed process.
+    while manager
+        .receive_within("", Duration::from_millis(10))
+        .is_some()
+    {}
     manager.start(&mut cluster, 0, &often);
     let waits = manager.receive("STATUS=no leader among 2", &cluster);
     assert!(waits.ends_with(", waiting for a leader"), "{waits}");

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use crate::cluster::{Cluster, Member, TIMEOUT};
 use crate::http::request;
 
-/// The fewest members and shortest times that the settings allow.
-const SMALL: &str = r#"{"activeSize":3,"removeDelay":2,"syncInterval":1}"#;
+/// The fewest members and the shortest sync interval that the settings allow.
+const SMALL: &str = r#"{"activeSize":3,"syncInterval":1}"#;
 
 /// Three members and a standby.
 pub fn with_a_standby() -> Cluster {

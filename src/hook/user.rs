@@ -6,6 +6,8 @@ use std::fmt;
 use nix::errno::Errno;
 use nix::unistd::{geteuid, getuid};
 
+use crate::host::atomic_file::Owner;
+
 /// A user of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
@@ -98,13 +100,6 @@ impl User {
             ("SHELL", &self.shell),
         ]
     }
-}
-
-/// The owner and the group of a file, by number; none to keep them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Owner {
-    pub(super) user: Option<u32>,
-    pub(super) group: Option<u32>,
 }
 
 /// The owner that a text `USER`, `USER:GROUP` or `:GROUP` names, by names or numbers.

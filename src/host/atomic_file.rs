@@ -1,15 +1,26 @@
 //! Atomic replacement of files: the content is written under a new name beside the target, then renamed.
+//!
+//! [`AtomicFile`] picks a random name and follows a symbolic link at the target. Writers that need a fixed name, an owner,
+//! or a step before the rename use its parts, which follow no link at the end of a path: `reserve`, `create`, `commit`,
+//! and `overwrite` for a mount point.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tempfile::{Builder, NamedTempFile};
+use nix::fcntl::OFlag;
+use tempfile::{Builder, NamedTempFile, TempPath};
 
 /// The mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
+
+/// The permission bits of a mode.
+pub(crate) const MODE_BITS: u32 = 0o7777;
+
+/// The flags for opening a file that a user may have replaced: no symbolic link is followed, and no pipe waited for.
+pub(crate) const UNTRUSTED: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK);
 
 /// The start of a temporary file's name. Random characters and [`SUFFIX`] follow.
 const PREFIX: &str = ".oxetcd-";
@@ -22,6 +33,29 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 pub struct AtomicFile {
     temporary: NamedTempFile,
     target: PathBuf,
+}
+
+/// The user and the group of a file; none to keep it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Owner {
+    pub(crate) user: Option<u32>,
+    pub(crate) group: Option<u32>,
+}
+
+/// The mode and the owner that a file is given.
+#[derive(Clone, Copy)]
+pub(crate) struct Attributes {
+    pub(crate) mode: u32,
+    pub(crate) owner: Owner,
+    pub(crate) chown: Chown,
+}
+
+/// The handling of an owner that cannot be set.
+#[derive(Clone, Copy)]
+pub(crate) enum Chown {
+    Required,
+    IfPermitted,
+    IfPossible,
 }
 
 impl AtomicFile {
@@ -58,9 +92,58 @@ impl AtomicFile {
     /// The disk failed or is full.
     pub fn commit(self) -> io::Result<File> {
         self.file().sync_all()?;
-        let file = self.temporary.persist(&self.target)?;
-        File::open(directory_of(&self.target))?.sync_all()?;
+        let (file, temporary) = self.temporary.into_parts();
+        commit(&temporary, &self.target)?;
         Ok(file)
+    }
+}
+
+impl Owner {
+    /// Returns the ids that a file does not have yet.
+    fn missing_in(self, file: &Metadata) -> Self {
+        Self {
+            user: self.user.filter(|user| *user != file.uid()),
+            group: self.group.filter(|group| *group != file.gid()),
+        }
+    }
+
+    /// Returns whether a file has these ids.
+    pub(crate) fn is_owner_of(self, file: &Metadata) -> bool {
+        self.missing_in(file) == Self::default()
+    }
+}
+
+impl Attributes {
+    /// Returns a mode without an owner.
+    pub(crate) fn from_mode(mode: u32) -> Self {
+        let (owner, chown) = (Owner::default(), Chown::Required);
+        Self { mode, owner, chown }
+    }
+
+    /// Returns the attributes of a file.
+    pub(crate) fn from_metadata(file: &Metadata, chown: Chown) -> Self {
+        let (user, group) = (Some(file.uid()), Some(file.gid()));
+        let (mode, owner) = (file.mode() & MODE_BITS, Owner { user, group });
+        Self { mode, owner, chown }
+    }
+
+    /// Sets those that differ. Returns whether the file has the owner.
+    pub(crate) fn apply(self, file: &File) -> io::Result<bool> {
+        let missing = self.owner.missing_in(&file.metadata()?);
+        // Before the mode, because chown clears the setuid and setgid bits.
+        let is_owned = missing == Owner::default()
+            || match (fchown(file, missing.user, missing.group), self.chown) {
+                (Ok(()), _) => true,
+                (Err(_), Chown::IfPossible) => false,
+                (Err(error), Chown::IfPermitted) if error.kind() == ErrorKind::PermissionDenied => {
+                    false
+                }
+                (Err(error), _) => return Err(error),
+            };
+        if file.metadata()?.mode() & MODE_BITS != self.mode {
+            file.set_permissions(Permissions::from_mode(self.mode))?;
+        }
+        Ok(is_owned)
     }
 }
 
@@ -87,6 +170,75 @@ pub fn write_unsynced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Frees a temporary name, which an interrupted run may have left. Dropping the result removes what has the name then.
+pub(crate) fn reserve(temporary: PathBuf) -> io::Result<TempPath> {
+    remove_if_exists(&temporary)?;
+    TempPath::try_from_path(temporary)
+}
+
+/// Creates and syncs a file that is private until it is complete. Returns whether it has its owner. An existing entry is
+/// an error, and nothing is left after another one.
+pub(crate) fn create(path: &Path, content: impl Read, attributes: Attributes) -> io::Result<bool> {
+    let mut options = OpenOptions::new();
+    let file = options
+        .write(true)
+        .create_new(true)
+        .mode(PRIVATE)
+        .open(path)?;
+    fill(&file, content, attributes).inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+/// Renames a synced file over its target, and syncs the directory.
+pub(crate) fn commit(temporary: &Path, target: &Path) -> io::Result<()> {
+    fs::rename(temporary, target)?;
+    sync_directory_of(target)
+}
+
+/// Returns whether a rename failed because its target is a mounted file, like `/etc/hosts` in a container.
+pub(crate) fn is_mount_point(target: &Path, error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ResourceBusy | ErrorKind::CrossesDevices
+    ) && fs::symlink_metadata(target).is_ok_and(|found| found.is_file())
+}
+
+/// Writes a mounted file in place, which is not atomic. Returns whether it has its owner.
+pub(crate) fn overwrite(
+    target: &Path,
+    content: impl Read,
+    attributes: Attributes,
+) -> io::Result<bool> {
+    let mut options = OpenOptions::new();
+    let file = options
+        .write(true)
+        .custom_flags(UNTRUSTED.bits())
+        .open(target)?;
+    // The old permissions must not expose the new content.
+    attributes.apply(&file)?;
+    fill(&file, content, attributes)
+}
+
+fn fill(mut file: &File, mut content: impl Read, attributes: Attributes) -> io::Result<bool> {
+    let length = io::copy(&mut content, &mut file)?;
+    file.set_len(length)?;
+    // After the content, because a write clears the setuid and setgid bits.
+    let is_owned = attributes.apply(file)?;
+    file.sync_all()?;
+    Ok(is_owned)
+}
+
+/// Makes the creation, renaming or removal of a file durable.
+pub(crate) fn sync_directory_of(file: &Path) -> io::Result<()> {
+    File::open(directory_of(file))?.sync_all()
+}
+
+pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Removes the temporary files that killed writers have left in a directory. Failures are ignored.
 pub(crate) fn remove_abandoned(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -102,4 +254,36 @@ pub(crate) fn remove_abandoned(directory: &Path) {
 fn directory_of(file: &Path) -> &Path {
     let parent = file.parent().filter(|path| !path.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_overwritten_in_place_and_a_link_is_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [target, link] = ["hosts", "link"].map(|name| directory.path().join(name));
+        fs::write(&target, "a longer text").expect("a file");
+        symlink(&target, &link).expect("a link");
+        let before = fs::metadata(&target).expect("a file");
+        let attributes = Attributes::from_mode(0o4750);
+        assert!(overwrite(&target, &b"short"[..], attributes).expect("written"));
+        assert!(overwrite(&link, &b"other"[..], attributes).is_err());
+        assert!(create(&link, &b"other"[..], attributes).is_err());
+        let after = fs::metadata(&link).expect("a file");
+        assert_eq!((after.ino(), after.mode()), (before.ino(), 0o104_750));
+        assert_eq!(fs::read(&target).expect("a file"), b"short");
+    }
+
+    #[test]
+    fn a_failed_creation_leaves_nothing() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("new");
+        let unreadable = File::open(directory.path()).expect("open");
+        assert!(create(&path, unreadable, Attributes::from_mode(PRIVATE)).is_err());
+        assert!(!path.exists());
+    }
 }

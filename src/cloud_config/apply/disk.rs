@@ -1,9 +1,9 @@
 //! Files: written to a temporary file, synced and renamed, so that no file is ever incomplete.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink};
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -11,6 +11,7 @@ use nix::fcntl::OFlag;
 use nix::unistd::{AccessFlags, access};
 
 use super::root;
+use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 
 /// The name of the temporary file.
 pub(super) const TEMPORARY: &str = ".etcd-cloudinit.new";
@@ -35,13 +36,9 @@ impl FileSpec<'_> {
         let Ok(found) = fs::symlink_metadata(target) else {
             return false;
         };
-        let owner = self.owner.is_none_or(|(user, group)| {
-            user.is_none_or(|user| user == found.uid())
-                && group.is_none_or(|group| group == found.gid())
-        });
         found.is_file()
-            && owner
-            && found.mode() & 0o7777 == self.mode
+            && self.attributes().owner.is_owner_of(&found)
+            && found.mode() & MODE_BITS == self.mode
             && u64::try_from(self.content.len()) == Ok(found.len())
             && read(target, found.len()).is_ok_and(|content| content == self.content)
     }
@@ -52,58 +49,39 @@ impl FileSpec<'_> {
     ///
     /// A directory or the file cannot be created, written, synced or renamed. Nothing is left over.
     pub(super) fn write(&self, target: &Path) -> io::Result<Written> {
-        let directory = parent_of(target)?;
-        create_directories(directory)?;
-        let mut owned = true;
-        let replaced = replace(target, directory, |temporary| {
-            let file = OpenOptions::new()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(temporary)?;
-            owned = self.fill(&file)?;
-            Ok(())
-        });
-        match replaced {
-            Ok(()) => Ok(Written {
-                owned,
-                in_place: false,
-            }),
-            Err(error) if is_mounted(&error) && is_file(target) => self.write_in_place(target),
-            Err(error) => Err(error),
-        }
+        create_parent_of(target)?;
+        let (owned, in_place) = match self.replace(target) {
+            Err(error) if atomic_file::is_mount_point(target, &error) => (
+                atomic_file::overwrite(target, self.content, self.attributes())?,
+                true,
+            ),
+            replaced => (replaced?, false),
+        };
+        Ok(Written { owned, in_place })
     }
 
-    /// Overwrites the file in place, which is not atomic.
-    fn write_in_place(&self, target: &Path) -> io::Result<Written> {
-        let file = OpenOptions::new()
-            .write(true)
-            .custom_flags(OFlag::O_NOFOLLOW.bits())
-            .open(target)?;
-        let owned = self.fill(&file)?;
-        Ok(Written {
-            owned,
-            in_place: true,
-        })
-    }
-
-    /// Writes content, owner and mode of an open file. Returns whether setting the owner was permitted.
+    /// Replaces the file atomically. Returns whether setting the owner was permitted.
     ///
     /// # Errors
     ///
-    /// The file cannot be written or synced, or its mode or owner not set for another reason.
-    pub(super) fn fill(&self, mut file: &File) -> io::Result<bool> {
-        let mut owned = true;
-        file.write_all(self.content)?;
-        file.set_len(file.stream_position()?)?;
-        // Before the permissions, because chown clears the setuid and setgid bits.
-        if let Some((user, group)) = self.owner {
-            owned = was_permitted(fchown(file, user, group))?;
-        }
-        file.set_permissions(Permissions::from_mode(self.mode))?;
-        file.sync_all()?;
+    /// The file cannot be created, written, synced or renamed. Nothing is left over.
+    pub(super) fn replace(&self, target: &Path) -> io::Result<bool> {
+        let temporary = atomic_file::reserve(target.with_file_name(TEMPORARY))?;
+        let owned = atomic_file::create(&temporary, self.content, self.attributes())?;
+        atomic_file::commit(&temporary, target)?;
         Ok(owned)
     }
+
+    fn attributes(&self) -> Attributes {
+        to_attributes(self.mode, self.owner)
+    }
+}
+
+/// Returns the attributes of a file or directory, whose owner is set if that is permitted.
+pub(super) fn to_attributes(mode: u32, owner: Option<Ids>) -> Attributes {
+    let (user, group) = owner.unwrap_or_default();
+    let (owner, chown) = (Owner { user, group }, Chown::IfPermitted);
+    Attributes { mode, owner, chown }
 }
 
 /// The content of a regular file, up to a number of bytes. A pipe is not waited for.
@@ -132,51 +110,6 @@ pub(super) struct Written {
     pub(super) in_place: bool,
 }
 
-/// Whether a rename failed because the target is a mount point, like `/etc/hosts` in a container.
-fn is_mounted(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices
-    )
-}
-
-fn is_file(target: &Path) -> bool {
-    fs::symlink_metadata(target).is_ok_and(|found| found.is_file())
-}
-
-/// Creates a temporary file or link in the directory of a target, and renames it to the target.
-fn replace(
-    target: &Path,
-    directory: &Path,
-    create: impl FnOnce(&Path) -> io::Result<()>,
-) -> io::Result<()> {
-    let temporary = directory.join(TEMPORARY);
-    // An interrupted run may have left one.
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let done = create(&temporary).and_then(|()| fs::rename(&temporary, target));
-    if done.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    done?;
-    File::open(directory)?.sync_all()
-}
-
-/// Whether an operation was permitted.
-///
-/// # Errors
-///
-/// It failed for another reason than missing permission.
-pub(super) fn was_permitted(result: io::Result<()>) -> io::Result<bool> {
-    match result {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
 /// The directory of a target.
 ///
 /// # Errors
@@ -187,19 +120,14 @@ pub(super) fn parent_of(target: &Path) -> io::Result<&Path> {
     target.parent().ok_or_else(none)
 }
 
-/// Creates the directory of a target, and those above it.
+/// Creates the directory of a target and those above it, with mode 0755.
 ///
 /// # Errors
 ///
 /// A directory cannot be created, for example because a file is in its place.
 pub(super) fn create_parent_of(target: &Path) -> io::Result<()> {
-    create_directories(parent_of(target)?)
-}
-
-/// Creates a directory and those above it, with mode 0755.
-fn create_directories(directory: &Path) -> io::Result<()> {
     let mut missing: Vec<PathBuf> = Vec::new();
-    let mut above = Some(directory);
+    let mut above = Some(parent_of(target)?);
     while let Some(one) = above.filter(|one| !one.is_dir()) {
         missing.push(one.to_path_buf());
         above = one.parent();
@@ -256,7 +184,7 @@ pub(super) fn exists(target: &Path) -> bool {
 /// The file cannot be removed, or the directory not synced.
 pub(super) fn remove(target: &Path) -> io::Result<()> {
     fs::remove_file(target)?;
-    File::open(parent_of(target)?)?.sync_all()
+    atomic_file::sync_directory_of(target)
 }
 
 /// The texts of the files with an extension in the directory of a target, by name without the extension;
@@ -304,11 +232,10 @@ pub(super) fn is_empty(target: &Path) -> bool {
 ///
 /// A directory or the link cannot be created, renamed or synced.
 pub(super) fn mask(target: &Path) -> io::Result<()> {
-    let directory = parent_of(target)?;
-    create_directories(directory)?;
-    replace(target, directory, |temporary| {
-        symlink("/dev/null", temporary)
-    })
+    create_parent_of(target)?;
+    let temporary = atomic_file::reserve(target.with_file_name(TEMPORARY))?;
+    symlink("/dev/null", &temporary)?;
+    atomic_file::commit(&temporary, target)
 }
 
 #[cfg(test)]
@@ -369,21 +296,6 @@ mod tests {
         assert!(check_writable(directory.path(), "/taken/inside/new").is_ok());
         fs::write(directory.path().join("file"), "").expect("a file");
         assert!(check_writable(directory.path(), "/file/below").is_err());
-    }
-
-    #[test]
-    fn a_mount_point_is_overwritten_in_place() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let target = directory.path().join("hosts");
-        fs::write(&target, "a longer text").expect("a file");
-        let inode = |target: &Path| fs::metadata(target).expect("a file").ino();
-        let before = inode(&target);
-        let written = spec(b"short", 0o640)
-            .write_in_place(&target)
-            .expect("a file");
-        assert!(written.in_place && written.owned);
-        assert_eq!(inode(&target), before);
-        assert!(spec(b"short", 0o640).is_current(&target));
     }
 
     #[test]

@@ -2,18 +2,19 @@
 //! with a symbolic link to a file of another user. So each component is opened without following links,
 //! checked after it is open, and accessed through its descriptor.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, renameat};
+use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, mkdirat};
-use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::disk::{self, FileSpec, Ids};
 use super::root;
+use crate::host::atomic_file::{PRIVATE, UNTRUSTED};
+use crate::host::target::path_in;
 
 /// Maximum size of a file of keys, in bytes.
 const KEYS_BYTES_MAX: u64 = 16 << 20;
@@ -60,12 +61,7 @@ impl SshDirectory {
             io::Error::other(message)
         };
         let directory = Self::below(&above, home)?.ok_or_else(removed)?;
-        let permissions = Permissions::from_mode(0o700);
-        directory.file.set_permissions(permissions)?;
-        let owned = match owner {
-            Some((user, group)) => disk::was_permitted(fchown(&directory.file, user, group))?,
-            None => true,
-        };
+        let owned = disk::to_attributes(0o700, owner).apply(&directory.file)?;
         Ok((directory, owned))
     }
 
@@ -126,43 +122,15 @@ impl SshDirectory {
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
         let spec = FileSpec {
             content,
-            mode: 0o600,
+            mode: PRIVATE,
             owner,
         };
-        // An interrupted run may have left a temporary file.
-        match self.unlink() {
-            Ok(()) | Err(Errno::ENOENT) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-        let temporary = openat(
-            &self.file,
-            disk::TEMPORARY,
-            flags,
-            Mode::S_IRUSR | Mode::S_IWUSR,
-        )?;
-        let done = spec.fill(&File::from(temporary)).and_then(|owned| {
-            renameat(&self.file, disk::TEMPORARY, &self.file, KEYS)?;
-            Ok(owned)
-        });
-        if done.is_err() {
-            let _ = self.unlink();
-        }
-        let owned = done?;
-        self.file.sync_all()?;
-        Ok(owned)
-    }
-
-    fn unlink(&self) -> nix::Result<()> {
-        unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir)
+        spec.replace(&path_in(&self.file, KEYS))
     }
 }
 
 /// The flags for opening entries: without following links, and without waiting for the writer of a pipe.
-const READ_FLAGS: OFlag = OFlag::O_RDONLY
-    .union(OFlag::O_NOFOLLOW)
-    .union(OFlag::O_NONBLOCK)
-    .union(OFlag::O_CLOEXEC);
+const READ_FLAGS: OFlag = OFlag::O_RDONLY.union(UNTRUSTED).union(OFlag::O_CLOEXEC);
 
 /// Opens the home directory, which like those above it is controlled by the administrator.
 fn open_home(root: &Path, home: &str) -> io::Result<File> {

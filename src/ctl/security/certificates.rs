@@ -1,9 +1,9 @@
 //! A CA in a directory, and the certificates that it signs, each in a directory of its holder. No file is
 //! overwritten, and none is readable by other users.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,6 +13,7 @@ use rcgen::{
 };
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::host::atomic_file::{self, Attributes, PRIVATE};
 use crate::net::tls::{Connector, Trust};
 
 /// The name in the certificate of the CA. It must not change: renewed certificates name it as their issuer.
@@ -215,7 +216,8 @@ impl Authority {
         // An interrupted run may have left one.
         let _ = fs::remove_file(&new);
         create_file(&new, &signed.pem())?;
-        let renamed = fs::copy(&certificate, &old).and_then(|_| fs::rename(&new, &certificate));
+        let renamed =
+            fs::copy(&certificate, &old).and_then(|_| atomic_file::commit(&new, &certificate));
         renamed.map_err(|error| Error::File(certificate, error))?;
         Ok(Outcome::Renewed)
     }
@@ -272,19 +274,9 @@ fn read(path: &Path) -> Result<String, Error> {
 
 /// Create a file that only its owner can read; an existing one is an error.
 fn create_file(path: &Path, text: &str) -> Result<(), Error> {
-    let write = || {
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        path.parent()
-            .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
-    };
-    write().map_err(|error| Error::File(path.to_owned(), error))
+    atomic_file::create(path, text.as_bytes(), Attributes::from_mode(PRIVATE))
+        .and_then(|_| atomic_file::sync_directory_of(path))
+        .map_err(|error| Error::File(path.to_owned(), error))
 }
 
 #[cfg(test)]

@@ -2,22 +2,21 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::OFlag;
+use tempfile::TempPath;
 
 use super::digest::digest;
 use super::text::TEXT_BYTES_MAX;
-use crate::hook::user::Owner;
+use crate::host::atomic_file::{
+    self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
+};
 use crate::host::target::{Missing, Target, open_target};
 
 /// The permissions of a file that did not exist.
 const MODE: u32 = 0o644;
-
-/// The permissions that a mode has.
-const MODE_BITS: u32 = 0o7777;
 
 /// The prefix of a new file's name.
 pub(super) const NEW: &str = ".etcd-new-";
@@ -60,6 +59,8 @@ pub(super) struct NewFile {
     pub(super) dest: PathBuf,
     /// Hidden, since programs read all files of some directories; with the extension of the file.
     pub(super) path: PathBuf,
+    /// The same file through the descriptor of `old`, so it must be dropped first.
+    temporary: TempPath,
     /// The old file, in a directory that no user can exchange any more.
     old: Target,
     /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
@@ -99,71 +100,55 @@ impl Rendered {
         {
             return Ok(Some(Difference::Content));
         }
-        let is_other =
-            |wanted: Option<u32>, found: u32| wanted.is_some_and(|wanted| wanted != found);
-        let differs = is_other(self.mode, found.mode() & MODE_BITS)
-            || is_other(self.owner.user, found.uid())
-            || is_other(self.owner.group, found.gid());
+        let differs = self
+            .mode
+            .is_some_and(|mode| mode != found.mode() & MODE_BITS)
+            || !self.owner.is_owner_of(&found);
         Ok(differs.then_some(Difference::Attributes))
     }
 
-    /// Write the new file beside the old one, with its permissions and owner, and sync it.
+    /// Writes the new file beside the old one, with its permissions and owner, and sync it.
     ///
     /// # Errors
     ///
     /// [`WriteError`] if it cannot be created, written or given to its owner.
     pub(super) fn write_new(&self) -> Result<NewFile, WriteError> {
-        let opened = self
-            .open()
-            .and_then(|old| old.ok_or_else(|| missing_directory(&self.dest)));
-        let old = opened.map_err(|error| self.error(error))?;
-        let old_digest = fs::symlink_metadata(&*old).ok().map(|found| {
+        self.try_write_new().map_err(|error| self.error(error))
+    }
+
+    fn try_write_new(&self) -> io::Result<NewFile> {
+        let old = self.open()?.ok_or_else(|| missing_directory(&self.dest))?;
+        let found = fs::symlink_metadata(&*old).ok();
+        let old_digest = found.as_ref().map(|found| {
             let content = (found.len() <= TEXT_BYTES_MAX as u64).then(|| read_file(&old).ok());
             content
                 .flatten()
                 .map(|content| digest([&content[..]]))
                 .unwrap_or_default()
         });
-        let new = NewFile {
+        let kept = found.filter(Metadata::is_file);
+        let mut attributes = kept.map_or(Attributes::from_mode(MODE), |kept| {
+            Attributes::from_metadata(&kept, Chown::Required)
+        });
+        attributes.mode = self.mode.unwrap_or(attributes.mode);
+        attributes.owner.user = self.owner.user.or(attributes.owner.user);
+        attributes.owner.group = self.owner.group.or(attributes.owner.group);
+        let temporary = atomic_file::reserve(beside(&old, NEW))?;
+        atomic_file::create(&temporary, self.content.as_bytes(), attributes)?;
+        Ok(NewFile {
             dest: self.dest.clone(),
             path: beside(&self.dest, NEW),
             is_backed_up: old_digest.is_some(),
             old_digest,
+            temporary,
             old,
-        };
-        self.write_to(&new).map_err(|error| self.error(error))?;
-        Ok(new)
+        })
     }
 
-    /// The file in its directory; none if that does not exist.
+    /// Opens the directory of the file; none if that does not exist.
     fn open(&self) -> io::Result<Option<Target>> {
         let path = std::path::absolute(&self.dest)?;
         open_target(Path::new("/"), path, Missing::Tolerated)
-    }
-
-    fn write_to(&self, new: &NewFile) -> io::Result<()> {
-        let path = new.new_path();
-        remove(&path)?;
-        let old = fs::symlink_metadata(&*new.old)
-            .ok()
-            .filter(Metadata::is_file);
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        file.write_all(self.content.as_bytes())?;
-        let own = file.metadata()?;
-        let user = self.owner.user.or(old.as_ref().map(MetadataExt::uid));
-        let group = self.owner.group.or(old.as_ref().map(MetadataExt::gid));
-        let changed = |wanted: Option<u32>, own: u32| wanted.filter(|wanted| *wanted != own);
-        let (user, group) = (changed(user, own.uid()), changed(group, own.gid()));
-        if user.is_some() || group.is_some() {
-            fchown(&file, user, group)?;
-        }
-        let mode = self.mode.or(old.map(|old| old.mode() & MODE_BITS));
-        file.set_permissions(fs::Permissions::from_mode(mode.unwrap_or(MODE)))?;
-        file.sync_all()
     }
 
     fn error(&self, error: io::Error) -> WriteError {
@@ -173,8 +158,9 @@ impl Rendered {
 }
 
 impl NewFile {
-    fn new_path(&self) -> PathBuf {
-        beside(&self.old, NEW)
+    fn error(&self, error: io::Error) -> WriteError {
+        let path = self.dest.clone();
+        WriteError { path, error }
     }
 
     fn backup_path(&self) -> PathBuf {
@@ -183,17 +169,17 @@ impl NewFile {
 
     fn replace(&self) -> io::Result<()> {
         let (old, backup) = (&*self.old, self.backup_path());
-        remove(&backup)?;
+        remove_if_exists(&backup)?;
         if fs::symlink_metadata(old).is_ok() && fs::hard_link(old, &backup).is_err() {
             copy(old, &backup)?;
         }
-        install(&self.new_path(), old)
+        install(&self.temporary, old)
     }
 
-    /// Undo [`NewFile::replace`].
+    /// Undoes [`NewFile::replace`].
     fn restore(&self) -> io::Result<()> {
         match install(&self.backup_path(), &self.old) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => remove(&self.old),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => remove_if_exists(&self.old),
             restored => restored,
         }
     }
@@ -201,13 +187,11 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // It does not exist if it has replaced the old file.
-        let _ = fs::remove_file(self.new_path());
         let _ = fs::remove_file(beside(&self.old, UNDO));
     }
 }
 
-/// Replace all old files by the new ones; or none, if one cannot be replaced.
+/// Replaces all old files by the new ones; or none, if one cannot be replaced.
 ///
 /// # Errors
 ///
@@ -218,31 +202,20 @@ pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
             continue;
         };
         for replaced in files.iter().take(index) {
-            replaced.restore().map_err(|error| WriteError {
-                path: replaced.dest.clone(),
-                error,
-            })?;
+            replaced.restore().map_err(|error| replaced.error(error))?;
         }
-        let path = file.dest.clone();
-        return Err(WriteError { path, error });
+        return Err(file.error(error));
     }
-    for file in files {
-        let synced = file
-            .old
-            .parent()
-            .map(|directory| File::open(directory)?.sync_all());
-        synced.transpose().map_err(|error| WriteError {
-            path: file.dest.clone(),
-            error,
-        })?;
-    }
-    Ok(())
+    let sync = |file: &NewFile| {
+        atomic_file::sync_directory_of(&file.old).map_err(|error| file.error(error))
+    };
+    files.iter().try_for_each(sync)
 }
 
 /// Metadata that changes whenever a file is changed, replaced or removed.
 pub(super) type Signature = Vec<Option<[u64; 4]>>;
 
-/// The signature of some files.
+/// Returns the signature of some files.
 pub(super) fn signature(paths: &[PathBuf]) -> Signature {
     let of_file = |path: &PathBuf| {
         let found = fs::symlink_metadata(path).ok()?;
@@ -263,31 +236,12 @@ pub(super) fn missing_directory(dest: &Path) -> io::Error {
 /// Renames a file over another. A mount point cannot be replaced, so it is overwritten in place.
 fn install(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
-        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+        Err(error) if atomic_file::is_mount_point(to, &error) => {}
         renamed => return renamed,
     }
-    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
-    let mut source = open_file(from)?;
-    let mut file = OpenOptions::new()
-        .write(true)
-        .custom_flags(flags)
-        .open(to)?;
-    copy_attributes(&source, &file)?;
-    let length = io::copy(&mut source, &mut file)?;
-    file.set_len(length)?;
-    file.sync_all()
-}
-
-/// Gives a file the owner and the permissions of another, where they differ.
-fn copy_attributes(from: &File, to: &File) -> io::Result<()> {
-    let (wanted, found) = (from.metadata()?, to.metadata()?);
-    if (wanted.uid(), wanted.gid()) != (found.uid(), found.gid()) {
-        fchown(to, Some(wanted.uid()), Some(wanted.gid()))?;
-    }
-    if wanted.mode() != to.metadata()?.mode() {
-        to.set_permissions(wanted.permissions())?;
-    }
-    Ok(())
+    let source = open_file(from)?;
+    let attributes = Attributes::from_metadata(&source.metadata()?, Chown::Required);
+    atomic_file::overwrite(to, source, attributes).map(drop)
 }
 
 fn beside(path: &Path, prefix: &str) -> PathBuf {
@@ -296,12 +250,11 @@ fn beside(path: &Path, prefix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Open a file for reading, and no file that a user has put in its place: neither what a symbolic link leads to nor a pipe.
+/// Opens a file for reading, and no file that a user has put in its place: neither what a symbolic link leads to nor a pipe.
 fn open_file(path: &Path) -> io::Result<File> {
-    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = OpenOptions::new()
         .read(true)
-        .custom_flags(flags.bits())
+        .custom_flags(UNTRUSTED.bits())
         .open(path)?;
     if file.metadata()?.is_file() {
         Ok(file)
@@ -316,37 +269,22 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Copy a file, with its permissions, to one that does not exist: a symbolic link is not followed. Nothing is left of a
+/// Copies a file, with its permissions, to one that does not exist: a symbolic link is not followed. Nothing is left of a
 /// copy that fails.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if fs::symlink_metadata(from)?.is_symlink() {
         return symlink(fs::read_link(from)?, to);
     }
-    let mut source = open_file(from)?;
-    let mut copy = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(to)?;
+    let source = open_file(from)?;
     // Only root can keep the owner.
-    let _ = copy_attributes(&source, &copy);
-    let copied = io::copy(&mut source, &mut copy)
-        .and_then(|_| copy.set_permissions(source.metadata()?.permissions()));
-    if copied.is_err() {
-        remove(to)?;
-    }
-    copied
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    let attributes = Attributes::from_metadata(&source.metadata()?, Chown::IfPossible);
+    atomic_file::create(to, source, attributes).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     fn rendered(dest: &Path, content: &str) -> Rendered {

@@ -12,7 +12,8 @@ use crate::hook::command::CommandSpec;
 use crate::hook::schema::file::Hook;
 use crate::hook::schema::template::{Check, Template, TemplateText};
 use crate::hook::subject::Subject;
-use crate::hook::user::{self, Owner, UserError};
+use crate::hook::user::{self, UserError};
+use crate::host::atomic_file::Owner;
 
 /// One hook by state.
 #[derive(Clone, Debug)]

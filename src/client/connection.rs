@@ -1,4 +1,4 @@
-//! A pool of connections, kept for the next request.
+//! One exchange with one server: its connection, credentials and timeout.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use super::sync::lock;
 use super::{Client, Request, v3};
 use crate::cluster::Address;
 use crate::net::http::{Connection, SendError};
+use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
 
@@ -32,14 +33,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Client {
     /// Connects through the HTTP proxy that `rule` selects; by default there is none.
     pub(crate) fn with_proxy(mut self, rule: ProxyRule) -> Self {
-        self.pool.proxy = rule;
+        self.transport.proxy = rule;
         self
     }
 }
 
-/// Idle connections.
-pub(super) struct Pool {
-    pub(super) idle: Mutex<Vec<(Address, Connection)>>,
+/// The connections of a client, and the credentials that are sent on them.
+pub(super) struct Transport {
+    pub(super) pool: Pool,
     pub(super) tls: Mutex<Connector>,
     proxy: ProxyRule,
     /// The longest body that is read.
@@ -52,12 +53,12 @@ pub(super) struct Pool {
     trusted: Mutex<Vec<Address>>,
 }
 
-impl Pool {
-    /// Creates an empty pool that sends credentials to the `trusted` servers.
+impl Transport {
+    /// Creates a transport that sends credentials to the `trusted` servers.
     pub(super) fn new(trusted: Vec<Address>) -> Self {
         Self {
             trusted: Mutex::new(trusted),
-            idle: Mutex::default(),
+            pool: Pool::new(IDLE_MAX, Duration::MAX),
             tls: Mutex::default(),
             proxy: ProxyRule::Direct,
             body_bytes_max: BODY_BYTES_MAX,
@@ -88,7 +89,7 @@ impl Pool {
         response.map_err(|failure| failure.cause)
     }
 
-    /// Send a request to a member and read the whole response.
+    /// Sends a request to a member and read the whole response.
     ///
     /// # Errors
     ///
@@ -116,14 +117,14 @@ impl Pool {
     ) -> Result<Response, Failure> {
         loop {
             let message = self.message(member, target, request)?;
-            let (connection, is_pooled) = match self.take(member) {
+            let (mut connection, is_pooled) = match self.pool.take(member) {
                 Some(connection) => (connection, true),
                 None => (self.connect(member).await?, false),
             };
             match connection.send(message).await {
-                Ok((response, connection)) => {
+                Ok(response) => {
                     let response = Response::read(response, self.body_bytes_max).await?;
-                    self.keep(member, connection);
+                    self.pool.release(connection);
                     return Ok(response);
                 }
                 // The server closed it while it was idle.
@@ -133,7 +134,7 @@ impl Pool {
         }
     }
 
-    /// Send a request on a new connection, which lives as long as the response's body.
+    /// Sends a request on a new connection, which lives as long as the response's body.
     ///
     /// # Errors
     ///
@@ -145,8 +146,7 @@ impl Pool {
     ) -> Result<hyper::Response<Incoming>, Failure> {
         let message = self.message(member, &request.target, request)?;
         let sent = self.connect(member).await?.send(message).await;
-        sent.map(|(response, _)| response)
-            .map_err(|error| to_failure(&error))
+        sent.map_err(|error| to_failure(&error))
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
@@ -194,22 +194,6 @@ impl Pool {
         message
             .body(Full::new(bytes))
             .map_err(|_| Failure::unsent(Cause::Target(target.to_owned())))
-    }
-
-    fn take(&self, member: &Address) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
-        idle.retain(|(_, connection)| !connection.is_closed());
-        let index = idle
-            .iter()
-            .rposition(|(address, connection)| address == member && connection.is_ready())?;
-        Some(idle.swap_remove(index).1)
-    }
-
-    fn keep(&self, member: &Address, connection: Connection) {
-        let mut idle = lock(&self.idle);
-        if idle.len() < IDLE_MAX && !connection.is_closed() {
-            idle.push((member.clone(), connection));
-        }
     }
 }
 

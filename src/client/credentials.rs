@@ -35,8 +35,8 @@ impl Client {
             return false;
         };
         self.set_user(user);
-        *lock(&self.pool.tls) = tls;
-        lock(&self.pool.idle).clear();
+        *lock(&self.transport.tls) = tls;
+        self.transport.pool.clear();
         self.reloads.send_replace(());
         true
     }
@@ -47,16 +47,16 @@ impl Client {
     }
 
     pub(super) fn set_user(&self, user: Option<(String, String)>) {
-        *lock(&self.pool.authorization) = user.as_ref().and_then(|(name, password)| {
+        *lock(&self.transport.authorization) = user.as_ref().and_then(|(name, password)| {
             let encoded = STANDARD.encode(format!("{name}:{password}"));
             // Base64 is always valid in a header.
             HeaderValue::try_from(format!("Basic {encoded}")).ok()
         });
-        self.pool.login.set_user(user);
+        self.transport.login.set_user(user);
     }
 
     /// Returns whether requests have a user.
     pub(super) fn has_user(&self) -> bool {
-        lock(&self.pool.authorization).is_some()
+        lock(&self.transport.authorization).is_some()
     }
 }

@@ -58,7 +58,7 @@ impl Client {
         mut take: impl FnMut(Bytes) -> bool,
     ) -> Result<Answer, Failure> {
         let late = |_| Failure::sent(Cause::Timeout(PIECE_TIMEOUT));
-        let opening = self.pool.open(member, request);
+        let opening = self.transport.open(member, request);
         let response = timeout(PIECE_TIMEOUT, opening).await.map_err(late)??;
         if !response.status().is_success() {
             let response = Response::read(response, ERROR_BYTES_MAX).await?;

@@ -46,7 +46,7 @@ impl Client {
         if member.is_socket() || !self.is_local() || self.has_user() {
             return Ok(());
         }
-        let response = self.pool.probe(member, "/v2/auth/enable").await;
+        let response = self.transport.probe(member, "/v2/auth/enable").await;
         let response = response.map_err(Failure::unsent)?;
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let cause = match json["enabled"].as_bool() {

@@ -49,7 +49,7 @@ pub use crate::net::ConnectError;
 #[doc(inline)]
 pub use crate::net::tls::{Connector, Error as TlsError, HANDSHAKE_TIMEOUT, Prepared, Trust};
 
-use connection::Pool;
+use connection::Transport;
 use error::Failure;
 use response::Response;
 use sync::lock;
@@ -81,7 +81,7 @@ pub struct Client {
     sync_due: Mutex<Option<Instant>>,
     /// The index of the member that responded last; it is tried first.
     preferred: AtomicUsize,
-    pool: Pool,
+    transport: Transport,
     observer: fn(Step<'_>),
     /// Replaces the timeout of a request that has one.
     timeout: Option<Duration>,
@@ -104,7 +104,7 @@ impl Client {
     pub fn new(members: Vec<Address>) -> Self {
         Self {
             configured: members.clone(),
-            pool: Pool::new(members.clone()),
+            transport: Transport::new(members.clone()),
             members: Mutex::new(members),
             sync_due: Mutex::default(),
             preferred: AtomicUsize::new(0),
@@ -141,7 +141,7 @@ impl Client {
     /// Read bodies of at most this many bytes; a longer one is an error.
     #[must_use]
     pub fn with_body_bytes_max(mut self, bytes_max: usize) -> Self {
-        self.pool.body_bytes_max = bytes_max;
+        self.transport.body_bytes_max = bytes_max;
         self
     }
 
@@ -169,7 +169,7 @@ impl Client {
     /// Use `tls` for members whose URL is `https`; by default the system's CA certificates are trusted.
     #[must_use]
     pub fn with_tls(mut self, tls: Connector) -> Self {
-        self.pool.tls = Mutex::new(tls);
+        self.transport.tls = Mutex::new(tls);
         self
     }
 
@@ -369,7 +369,7 @@ impl Client {
         self.check_same_rights(member).await?;
         let is_learned = self.is_learned(member);
         if is_learned && request.method != Method::GET {
-            let probed = self.pool.probe(member, "/v2/machines").await;
+            let probed = self.transport.probe(member, "/v2/machines").await;
             probed
                 .and_then(|response| self.check_same_cluster(&response))
                 .map_err(Failure::unsent)?;

@@ -41,7 +41,7 @@ impl Client {
     ) -> Result<(Address, Response), Failure> {
         let (mut server, mut target) = (member.clone(), request.target.clone());
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.pool.exchange(&server, &target, request).await?;
+            let response = self.transport.exchange(&server, &target, request).await?;
             let Some(location) = response.redirect(&request.method) else {
                 return Ok((server, response));
             };
@@ -53,10 +53,12 @@ impl Client {
                     location.to_owned(),
                 )));
             }
-            if self.has_user() && !self.pool.trusts(&next) {
-                let cluster = response.cluster_id().filter(|_| self.pool.trusts(&server));
+            if self.has_user() && !self.transport.trusts(&next) {
+                let cluster = response
+                    .cluster_id()
+                    .filter(|_| self.transport.trusts(&server));
                 if self.is_member_of(&next, cluster).await? {
-                    self.pool.trust(&next);
+                    self.transport.trust(&next);
                 } else {
                     self.has_left_cluster.store(true, Ordering::Relaxed);
                 }
@@ -71,7 +73,7 @@ impl Client {
         if cluster.is_none() {
             return Ok(false);
         }
-        let response = self.pool.probe(server, "/v2/machines").await;
+        let response = self.transport.probe(server, "/v2/machines").await;
         let response = response.map_err(Failure::unsent)?;
         let members = parse_members(&String::from_utf8_lossy(&response.body));
         Ok(response.cluster_id() == cluster

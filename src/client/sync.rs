@@ -80,8 +80,10 @@ impl Client {
             return Err(Cause::NoMembers(answer.status));
         }
         let members = parse_members(&String::from_utf8_lossy(&answer.body))?;
-        if self.pool.trusts(&answer.member) {
-            members.iter().for_each(|member| self.pool.trust(member));
+        if self.transport.trusts(&answer.member) {
+            members
+                .iter()
+                .for_each(|member| self.transport.trust(member));
         }
         Ok(members)
     }

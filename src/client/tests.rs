@@ -180,16 +180,7 @@ async fn a_write_on_a_closed_idle_connection_is_sent_on_a_new_one() {
     let client = Client::new(vec![address]);
     client.put("/x", &Put::default()).await.expect("an event");
     // Wait until the closed connection is detected.
-    let kept = || {
-        client
-            .pool
-            .idle
-            .lock()
-            .expect("unpoisoned")
-            .iter()
-            .any(|(_, s)| !s.is_closed())
-    };
-    while kept() {
+    while !client.transport.pool.is_empty() {
         tokio::task::yield_now().await;
     }
     client.put("/x", &Put::default()).await.expect("an event");

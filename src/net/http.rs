@@ -19,7 +19,11 @@ use crate::cluster::Address;
 /// A connection to one server. It closes once it and the body of its last response are dropped.
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    task: JoinHandle<hyper::Result<()>>,
+    server: Address,
+    /// The task that does the IO; none after an error.
+    task: Option<JoinHandle<hyper::Result<()>>>,
+    /// Whether a request was sent on it.
+    is_used: bool,
     /// The headers of every request.
     headers: HeaderMap,
     /// The URL of the server, if a proxy needs it in the request line.
@@ -80,42 +84,50 @@ impl Connection {
             .map_err(|error| failed(error.to_string()))?;
         Ok(Self {
             sender,
-            task: tokio::spawn(connection),
+            server: server.clone(),
+            task: Some(tokio::spawn(connection)),
+            is_used: false,
             headers,
             origin,
         })
     }
 
-    /// Sends a request whose URI is a path. Returns the head of the response, and the connection for reuse.
+    /// Sends a request whose URI is a path. Returns the head of the response.
     pub(crate) async fn send(
-        mut self,
+        &mut self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<(Response<Incoming>, Self), SendError> {
+    ) -> Result<Response<Incoming>, SendError> {
         request.headers_mut().extend(self.headers.clone());
         if let Some(origin) = &self.origin
             && let Ok(url) = format!("{origin}{}", request.uri()).parse()
         {
             *request.uri_mut() = url;
         }
+        if std::mem::replace(&mut self.is_used, true) {
+            // A closed connection returns the request below.
+            let _ = self.sender.ready().await;
+        }
         let mut error = match self.sender.try_send_request(request).await {
-            Ok(response) => return Ok((response, self)),
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         let is_sent = error.take_message().is_none();
-        // The error of the connection, such as a TLS alert, is more specific than that of the request.
-        drop(self.sender);
-        let ended = self.task.await.ok().and_then(Result::err);
+        // The connection has failed. Its error, such as a TLS alert, is more specific than that of the request.
+        let ended = match self.task.take() {
+            Some(task) => task.await.ok().and_then(Result::err),
+            None => None,
+        };
         Err(SendError {
             is_sent,
             error: ended.unwrap_or_else(|| error.into_error()),
         })
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
-        self.sender.is_ready()
+    pub(super) fn is_ready_for(&self, server: &Address) -> bool {
+        self.server == *server && self.sender.is_ready()
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod http;
 pub mod links;
 pub(crate) mod pem;
 mod pinned;
+pub(crate) mod pool;
 #[cfg(test)]
 #[path = "../../tests/daemon/ports.rs"]
 #[allow(unreachable_pub, reason = "the daemon's tests use it too")]

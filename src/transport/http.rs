@@ -69,8 +69,8 @@ pub async fn request(
 ) -> Result<Answer, Failure> {
     let exchange = async {
         let connection = Connection::open(to, tls, &ProxyRule::Direct, connect_options()).await;
-        let connection = connection.map_err(|error| Failure::Unreachable(error.into()))?;
-        let (response, _) = connection
+        let mut connection = connection.map_err(|error| Failure::Unreachable(error.into()))?;
+        let response = connection
             .send(request)
             .await
             .map_err(|failed| to_failure(&failed.error))?;

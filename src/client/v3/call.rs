@@ -143,7 +143,7 @@ impl Client {
         limit: Option<Duration>,
     ) -> Result<(Answer, C::Response), Failed> {
         let request = to_request(C::PATH, call);
-        let login = &self.pool.login;
+        let login = &self.transport.login;
         let mut needs_login = login.is_due();
         loop {
             if needs_login {

@@ -69,7 +69,7 @@ impl Client {
         member: &Address,
         limit: Option<Duration>,
     ) -> Result<(), Failed> {
-        let login = &self.pool.login;
+        let login = &self.transport.login;
         let Some(credentials) = lock(&login.credentials).clone() else {
             return Ok(());
         };

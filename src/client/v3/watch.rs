@@ -218,7 +218,7 @@ impl Follow {
         };
         let request = to_request(WATCH, &message);
         self.client.observe(member, &request);
-        let opened = self.client.pool.open(member, &request).await;
+        let opened = self.client.transport.open(member, &request).await;
         let response = opened.map_err(Failed::Lost)?;
         if !response.status().is_success() {
             let response = Response::read(response, BODY_BYTES_MAX).await;

@@ -153,7 +153,7 @@ impl Follow {
         } = &self.subject;
         let request = Request::stream(key, *recursive, *since);
         self.client.observe(&status.member, &request);
-        let opening = self.client.pool.open(&status.member, &request);
+        let opening = self.client.transport.open(&status.member, &request);
         let response = match timeout(HEARTBEAT_TIMEOUT, opening).await {
             Ok(response) => response.map_err(lost)?,
             Err(_) => return Err(End::Lost(Cause::Timeout(HEARTBEAT_TIMEOUT))),

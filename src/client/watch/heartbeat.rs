@@ -199,7 +199,7 @@ pub(crate) async fn fetch_progress(
     subject: &WatchSubject,
 ) -> Option<u64> {
     let request = Request::watch(&subject.key, subject.recursive, subject.since);
-    let opening = client.pool.open(member, &request);
+    let opening = client.transport.open(member, &request);
     let response = timeout(HEARTBEAT_TIMEOUT, opening).await.ok()?.ok()?;
     let waits = response.status().is_success() && !response.headers().contains_key(CONTENT_LENGTH);
     let index = read_number(response.headers(), "x-etcd-index");

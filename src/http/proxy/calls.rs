@@ -14,7 +14,7 @@ use tonic::Status;
 use super::ProxyApi;
 use super::channels::Channel;
 use super::forward::{HEAD_TIMEOUTS, describe_failure};
-use super::upstream::{SendError, Upstream, describe};
+use super::upstream::{SendError, Upstream};
 use crate::cluster::Address;
 use crate::grpc::{Format, Handler, Method, to_frame};
 use crate::http::Source;
@@ -153,9 +153,8 @@ async fn exchange(
     if let Some(status) = malformed.get() {
         return Ok(Err(status.clone()));
     }
-    let response = response.map_err(|mut error| match error.take_message() {
-        Some(_) => SendError::Unsent(describe(&error.into_error())),
-        None => SendError::Unknown(describe(&error.into_error())),
+    let response = response.map_err(|mut error| {
+        SendError::from_http(error.take_message().is_none(), &error.into_error())
     })?;
     if let Some(Err(status)) = read_status(response.headers()) {
         return Ok(Err(status));

@@ -1,24 +1,22 @@
 //! The members behind a proxy: the route to them, and pooled connections.
 
+use std::borrow::Borrow;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::HOST;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::channels::Channels;
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
+use crate::net::pool::Pool;
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, Stream, connect};
+use crate::net::{ConnectOptions, ProxyRule, Stream, connect, http};
 use crate::transport::http::ANSWER_BYTES_MAX;
 
 /// The number of idle connections that are kept; further ones are closed.
@@ -54,9 +52,8 @@ pub(crate) enum SendError {
 
 /// A connection to a host, with the cluster id that the host named on it.
 pub(crate) struct Connection {
-    address: Address,
+    http: http::Connection,
     pub(crate) cluster: String,
-    sender: SendRequest<Full<Bytes>>,
     time_limit: Duration,
 }
 
@@ -64,9 +61,9 @@ pub(crate) struct Connection {
 pub(crate) struct Upstream {
     pub(crate) route: watch::Sender<Route>,
     tls: Connector,
-    /// The timeout for connecting, and for requests that a member answers without the cluster.
+    /// The timeout for connecting, and for requests that a member serves without the cluster.
     pub(super) time_limit: Duration,
-    idle: Mutex<Vec<(Connection, Instant)>>,
+    pool: Pool<Connection>,
     pub(super) channels: Channels,
 }
 
@@ -76,7 +73,7 @@ impl Upstream {
             route: watch::Sender::new(route),
             tls,
             time_limit,
-            idle: Mutex::default(),
+            pool: Pool::new(IDLE_MAX, IDLE_TIME_MAX),
             channels: Channels::default(),
         }
     }
@@ -84,20 +81,14 @@ impl Upstream {
     /// Returns a pooled or a new connection. A new one has served a request, so that no write is sent to a frozen process,
     /// a standby, or a member that rejects the certificate after the handshake.
     pub(crate) async fn connect(&self, address: &Address) -> io::Result<Connection> {
-        while let Some(mut connection) = self.take_idle(address) {
-            if connection.sender.ready().await.is_ok() {
-                return Ok(connection);
-            }
+        if let Some(connection) = self.pool.take(address) {
+            return Ok(connection);
         }
-        let stream = self.open(address).await?;
-        let (sender, driver) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(io::Error::other)?;
-        tokio::spawn(driver);
+        let opening =
+            http::Connection::open(address, &self.tls, &ProxyRule::Direct, self.options());
         let mut connection = Connection {
-            address: address.clone(),
+            http: timeout(self.time_limit, opening).await??,
             cluster: String::new(),
-            sender,
             time_limit: self.time_limit,
         };
         let response = connection.get("/version").await?;
@@ -131,19 +122,19 @@ impl Upstream {
 
     /// Opens a byte stream to a host.
     pub(super) async fn open(&self, address: &Address) -> io::Result<Stream> {
-        let options = ConnectOptions {
+        Ok(timeout(self.time_limit, connect(address, &self.tls, self.options())).await??)
+    }
+
+    fn options(&self) -> ConnectOptions {
+        ConnectOptions {
             timeout: self.time_limit,
             keepalive: Some(KEEPALIVE),
-        };
-        Ok(timeout(self.time_limit, connect(address, &self.tls, options)).await??)
+        }
     }
 
     /// Returns a connection to the pool after its response was read to the end.
     pub(crate) fn release(&self, connection: Connection) {
-        let mut idle = self.lock_idle();
-        if idle.len() < IDLE_MAX {
-            idle.push((connection, Instant::now()));
-        }
+        self.pool.release(connection);
     }
 
     /// Sends further requests to `member` first.
@@ -173,16 +164,19 @@ impl Upstream {
         // A member that only lost its leader still responds.
         tokio::time::sleep(self.time_limit).await;
     }
+}
 
-    fn take_idle(&self, address: &Address) -> Option<Connection> {
-        let mut idle = self.lock_idle();
-        idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
-        let position = idle.iter().rposition(|(one, _)| one.address == *address)?;
-        Some(idle.remove(position).0)
+impl SendError {
+    /// Describes a failure of HTTP.
+    pub(super) fn from_http(is_sent: bool, error: &hyper::Error) -> Self {
+        let kind = if is_sent { Self::Unknown } else { Self::Unsent };
+        kind(describe(error))
     }
+}
 
-    fn lock_idle(&self) -> MutexGuard<'_, Vec<(Connection, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+impl Borrow<http::Connection> for Connection {
+    fn borrow(&self) -> &http::Connection {
+        &self.http
     }
 }
 
@@ -190,22 +184,10 @@ impl Connection {
     /// Sends a request once and waits for the head of the response.
     pub(super) async fn send(
         &mut self,
-        mut request: Request<Full<Bytes>>,
+        request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendError> {
-        if let Ok(host) = self.address.to_string().parse() {
-            request.headers_mut().insert(HOST, host);
-        }
-        self.sender
-            .ready()
-            .await
-            .map_err(|error| SendError::Unsent(describe(&error)))?;
-        self.sender
-            .try_send_request(request)
-            .await
-            .map_err(|mut error| match error.take_message() {
-                Some(_) => SendError::Unsent(describe(&error.into_error())),
-                None => SendError::Unknown(describe(&error.into_error())),
-            })
+        let sent = self.http.send(request).await;
+        sent.map_err(|failed| SendError::from_http(failed.is_sent, &failed.error))
     }
 
     /// Fetches a short response for the proxy itself.

@@ -5,7 +5,7 @@
 //! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
 //! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
 //!
-//! A hook follows the keys of its `subject`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys. `coverage`
+//! A hook follows the keys of its `subject` with a `watch`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys. `coverage`
 //! tells which of them the user may read, `elsewhere` finds keys that the hook may have meant, and `lookout` reports both.
 //!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
@@ -32,6 +32,7 @@ pub(crate) mod status;
 mod subject;
 mod user;
 mod v3;
+mod watch;
 
 #[cfg(test)]
 mod tests;

@@ -8,25 +8,20 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::WATCH;
 use super::call::{Failed, to_request};
 use super::error::{Error, parse_line};
-use crate::backoff::Backoff;
 use crate::client::error::{Cause, Failure};
 use crate::client::response::{BODY_BYTES_MAX, Response};
-use crate::client::watch::{
-    HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT, RETRY_AFTER, RETRY_AFTER_MAX, next_member,
-};
-use crate::client::{self, Answer, Client};
+use crate::client::watch::task::{Failover, Item, RETRY_AFTER, Task};
+use crate::client::watch::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
+use crate::client::{Answer, Client};
 use crate::cluster::Address;
 use crate::proto::{
     Event, RangeRequest, RequestUnion, ResponseHeader, WatchCreateRequest, WatchRequest,
@@ -51,13 +46,17 @@ pub(crate) enum WatchEvent {
     Lost { cause: String },
 }
 
-/// A running watch. It ends when it is dropped.
-pub(crate) struct Watch {
-    receiver: mpsc::Receiver<Result<WatchEvent, Error>>,
-    /// The error that ended it.
-    error: Option<Error>,
-    task: JoinHandle<()>,
+impl Item for WatchEvent {
+    type Error = Error;
+    const QUEUE_MAX: usize = 1;
+
+    fn lost(cause: String) -> Self {
+        Self::Lost { cause }
+    }
 }
+
+/// A running watch. It ends when it is dropped.
+pub(crate) struct Watch(Task<WatchEvent>);
 
 impl Watch {
     /// Starts a watch; must be called in a runtime. One response waits for [`Watch::next`]; then no more are read.
@@ -71,28 +70,21 @@ impl Watch {
     }
 
     fn spawn(client: Arc<Client>, request: WatchCreateRequest, is_resumed: bool) -> Self {
-        let (sender, receiver) = mpsc::channel(1);
-        let mut follow = Follow {
-            client,
-            request: WatchCreateRequest {
-                progress_notify: true,
-                fragment: true,
-                ..request
-            },
-            sender,
-            seen: None,
-            established: 0,
-            is_resumed,
-        };
-        let task = tokio::spawn(async move {
-            let error = follow.run().await;
-            follow.send(Err(error)).await;
-        });
-        Self {
-            receiver,
-            error: None,
-            task,
-        }
+        Self(Task::spawn(Arc::clone(&client), |failover| {
+            let follow = Follow {
+                client,
+                request: WatchCreateRequest {
+                    progress_notify: true,
+                    fragment: true,
+                    ..request
+                },
+                failover,
+                seen: None,
+                is_established: false,
+                is_resumed,
+            };
+            follow.run()
+        }))
     }
 
     /// Returns the next item. Cancel safe.
@@ -100,22 +92,11 @@ impl Watch {
     /// # Errors
     ///
     /// An error ends the watch, and each later call returns it again:
-    /// - [`client::Error::NoMember`] if no member could be watched at the start. Later this is a [`WatchEvent::Lost`].
+    /// - [`crate::client::Error::NoMember`] if no member could be watched at the start. Later this is a [`WatchEvent::Lost`].
     /// - [`Error::Compacted`] or [`Error::Replaced`]: read the keys, and watch from the revision after that response.
     /// - [`Error::Status`] or [`Error::NotServed`] if the server refused the watch.
     pub(crate) async fn next(&mut self) -> Result<WatchEvent, Error> {
-        if let Some(error) = &self.error {
-            return Err(error.clone());
-        }
-        let ended = || Err(client::Error::NoMember(Vec::new()).into());
-        let event = self.receiver.recv().await.unwrap_or_else(ended);
-        event.inspect_err(|error| self.error = Some(error.clone()))
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.task.abort();
+        self.0.next().await
     }
 }
 
@@ -124,58 +105,49 @@ struct Follow {
     client: Arc<Client>,
     /// `start_revision` is raised with each event.
     request: WatchCreateRequest,
-    sender: mpsc::Sender<Result<WatchEvent, Error>>,
+    failover: Failover<WatchEvent>,
     /// The cluster's id, and the highest revision that a member has shown.
     seen: Option<(u64, i64)>,
-    /// The number of times that the watch was established.
-    established: u64,
+    /// Whether the current member has accepted the watch.
+    is_established: bool,
     is_resumed: bool,
 }
 
 impl Follow {
     /// Delivers events until an error ends the watch.
-    async fn run(&mut self) -> Error {
-        let mut index = self.client.preferred();
-        let mut backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX);
+    async fn run(mut self) -> Error {
         loop {
-            let mut tried = Vec::new();
-            while let Some(member) = next_member(&self.client.members(), index, &tried) {
-                let before = self.established;
-                let Err(failed) = self.watch_at(&member).await;
-                let cause = match failed {
-                    Failed::Lost(failure) => failure.cause,
-                    Failed::Refused(error) if self.may_resume(&error, before) => {
-                        Cause::Connection(error.to_string())
-                    }
-                    Failed::Refused(error) => return error,
-                };
-                index = index.wrapping_add(1);
-                // A listing that follows must not wait for the member that has just failed.
-                self.client.preferred.store(index, Ordering::Relaxed);
-                if self.established > before {
-                    tried.clear();
-                    backoff.reset();
-                    // A member may end every watch at once.
-                    sleep(RETRY_AFTER).await;
-                } else {
-                    tried.push((member, cause));
+            let member = match self.failover.next_member().await {
+                Ok(member) => member,
+                Err(error) => return error.into(),
+            };
+            let Err(failed) = self.watch_at(&member).await;
+            let cause = match failed {
+                Failed::Lost(failure) => failure.cause,
+                Failed::Refused(error) if self.may_resume(&error) => {
+                    Cause::Connection(error.to_string())
                 }
+                Failed::Refused(error) => return error,
+            };
+            if self.is_established {
+                self.failover.skip();
+            } else {
+                self.failover.fail(member, cause);
             }
-            let error = Error::from(client::Error::NoMember(tried));
-            if self.established == 0 {
-                return error;
+            // A listing that follows must not wait for the member that has just failed.
+            self.failover.prefer_next_member();
+            if std::mem::take(&mut self.is_established) {
+                // A member may end every watch at once.
+                sleep(RETRY_AFTER).await;
             }
-            let cause = error.to_string();
-            self.send(Ok(WatchEvent::Lost { cause })).await;
-            sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Returns whether to try the next member after an error. A watch that was established since `before` is always started
-    /// again, with a new token if need be; that attempt shows whether a refusal is final.
-    fn may_resume(&self, error: &Error, before: u64) -> bool {
+    /// Returns whether to try the next member after an error. An established watch is always started again, with a new
+    /// token if need be; that attempt shows whether a refusal is final.
+    fn may_resume(&self, error: &Error) -> bool {
         let is_busy = error.code() == Some(tonic::Code::ResourceExhausted);
-        error.is_transient() || is_busy || error.code().is_some() && self.established > before
+        error.is_transient() || is_busy || error.code().is_some() && self.is_established
     }
 
     /// Delivers the events of one member until it fails.
@@ -187,7 +159,7 @@ impl Follow {
         }
         let opening = timeout(HEARTBEAT_TIMEOUT, self.open(&answer)).await;
         let mut stream = opening.map_err(|_| lost(Cause::Timeout(HEARTBEAT_TIMEOUT)))??;
-        self.established += 1;
+        self.is_established = true;
         self.is_resumed = true;
         let member = answer.member;
         let event = WatchEvent::Established {
@@ -195,7 +167,7 @@ impl Follow {
             revision: header.revision,
             since: self.request.start_revision,
         };
-        self.send(Ok(event)).await;
+        self.failover.establish(event).await;
         loop {
             let response = tokio::select! {
                 biased;
@@ -206,7 +178,7 @@ impl Follow {
         }
     }
 
-    /// Creates the watch at the member that has answered a probe.
+    /// Creates the watch at the member that has responded to a probe.
     async fn open(&self, probed: &Answer) -> Result<Stream, Failed> {
         let (member, mut create) = (&probed.member, self.request.clone());
         if self.is_resumed && !probed.is_oxetcd && create.start_revision > 1 {
@@ -268,12 +240,7 @@ impl Follow {
         } else {
             WatchEvent::Events(response)
         };
-        self.send(Ok(event)).await;
-    }
-
-    async fn send(&self, event: Result<WatchEvent, Error>) {
-        // Without a receiver, the task is about to be aborted.
-        let _ = self.sender.send(event).await;
+        self.failover.send(event, 0).await;
     }
 }
 

@@ -5,10 +5,10 @@
 //! of a stream that starts in the past. A small request beside the watch detects a dead connection, and a
 //! member without a quorum.
 
-mod channel;
 mod follow;
 mod heartbeat;
 mod split;
+pub(super) mod task;
 
 #[cfg(test)]
 mod tests;
@@ -16,14 +16,12 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::task::JoinHandle;
 
 use super::{Client, Error, Event};
 use crate::cluster::Address;
-use channel::Receiver;
-pub(super) use follow::{RETRY_AFTER, RETRY_AFTER_MAX, next_member};
 pub(super) use heartbeat::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
 pub(crate) use heartbeat::{fetch_progress, fetch_status};
+use task::{Item, Task};
 
 /// The subject of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,24 +73,33 @@ pub enum WatchEvent {
     },
 }
 
+impl Item for WatchEvent {
+    type Error = Error;
+    const QUEUE_MAX: usize = 1024;
+
+    fn lost(cause: String) -> Self {
+        Self::Lost { cause }
+    }
+}
+
 /// A running watch. It ends when it is dropped.
 pub struct Watch {
-    receiver: Receiver,
-    task: JoinHandle<()>,
+    task: Task<WatchEvent>,
 }
 
 impl Watch {
-    /// Start a watch; must be called in a runtime.
+    /// Starts a watch; must be called in a runtime.
     ///
     /// At most 1,024 events or 8 MiB wait for [`Watch::next`]. Then no more is read from the server; if the
     /// server ends the watch meanwhile, it is resumed at its index.
     pub fn start(client: Arc<Client>, subject: WatchSubject) -> Self {
-        let (sender, receiver) = channel::channel();
-        let task = tokio::spawn(follow::follow(client, subject, sender));
-        Self { receiver, task }
+        let task = Task::spawn(Arc::clone(&client), |failover| {
+            follow::follow(client, subject, failover)
+        });
+        Self { task }
     }
 
-    /// The next item. Cancel safe.
+    /// Returns the next item. Cancel safe.
     ///
     /// # Errors
     ///
@@ -102,12 +109,6 @@ impl Watch {
     /// - [`Error::Api`] if the server refused the watch. Code 401 means that the events are no longer in the
     ///   history ([`Error::is_history_cleared`]): read the key and watch from the index of that response.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
-        self.receiver.next().await
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.task.abort();
+        self.task.next().await
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::changes::{Changes, Update};
+use super::changes::Batch;
 use super::ledger::Ledger;
 use super::queue::Item;
 use super::relist::Listing;
@@ -14,6 +14,7 @@ use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetc
 use crate::client::{Client, Error};
 use crate::hook::read_error::ReadError;
 use crate::hook::subject::{Api, Subject};
+use crate::hook::watch::{self, Update};
 use crate::hook::{listing, v3};
 
 /// The time without events after which the member is asked whether more are due.
@@ -109,15 +110,12 @@ async fn read_keys_ahead(
     ledger: &Ledger,
     mut reached: u64,
 ) -> Result<Vec<String>, ReadError> {
-    let mut changes = Changes::start(
-        Arc::clone(client),
-        subject.clone(),
-        reached.saturating_add(1),
-    );
+    let mut watch = watch::Watch::since(client, subject, reached.saturating_add(1));
     let mut keys = Vec::new();
     while ledger.last_ahead().is_some_and(|last| last > reached) {
-        match changes.next().await? {
-            Update::Changes { items, index, .. } => {
+        match watch.next().await? {
+            Update::Changes(changes) => {
+                let Batch { items, index, .. } = Batch::new(changes, subject);
                 let handled = items.iter().filter(|item| ledger.is_ahead(item));
                 keys.extend(handled.map(|item| item.change.event.node.key.clone()));
                 reached = index;

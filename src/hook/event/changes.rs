@@ -7,116 +7,41 @@ use serde_json::json;
 
 use super::queue::Item;
 use super::relist::to_node;
-use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
-use crate::client::{Client, Event, v3};
-use crate::cluster::Address;
-use crate::hook::read_error::ReadError;
-use crate::hook::subject::{Api, Subject};
-use crate::hook::v3::{RangeWatch, Warnings, is_within, to_index, to_text};
+use crate::client::Event;
+use crate::client::watch::Change;
+use crate::hook::subject::Subject;
+use crate::hook::v3::{Warnings, is_within, to_index, to_text};
+use crate::hook::watch::Changes;
 use crate::proto::{self, EventType, KeyValue};
 
-/// A running watch.
-pub(super) enum Changes {
-    V2(Watch),
-    V3(RangeWatch, Subject),
+/// The next changes, which are all up to `index`, and warnings about those that were left out.
+pub(super) struct Batch {
+    pub(super) items: Vec<Item>,
+    pub(super) index: u64,
+    pub(super) warnings: Warnings,
+    /// The keys of those that were left out, each with whether it exists afterwards.
+    pub(super) omitted: Vec<(Bytes, bool)>,
 }
 
-/// An item of a watch. For v3, each index is a revision.
-pub(super) enum Update {
-    /// A member at `index` accepted the watch. Each change from `since` on follows.
-    Established {
-        member: Address,
-        index: u64,
-        since: u64,
-    },
-    /// The next changes, which are all up to `index`, and warnings about those that were left out.
-    Changes {
-        items: Vec<Item>,
-        index: u64,
-        warnings: Warnings,
-        /// The keys of those that were left out, each with whether it exists afterwards.
-        omitted: Vec<(Bytes, bool)>,
-    },
-    /// There are no more changes up to this index.
-    Progress(u64),
-    /// No member can be watched, for this cause; all are retried.
-    Lost(String),
-}
-
-impl Changes {
-    /// Starts a watch from index `since` on.
-    pub(super) fn start(client: Arc<Client>, subject: Subject, since: u64) -> Self {
-        match subject.api {
-            Api::V2 => {
-                let subject = WatchSubject {
-                    key: subject.key,
-                    recursive: subject.recursive,
-                    since: Some(since),
-                };
-                Self::V2(Watch::start(client, subject))
-            }
-            Api::V3 => Self::V3(
-                RangeWatch::new(client, subject.clone(), since, true),
-                subject,
-            ),
-        }
-    }
-
-    /// Returns the next item. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Update, ReadError> {
-        Ok(match self {
-            Self::V2(watch) => from_v2(watch.next().await?),
-            Self::V3(watch, subject) => from_v3(watch.next().await?, subject),
-        })
-    }
-}
-
-fn from_v2(event: WatchEvent) -> Update {
-    match event {
-        WatchEvent::Established {
-            member,
+impl Batch {
+    pub(super) fn new(changes: Changes, subject: &Subject) -> Self {
+        let change = match changes {
+            Changes::V2(change) => change,
+            Changes::V3(events) => return from_events(&events, subject),
+        };
+        let index = change.event.node.modified_index;
+        Self {
+            items: vec![Item::new(index, change)],
             index,
-            since,
-            ..
-        } => Update::Established {
-            member,
-            index,
-            since,
-        },
-        WatchEvent::Change(change) => {
-            let index = change.event.node.modified_index;
-            Update::Changes {
-                items: vec![Item::new(index, change)],
-                index,
-                warnings: Warnings::default(),
-                omitted: Vec::new(),
-            }
+            warnings: Warnings::default(),
+            omitted: Vec::new(),
         }
-        WatchEvent::Progress { index } => Update::Progress(index),
-        WatchEvent::Lost { cause } => Update::Lost(cause),
-    }
-}
-
-fn from_v3(event: v3::WatchEvent, subject: &Subject) -> Update {
-    match event {
-        v3::WatchEvent::Established {
-            member,
-            revision,
-            since,
-        } => Update::Established {
-            member,
-            index: to_index(revision),
-            since: to_index(since),
-        },
-        v3::WatchEvent::Events(response) => from_events(&response.events, subject),
-        v3::WatchEvent::Progress { revision } => Update::Progress(to_index(revision)),
-        v3::WatchEvent::Lost { cause } => Update::Lost(cause),
     }
 }
 
 /// Converts the events of whole revisions. The hook's own key has place 0 and those below it count from 1, so that a place
 /// does not depend on the range that the user may read.
-fn from_events(events: &[proto::Event], subject: &Subject) -> Update {
+fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let (mut items, mut omitted, mut warnings) = (Vec::new(), Vec::new(), Warnings::default());
     let (mut index, mut below) = (0, 0);
     for event in events {
@@ -140,7 +65,7 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Update {
             None => omitted.push((kv.key.clone(), event.r#type != EventType::Delete as i32)),
         }
     }
-    Update::Changes {
+    Batch {
         items,
         index,
         warnings,

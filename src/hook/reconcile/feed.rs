@@ -15,14 +15,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tree::Tree;
-use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
-use crate::client::{Client, Error, Event, v3};
+use crate::client::watch::{fetch_progress, fetch_status};
+use crate::client::{Client, Error, Event};
 use crate::cluster::Address;
 use crate::hook::coverage::Coverage;
 use crate::hook::listing;
 use crate::hook::read_error::ReadError;
 use crate::hook::subject::{Api, Subject};
-use crate::hook::v3::{RangeWatch, Warnings, read, to_index};
+use crate::hook::v3::{Warnings, read};
+use crate::hook::watch::{Changes, Update, Watch, to_v2};
 
 /// The delay before a watch is started again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -154,14 +155,8 @@ impl Follower {
     async fn run(mut self) {
         loop {
             let mut reloads = self.client.reloads();
-            let following = async {
-                match self.subject.api {
-                    Api::V2 => self.follow().await.map_err(ReadError::from),
-                    Api::V3 => self.follow_v3().await.map_err(ReadError::from),
-                }
-            };
             let followed = tokio::select! {
-                followed = following => followed,
+                followed = self.follow() => followed,
                 Ok(()) = reloads.changed() => Ok(()),
             };
             let Err(error) = followed else {
@@ -184,79 +179,34 @@ impl Follower {
     }
 
     /// Follows one watch from the current index. Returns `Ok` if the store is another one.
-    async fn follow(&mut self) -> Result<(), Error> {
-        let Subject { key, recursive, .. } = self.subject.clone();
-        let subject = WatchSubject {
-            key,
-            recursive,
-            since: None,
-        };
-        let mut watch = Watch::start(Arc::clone(&self.client), subject.clone());
+    async fn follow(&mut self) -> Result<(), ReadError> {
+        let mut watch = Watch::from_now(&self.client, &self.subject);
+        let is_v2 = self.subject.api == Api::V2;
         self.member = None;
         loop {
             let is_live = self.member.is_some();
             tokio::select! {
-                event = watch.next() => match event? {
-                    WatchEvent::Established { index, since, .. } if index.saturating_add(1) < since => return Ok(()),
-                    WatchEvent::Established { member, index, .. } => {
+                update = watch.next() => match update? {
+                    Update::Established { index, since, .. } if index.saturating_add(1) < since => return Ok(()),
+                    Update::Established { member, index, .. } => {
+                        if is_v2 { self.list(index).await? } else { self.list_v3().await? }
                         self.member = Some(member);
-                        self.list(index).await?;
                         self.publish();
                     }
-                    WatchEvent::Change(change) => self.apply(&change.event),
-                    WatchEvent::Progress { index } => self.state.send_modify(|state| state.index = index),
-                    WatchEvent::Lost { cause } => self.mark_lost(&cause),
+                    Update::Changes(Changes::V2(change)) => self.apply(&change.event),
+                    Update::Changes(Changes::V3(events)) => {
+                        Arc::make_mut(&mut self.tree).apply_revisions(&self.subject, &events, &mut self.warnings);
+                        self.publish();
+                    }
+                    Update::Progress(index) => self.state.send_modify(|state| state.index = index),
+                    Update::Lost(cause) => self.mark_lost(&cause),
                 },
                 Some(request) = self.queue.recv(), if is_live => self.accept(request).await?,
-                () = sleep(PROBE_AFTER), if is_live && self.barrier.is_some() => self.probe(subject.clone()).await,
-                () = sleep_until(self.list_at), if is_live => {
+                () = sleep(PROBE_AFTER), if is_live && self.barrier.is_some() => self.probe().await,
+                () = sleep_until(self.list_at), if is_live && is_v2 => {
                     self.list(self.tree.index).await?;
                     self.publish();
                 }
-            }
-        }
-    }
-
-    /// Follows one v3 watch from the current revision, until it fails.
-    async fn follow_v3(&mut self) -> Result<(), v3::Error> {
-        let mut watch = RangeWatch::new(Arc::clone(&self.client), self.subject.clone(), 0, false);
-        self.member = None;
-        loop {
-            let event = tokio::select! {
-                event = watch.next() => event?,
-                Some(request) = self.queue.recv(), if self.member.is_some() => {
-                    self.waiting.push(request);
-                    self.serve();
-                    continue;
-                }
-            };
-            let (subject, warnings) = (&self.subject, &mut self.warnings);
-            match event {
-                v3::WatchEvent::Established { member, .. } => {
-                    let range = read(&self.client, subject, 0).await?;
-                    let coverage = range.coverage;
-                    let listed = if range.is_whole {
-                        Coverage::Whole
-                    } else {
-                        coverage
-                    };
-                    let tree = Tree::from_range(subject, range, warnings);
-                    self.replace_tree(tree, listed).await?;
-                    // The watch may still cover less than the listing.
-                    self.coverage = coverage;
-                    self.member = Some(member);
-                    self.publish();
-                }
-                v3::WatchEvent::Events(response) => {
-                    let tree = Arc::make_mut(&mut self.tree);
-                    tree.apply_revisions(subject, &response.events, warnings);
-                    self.publish();
-                }
-                v3::WatchEvent::Progress { revision } => {
-                    self.state
-                        .send_modify(|state| state.index = to_index(revision));
-                }
-                v3::WatchEvent::Lost { cause } => self.mark_lost(&cause),
             }
         }
     }
@@ -274,6 +224,22 @@ impl Follower {
         self.replace_tree(Tree::new(&self.subject.key, index, node), coverage)
             .await?;
         self.list_at = Instant::now() + LIST_EVERY;
+        self.serve();
+        Ok(())
+    }
+
+    async fn list_v3(&mut self) -> Result<(), ReadError> {
+        let range = read(&self.client, &self.subject, 0).await?;
+        let coverage = range.coverage;
+        let listed = if range.is_whole {
+            Coverage::Whole
+        } else {
+            coverage
+        };
+        let tree = Tree::from_range(&self.subject, range, &mut self.warnings);
+        self.replace_tree(tree, listed).await?;
+        // The watch may still cover less than the listing.
+        self.coverage = coverage;
         self.serve();
         Ok(())
     }
@@ -323,7 +289,7 @@ impl Follower {
     /// Serves a request, or sets the barrier at which it will be.
     async fn accept(&mut self, request: Request) -> Result<(), Error> {
         self.waiting.push(request);
-        if !self.subject.recursive {
+        if !self.subject.recursive && self.subject.api == Api::V2 {
             // The listing of a directory has its children, whose changes this watch does not report.
             return self.list(self.tree.index).await;
         }
@@ -347,11 +313,11 @@ impl Follower {
     }
 
     /// Serves the waiting requests if the member has no further event up to the barrier.
-    async fn probe(&mut self, mut subject: WatchSubject) {
+    async fn probe(&mut self) {
         let (Some(member), Some((barrier, deadline))) = (&self.member, self.barrier) else {
             return;
         };
-        subject.since = Some(self.tree.index + 1);
+        let subject = to_v2(&self.subject, Some(self.tree.index + 1));
         if fetch_progress(&self.client, member, &subject).await >= Some(barrier) {
             self.serve();
         } else if Instant::now() > deadline {

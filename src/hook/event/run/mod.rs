@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use super::catch_up;
-use super::changes::{Changes, Update};
+use super::changes::Batch;
 use super::ledger::{KeyUpdate, Ledger};
 use super::queue::{Completion, Item, Queue};
 use super::saver::{Saved, Saver};
@@ -29,6 +29,7 @@ use crate::hook::read_error::ReadError;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
 use crate::hook::v3::{Warnings, has_nul};
+use crate::hook::watch::{Update, Watch};
 
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ pub(crate) enum RunError {
 
 /// The source of changes.
 enum Source {
-    Watch(Changes),
+    Watch(Watch),
     /// The tree is read once every change so far is handled; with the oldest index of the member, if that is known.
     Relist(Option<u64>),
     /// A watch is started at this time.
@@ -282,12 +283,13 @@ impl Run {
         let has_new_credentials = has_failed && self.client.reload_credentials();
         match event {
             None => self.resume(),
-            Some(Ok(Update::Changes {
-                mut items,
-                index,
-                mut warnings,
-                mut omitted,
-            })) => {
+            Some(Ok(Update::Changes(changes))) => {
+                let Batch {
+                    mut items,
+                    index,
+                    mut warnings,
+                    mut omitted,
+                } = Batch::new(changes, &self.plan.subject);
                 if self.omits_nul() {
                     let found = items.extract_if(.., |item| {
                         has_nul(&item.change.event.node.key, &mut warnings)
@@ -382,8 +384,7 @@ impl Run {
     }
 
     fn watch_from(&mut self, since: u64) {
-        let (client, subject) = (Arc::clone(&self.client), self.plan.subject.clone());
-        self.source = Source::Watch(Changes::start(client, subject, since));
+        self.source = Source::Watch(Watch::since(&self.client, &self.plan.subject, since));
     }
 
     fn handle_exit(&mut self, ended: Result<(String, Outcome), JoinError>) {

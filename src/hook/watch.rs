@@ -1,0 +1,116 @@
+//! A watch of a hook's keys in either API.
+
+use std::sync::Arc;
+
+use super::read_error::ReadError;
+use super::subject::{Api, Subject};
+use super::v3::{RangeWatch, to_index};
+use crate::client::watch::{self as v2, Change};
+use crate::client::{Client, v3};
+use crate::cluster::Address;
+use crate::proto;
+
+/// A running watch.
+pub(super) enum Watch {
+    V2(v2::Watch),
+    V3(RangeWatch),
+}
+
+/// An item of a watch. For v3, each index is a revision.
+pub(super) enum Update {
+    /// A member at `index` accepted the watch. Each change from `since` on follows.
+    Established {
+        member: Address,
+        index: u64,
+        since: u64,
+    },
+    Changes(Changes),
+    /// There are no more changes up to this index.
+    Progress(u64),
+    /// No member can be watched, for this cause; all are retried.
+    Lost(String),
+}
+
+/// The next changes of a watch.
+pub(super) enum Changes {
+    V2(Arc<Change>),
+    /// The events of whole revisions.
+    V3(Vec<proto::Event>),
+}
+
+impl Watch {
+    /// Starts a watch from index `since` on, whose changes have the previous values.
+    pub(super) fn since(client: &Arc<Client>, subject: &Subject, since: u64) -> Self {
+        Self::start(client, subject, Some(since), true)
+    }
+
+    /// Starts a watch from the current index on, whose changes may lack the previous values.
+    pub(super) fn from_now(client: &Arc<Client>, subject: &Subject) -> Self {
+        Self::start(client, subject, None, false)
+    }
+
+    fn start(client: &Arc<Client>, subject: &Subject, since: Option<u64>, prev_kv: bool) -> Self {
+        let client = Arc::clone(client);
+        match subject.api {
+            Api::V2 => Self::V2(v2::Watch::start(client, to_v2(subject, since))),
+            Api::V3 => Self::V3(RangeWatch::new(
+                client,
+                subject.clone(),
+                since.unwrap_or(0),
+                prev_kv,
+            )),
+        }
+    }
+
+    /// Returns the next item. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Update, ReadError> {
+        Ok(match self {
+            Self::V2(watch) => from_v2(watch.next().await?),
+            Self::V3(watch) => from_v3(watch.next().await?),
+        })
+    }
+}
+
+/// Returns the subject of a v2 watch.
+pub(super) fn to_v2(subject: &Subject, since: Option<u64>) -> v2::WatchSubject {
+    v2::WatchSubject {
+        key: subject.key.clone(),
+        recursive: subject.recursive,
+        since,
+    }
+}
+
+fn from_v2(event: v2::WatchEvent) -> Update {
+    match event {
+        v2::WatchEvent::Established {
+            member,
+            index,
+            since,
+            ..
+        } => Update::Established {
+            member,
+            index,
+            since,
+        },
+        v2::WatchEvent::Change(change) => Update::Changes(Changes::V2(change)),
+        v2::WatchEvent::Progress { index } => Update::Progress(index),
+        v2::WatchEvent::Lost { cause } => Update::Lost(cause),
+    }
+}
+
+fn from_v3(event: v3::WatchEvent) -> Update {
+    match event {
+        v3::WatchEvent::Established {
+            member,
+            revision,
+            since,
+        } => Update::Established {
+            member,
+            index: to_index(revision),
+            since: to_index(since),
+        },
+        v3::WatchEvent::Events(response) => Update::Changes(Changes::V3(response.events)),
+        v3::WatchEvent::Progress { revision } => Update::Progress(to_index(revision)),
+        v3::WatchEvent::Lost { cause } => Update::Lost(cause),
+    }
+}

@@ -3,10 +3,9 @@
 use crate::report;
 use crate::source::{code, is_test, names, sources};
 
-/// Where status numbers are named: the pages of both ports, the handshake of peers (both of its sides), and
-/// the discovery service.
+/// Where status numbers are named: the responses of both ports, those of the v3 gateway, and the discovery service.
 const STATUS_FILES: &[&str] = &[
-    "src/http/reply.rs",
+    "src/http/reply/",
     "src/http/v3/statuses.rs",
     "src/discovery/reply.rs",
 ];
@@ -21,10 +20,13 @@ const CLIENTS: &[&str] = &["src/client/", "src/ctl/"];
 const MEMBER_RULES: &str = "src/cluster/";
 
 #[test]
-fn status_numbers_are_named_in_one_file_per_server() {
+fn status_numbers_are_named_in_one_module_per_server() {
     let mut complaints = Vec::new();
     for source in sources("src") {
-        if is_test(&source.path) || STATUS_FILES.contains(&source.path.as_str()) {
+        let may_name = STATUS_FILES
+            .iter()
+            .any(|place| source.path.starts_with(place));
+        if is_test(&source.path) || may_name {
             continue;
         }
         for (number, line) in code(&source.text) {

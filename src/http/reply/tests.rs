@@ -1,6 +1,7 @@
 use http_body_util::BodyExt;
 
 use super::*;
+use crate::service::Refused;
 
 async fn text(reply: Reply) -> (u16, String) {
     let status = reply.status().as_u16();

@@ -1,0 +1,88 @@
+//! Errors in the form of etcd 2's endpoints for members, users and roles: only a `message`.
+
+use bytes::BytesMut;
+use hyper::StatusCode;
+
+use super::causes::{BUSY_PASSWORDS, denied_status, explain, refusal_status};
+use super::{JSON, Reply, ask_to_retry, whole};
+use crate::access;
+use crate::cluster::{Refusal, RefusalKind};
+use crate::http::auth::denied::Denied;
+use crate::http::v2::json;
+use crate::service::Refused;
+
+/// Reports a request that the cluster did not carry out.
+pub(in crate::http) fn refused_message(refused: Refused) -> Reply {
+    message(StatusCode::SERVICE_UNAVAILABLE, explain(refused))
+}
+
+/// Reports a refused change of the member with this id.
+pub(in crate::http) fn refused_member(refusal: &Refusal, id: &str) -> Reply {
+    let message = match refusal.kind() {
+        RefusalKind::UnknownMember => format!("No such member: {id}"),
+        RefusalKind::Invalid
+        | RefusalKind::Full
+        | RefusalKind::Conflict
+        | RefusalKind::Removed
+        | RefusalKind::Unproved
+        | RefusalKind::ForeignCluster
+        | RefusalKind::NotLeader
+        | RefusalKind::Unavailable => refusal.to_string(),
+    };
+    self::message(refusal_status(refusal), message)
+}
+
+/// Returns the refusal of a change of members that 2.x makes. Its clients show the message with this status only.
+pub(in crate::http) fn refused_member_change(why: &str) -> Reply {
+    message(StatusCode::CONFLICT, why)
+}
+
+/// Refuses a request because of its caller.
+pub(in crate::http) fn denied_message(denied: &Denied) -> Reply {
+    message(denied_status(denied).0, denied)
+}
+
+/// Returns the refusal of a change of users and roles.
+pub(in crate::http) fn refused_access(refusal: &access::Refusal) -> Reply {
+    use access::Refusal as R;
+    let status = match refusal {
+        R::UnknownUser(_) | R::UnknownRole(_) => StatusCode::NOT_FOUND,
+        R::UserExists(_)
+        | R::RoleExists(_)
+        | R::Granted(_)
+        | R::NotGranted(_)
+        | R::AlreadyEnabled
+        | R::AlreadyDisabled
+        | R::NoRootUser => StatusCode::CONFLICT,
+        R::RootRole | R::RootUser => StatusCode::FORBIDDEN,
+        R::Invalid(_)
+        | R::NoPassword(_)
+        | R::InvalidName(_)
+        | R::EmptyPattern
+        | R::TooMany
+        | R::Unchanged(_) => StatusCode::BAD_REQUEST,
+    };
+    message(status, refusal)
+}
+
+/// Reports that too many passwords are waiting to be checked.
+pub(in crate::http) fn busy_passwords_message() -> Reply {
+    message(StatusCode::SERVICE_UNAVAILABLE, BUSY_PASSWORDS)
+}
+
+/// Reports that another member did not respond.
+pub(in crate::http) fn bad_gateway(why: String) -> Reply {
+    message(StatusCode::BAD_GATEWAY, why)
+}
+
+/// Returns an error with a message.
+fn message(status: StatusCode, text: impl ToString) -> Reply {
+    let mut out = BytesMut::from("{\"message\":");
+    json::string(&mut out, text.to_string().as_bytes());
+    out.extend_from_slice(b"}\n");
+    let mut reply = whole(status, JSON, out.freeze());
+    if status == StatusCode::SERVICE_UNAVAILABLE {
+        ask_to_retry(&mut reply);
+    }
+    reply
+}

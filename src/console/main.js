@@ -157,7 +157,10 @@ async function route() {
 function showKeyspace() {
   const keyspace = isV3() ? 'v3' : 'v2';
   document.body.dataset.keyspace = keyspace;
-  document.querySelectorAll('.keyspaces a').forEach((link) => {
+  const tools = document.querySelector(isV3() ? '#v3-main .tools' : '.v2 .tools');
+  const switcher = document.querySelector('.keyspaces');
+  if (switcher.parentElement !== tools) tools.prepend(switcher);
+  switcher.querySelectorAll('a').forEach((link) => {
     link.setAttribute('aria-current', link.textContent === keyspace);
   });
   live.suspend(isV3());

@@ -19,7 +19,7 @@ use crate::service::v3::Restriction;
 use crate::store::Alarm;
 
 /// The release of etcd whose API is served. Clients parse its numbers, so it has no suffix.
-const VERSION: &str = "3.5.30";
+pub(crate) const VERSION: &str = "3.5.30";
 
 /// The most bytes of a snapshot in one message, and the number of messages that are made ahead of the client.
 const BLOB_BYTES_MAX: usize = 64 << 10;

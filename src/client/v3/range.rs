@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::error::{Error, invalid};
+use crate::access::ranges::KeyRange;
 use crate::client::sync::lock;
 use crate::client::{self, Cause, Client};
 use crate::cluster::Address;
@@ -132,10 +133,5 @@ fn is_too_long(error: &Error) -> bool {
 
 /// Returns the `range_end` of all keys that begin with `prefix`.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
-        return Bytes::from_static(b"\0");
-    };
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    end.into()
+    KeyRange::prefix(prefix).end
 }

@@ -66,7 +66,11 @@ pub(super) enum Payload {
 
 /// Returns the response to `/version` at the v3 address.
 pub(super) fn version() -> Reply {
-    reply::json(r#"{"etcdserver":"3.5.30","etcdcluster":"3.5.0"}"#)
+    let server = crate::grpc::VERSION;
+    let minor = server.rsplit_once('.').map_or(server, |(minor, _)| minor);
+    reply::json(format!(
+        r#"{{"etcdserver":"{server}","etcdcluster":"{minor}.0"}}"#
+    ))
 }
 
 impl Payload {

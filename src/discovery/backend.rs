@@ -58,7 +58,7 @@ pub(super) enum BackendError {
     /// The embedded member has no leader, or too many requests. Nothing was written.
     #[error("writing is not possible at present")]
     NotWritable,
-    /// The embedded member did not answer in time, or is stopping. The write may still be applied.
+    /// The embedded member did not respond in time, or is stopping. The write may still be applied.
     #[error("timeout; the write may still be applied")]
     Unanswered,
     /// The store of the embedded member rejected the operation.

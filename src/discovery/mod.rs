@@ -1,7 +1,7 @@
 //! The discovery service: directories of tokens, stored in an embedded member or in an etcd cluster.
 //!
-//! - `route`: the page of a path.
-//! - `pages`: the response of each page.
+//! - `route`: the endpoint of a path.
+//! - `pages`: the response of each endpoint.
 //! - `backend`: where tokens are stored; the keys of a token are read and written as in the keys API.
 //! - `reply`: responses and their status numbers.
 //! - `program`: the service as a process.

@@ -1,4 +1,4 @@
-//! The response of each page.
+//! The response of each endpoint.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct Pages {
     quota: Quota,
 }
 
-/// The pages of a service whose token URLs start with `base_url`.
+/// Returns the handler of a service whose token URLs start with `base_url`.
 pub(super) fn pages(base_url: String, backend: BackendHandle, limits: TokenLimits) -> ServicePages {
     let pages = Arc::new(Pages {
         base_url,
@@ -133,7 +133,7 @@ fn parse_size(query: Option<&str>) -> Result<Option<u32>, InvalidSize> {
     }
 }
 
-/// Answer a request for the directory of a token, or for a key in it, as the keys API does.
+/// Handles a request for the directory of a token, or for a key in it, as the keys API does.
 async fn answer_token(
     pages: &Pages,
     token: &str,
@@ -173,7 +173,7 @@ fn unknown_token(token: &str) -> Reply {
     reply::key_not_found(&format!("{REGISTRY}/{token}"))
 }
 
-/// A path whose first component could be a token is answered as one with an unknown token.
+/// A path whose first component could be a token is handled as one with an unknown token.
 fn not_found(path: &str) -> Reply {
     let is_plain = |text: &str| {
         text.bytes()

@@ -22,12 +22,12 @@ const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'",
 );
 
-/// A page of plain text.
+/// Returns a response of plain text.
 pub(super) fn text(text: impl Into<Bytes>) -> Reply {
     plain(StatusCode::OK, text)
 }
 
-/// A page of HTML.
+/// Returns a response of HTML.
 pub(super) fn html(text: impl Into<Bytes>) -> Reply {
     let mut reply = page(StatusCode::OK, HTML, text);
     let headers = reply.headers_mut();
@@ -55,7 +55,7 @@ pub(super) fn refused(exceeded: &Exceeded) -> Reply {
     reply
 }
 
-/// There is no such page.
+/// Reports that there is no such endpoint.
 pub(super) fn not_found() -> Reply {
     plain(StatusCode::NOT_FOUND, "there is no such page\n")
 }
@@ -68,7 +68,7 @@ pub(super) fn key_not_found(key: &str) -> Reply {
     page(StatusCode::NOT_FOUND, JSON, json)
 }
 
-/// The page does not support this method; `allow` are those it supports.
+/// Reports that the endpoint does not support this method; `allow` are those it supports.
 pub(super) fn not_allowed(allow: &'static str) -> Reply {
     let mut reply = plain(
         StatusCode::METHOD_NOT_ALLOWED,

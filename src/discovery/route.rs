@@ -1,4 +1,4 @@
-//! The page of a path. Pure.
+//! The endpoint of a path. Pure.
 
 use hyper::Method;
 
@@ -11,7 +11,7 @@ const KEYS: &str = "/v2/keys/_etcd/registry";
 /// Number of digits of a token.
 pub(super) const TOKEN_DIGITS: usize = 32;
 
-/// A page.
+/// An endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Page<'a> {
     /// The usage text.
@@ -31,7 +31,7 @@ pub(super) enum Page<'a> {
     },
 }
 
-/// The page of a clean path; none if there is none.
+/// Returns the endpoint of a clean path; none if there is none.
 pub(super) fn page(path: &str) -> Option<Page<'_>> {
     match path {
         "/" => return Some(Page::Welcome),

@@ -30,7 +30,7 @@ pub(crate) struct Call {
     pub(crate) unsent: UnsentBytes,
 }
 
-/// The room for unsent responses on a connection.
+/// The capacity for unsent responses on a connection.
 #[derive(Clone)]
 pub(crate) struct UnsentBytes(Arc<Semaphore>);
 
@@ -68,11 +68,11 @@ impl Default for UnsentBytes {
 }
 
 impl UnsentBytes {
-    /// Waits for room for a response. One that is longer than all room waits until it is alone.
+    /// Waits for capacity for a response. One that exceeds the whole capacity waits until it is alone.
     pub(super) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.0.clone();
-        let permit = room.acquire_many_owned(bytes.min(UNSENT_BYTES_MAX));
+        let capacity = self.0.clone();
+        let permit = capacity.acquire_many_owned(bytes.min(UNSENT_BYTES_MAX));
         permit.await.ok()
     }
 }

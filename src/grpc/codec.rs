@@ -13,7 +13,7 @@ use crate::limits::{Client, Resource, Share};
 /// The longest response that is not counted among the unsent bytes of its connection.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 
-/// The longest response that a worker encodes itself: its other connections wait meanwhile.
+/// The longest response that a client thread encodes itself: its other connections wait meanwhile.
 const ENCODED_HERE_MAX: usize = 256 << 10;
 
 /// The length above which the response to a read counts against `-max-long-responses`.
@@ -100,7 +100,7 @@ impl Format {
         if length <= UNCOUNTED_BYTES_MAX {
             return self.encode(&response).map(Bytes::from);
         }
-        // Counted first: a response takes memory while it waits for room, too.
+        // Counted first: a response takes memory while it waits for capacity, too.
         let share = count_response(&call.client, length, is_read)?;
         let held = (call.unsent.reserve(length).await, share);
         let encode = move || Ok(hold(self.encode(&response)?, held));

@@ -68,15 +68,15 @@ async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header)
         return Err(Status::invalid_argument("etcdserver: request is too large"));
     }
     let (result, header) = call.service.execute(&call.caller, to_op(request)?).await?;
-    let mut room = RESPONSE_BYTES_MAX;
+    let mut budget = RESPONSE_BYTES_MAX;
     if !result.is_long() {
-        return Ok((to_response(result, &mut room)?, header));
+        return Ok((to_response(result, &mut budget)?, header));
     }
-    // The other connections of this worker go on meanwhile.
+    // The other connections of this thread are served meanwhile.
     let permit = LONG_RESPONSES.acquire().await;
     let converted = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        to_response(result, &mut room)
+        to_response(result, &mut budget)
     });
     Ok((converted.await.map_err(|_| Refused::Stopping)??, header))
 }
@@ -164,8 +164,8 @@ fn numbered<T: Copy>(all: &[T], number: i32) -> Option<T> {
     all.get(usize::try_from(number).ok()?).copied()
 }
 
-/// Converts a result as it appears in a transaction, where a header has only a revision. Its ranges take from `room`.
-fn to_response(result: OpResult, room: &mut usize) -> Result<OpResponse, Status> {
+/// Converts a result as it appears in a transaction, where a header has only a revision. Its ranges take from `budget`.
+fn to_response(result: OpResult, budget: &mut usize) -> Result<OpResponse, Status> {
     let header = |revision| {
         Some(ResponseHeader {
             revision,
@@ -183,7 +183,7 @@ fn to_response(result: OpResult, room: &mut usize) -> Result<OpResponse, Status>
             let bytes = kvs
                 .iter()
                 .map(|kv| size_of_val(kv) + kv.key.len() + kv.value.len());
-            *room = room.checked_sub(bytes.sum()).ok_or_else(|| {
+            *budget = budget.checked_sub(bytes.sum()).ok_or_else(|| {
                 Status::resource_exhausted(
                     "the response exceeds 1 GiB: read the keys in pages, with a limit",
                 )
@@ -210,7 +210,7 @@ fn to_response(result: OpResult, room: &mut usize) -> Result<OpResponse, Status>
         }),
         OpResult::Txn { succeeded, results } => {
             let responses = results.into_iter().map(|result| {
-                let response = Some(to_response(result, room)?);
+                let response = Some(to_response(result, budget)?);
                 Ok(ResponseOp { response })
             });
             OpResponse::ResponseTxn(TxnResponse {

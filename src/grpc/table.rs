@@ -187,7 +187,7 @@ impl Method {
     ///
     /// # Errors
     ///
-    /// The answer depends on the request, which is malformed.
+    /// The result depends on the request, which is malformed.
     pub(crate) fn is_read(self, format: Format, request: &[u8]) -> Result<bool, Status> {
         match self.effect {
             Reads => Ok(true),

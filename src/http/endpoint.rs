@@ -14,12 +14,12 @@ use super::reply::{self, Reply};
 use super::{ApiState, Source, StandbyPages};
 use crate::cluster::ClusterId;
 
-/// Answers all requests to a service that is not a member.
+/// The handler of a service that is not a member.
 pub type ServicePages =
-    Arc<dyn for<'a> Fn(&'a Source, &'a mut Request<Incoming>) -> Answer<'a> + Send + Sync>;
+    Arc<dyn for<'a> Fn(&'a Source, &'a mut Request<Incoming>) -> ResponseFuture<'a> + Send + Sync>;
 
 /// A response that is being made.
-type Answer<'a> = Pin<Box<dyn Future<Output = Response<Body>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Response<Body>> + Send + 'a>>;
 
 /// The current handler of a port.
 #[derive(Clone)]
@@ -44,8 +44,8 @@ impl Endpoint {
     /// The policy for its connections.
     pub(super) fn policy(&self) -> &ConnectionPolicy {
         match self {
-            Self::Member(_, pages) => &pages.policy,
-            Self::Standby(_, pages) => pages.policy(),
+            Self::Member(_, api) => &api.policy,
+            Self::Standby(_, api) => api.policy(),
             Self::Service(policy, _) => policy,
         }
     }
@@ -61,7 +61,7 @@ impl Endpoint {
     /// Whether access control is enabled, so that passwords are verified.
     pub(super) fn has_users(&self) -> bool {
         match self {
-            Self::Member(_, pages) => pages.service.has_access_control(),
+            Self::Member(_, api) => api.service.has_access_control(),
             Self::Standby(..) | Self::Service(..) => false,
         }
     }
@@ -69,8 +69,8 @@ impl Endpoint {
     /// The longest write to the log of late; zero without a log.
     pub(super) fn longest_log_write(&self) -> Duration {
         match self {
-            Self::Member(_, pages) => {
-                let view = pages.service.applied();
+            Self::Member(_, api) => {
+                let view = api.service.applied();
                 view.metrics.longest_log_write.get(view.origin.elapsed())
             }
             Self::Standby(..) | Self::Service(..) => Duration::ZERO,
@@ -80,7 +80,7 @@ impl Endpoint {
     /// The store's index; 0 without a store.
     pub(super) fn index(&self) -> u64 {
         match self {
-            Self::Member(_, pages) => pages.index(),
+            Self::Member(_, api) => api.index(),
             Self::Standby(..) | Self::Service(..) => 0,
         }
     }
@@ -88,18 +88,18 @@ impl Endpoint {
     /// The id of the cluster; none for a service that is not part of one.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         match self {
-            Self::Member(_, pages) => Some(pages.member.cluster),
-            Self::Standby(_, pages) => Some(pages.cluster()),
+            Self::Member(_, api) => Some(api.member.cluster),
+            Self::Standby(_, api) => Some(api.cluster()),
             Self::Service(..) => None,
         }
     }
 
-    /// Handles one request from `source`, which no web page sent; not OPTIONS, which needs no page.
+    /// Handles one request from `source`, which no web page sent; not OPTIONS, which needs no endpoint.
     pub async fn answer(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {
         match self {
-            Self::Member(port, pages) => pages.handle(port, source, request).await,
-            Self::Standby(port, pages) => Box::pin(pages.answer(port, request)).await,
-            Self::Service(_, pages) => pages(source, request).await,
+            Self::Member(port, api) => api.handle(port, source, request).await,
+            Self::Standby(port, api) => Box::pin(api.handle(port, request)).await,
+            Self::Service(_, handler) => handler(source, request).await,
         }
     }
 }

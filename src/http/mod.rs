@@ -1,6 +1,6 @@
 //! The client API, and the endpoints of the peer port.
 //!
-//! A request passes `conn` (connections and workers), `http1` (framing), `route` and `auth` (the caller), and reaches its
+//! A request passes `conn` (connections and their threads), `http1` (framing), `route` and `auth` (the caller), and reaches its
 //! handler in `v2`, `admin` or `ops`; a standby has `standby` instead. Handlers of client operations only translate for
 //! `service`. `reply` makes the response, and names the status numbers.
 //!
@@ -43,8 +43,8 @@ pub use conn::policy::{ConnectionPolicy, PeerNames};
 pub use conn::protocols::Protocols;
 pub use conn::serve::{serve, serve_connection};
 pub use conn::source::Source;
+pub use conn::threads::ClientThreads as Lanes;
 pub use conn::unix::serve_unix;
-pub use conn::workers::Lanes;
 pub use endpoint::{Endpoint, ServicePages};
 pub use http1::body::{Body, has_long_query};
 pub use http1::head::{HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
@@ -79,7 +79,7 @@ pub struct Limits {
     /// Timeout for writing to a client that does not read; zero for none. When it expires, the connection is
     /// closed. A watch has [`STREAM_STALL_MAX`] instead.
     pub write: Duration,
-    /// Maximum length of a value, in bytes; a longer one is answered with 413.
+    /// Maximum length of a value, in bytes; a longer one gets status 413.
     pub value_bytes: usize,
 }
 
@@ -114,7 +114,7 @@ pub struct ApiState {
     survey: ops::status::Survey,
 }
 
-/// The former name of [`ApiState`].
+/// An alias of [`ApiState`].
 pub type Pages = ApiState;
 
 impl Default for Limits {
@@ -177,7 +177,7 @@ impl ApiState {
         if let Route::Keys(key) = route {
             return v2::keys::handle(self, port, source, key, request).await;
         }
-        // Large futures are boxed: that of each request would have room for them, and is moved several times.
+        // Large futures are boxed: that of each request would include them, and is moved several times.
         Box::pin(self.handle_admitted(port, source, route, request)).await
     }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use hyper::Method;
 
-use super::ops::monitoring::MonitoringPage;
+use super::ops::monitoring::MonitoringRoute;
 use super::ops::relay;
 use super::v2::auth::AuthRoute;
 use super::v2::params::{Rejection, percent_decode};
@@ -23,9 +23,9 @@ pub(super) enum Route<'a> {
     /// The version of the API.
     Version,
     /// An endpoint for monitoring.
-    Monitoring(MonitoringPage),
+    Monitoring(MonitoringRoute),
     /// Metrics or health of the member with this id.
-    Relay(MemberId, MonitoringPage),
+    Relay(MemberId, MonitoringRoute),
     /// A backup of the whole store.
     Backup,
     /// The active alarms.
@@ -152,7 +152,7 @@ fn auth(path: &str) -> Option<AuthRoute<'_>> {
 
 /// The endpoint for monitoring at a clean path; other ports have them too.
 pub(super) fn monitoring(path: &str) -> Option<Route<'_>> {
-    MonitoringPage::parse(path).map(Route::Monitoring)
+    MonitoringRoute::parse(path).map(Route::Monitoring)
 }
 
 /// The endpoint of the peer port at a clean path.
@@ -213,7 +213,7 @@ impl Route<'_> {
         })
     }
 
-    /// The methods to allow instead, if this endpoint does not serve `method`. OPTIONS is answered before the endpoint is known.
+    /// The methods to allow instead, if this endpoint does not serve `method`. OPTIONS is handled before the endpoint is known.
     pub(super) fn refuses(self, method: &Method) -> Option<&'static str> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         let (serves, allow) = match self {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_spelled_one_way() {
+    fn paths_are_spelled_one_way() {
         assert_eq!(client("/v2/keys"), Some(Route::Keys("")));
         assert_eq!(client("/v2/keys/"), Some(Route::Keys("/")));
         assert_eq!(client("/v2/keys/a/b"), Some(Route::Keys("/a/b")));

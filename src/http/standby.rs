@@ -1,4 +1,4 @@
-//! A standby's pages: without data, it redirects clients to the leader.
+//! A standby's endpoints: without data, it redirects clients to the leader.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use super::ops::health::Check;
-use super::ops::monitoring::{self, MonitoringPage};
+use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::v2::about::with_target;
 use super::v2::json;
@@ -16,7 +16,7 @@ use super::{ConnectionPolicy, Port, route};
 use crate::cluster::{ClusterId, Member};
 use crate::membership::api::PeerPage;
 
-/// All pages of a standby, for both of its ports.
+/// All endpoints of a standby, for both of its ports.
 pub struct StandbyPages {
     name: String,
     cluster: ClusterId,
@@ -25,7 +25,7 @@ pub struct StandbyPages {
 }
 
 impl StandbyPages {
-    /// The pages of the standby called `name` of `cluster`; `leader` is the leader, if that is known.
+    /// Creates the endpoints of the standby called `name` of `cluster`; `leader` is the leader, if that is known.
     pub fn new(
         name: String,
         cluster: ClusterId,
@@ -62,18 +62,18 @@ impl StandbyPages {
         }
     }
 
-    /// Answer one request. The peer port has none of a member's pages: tools of 0.4 recognise a standby by that.
-    pub(super) async fn answer(&self, port: &Port, request: &Request<Incoming>) -> Reply {
+    /// Handles one request. The peer port has none of a member's endpoints: tools of 0.4 recognise a standby by that.
+    pub(super) async fn handle(&self, port: &Port, request: &Request<Incoming>) -> Reply {
         let path = match route::clean(request.uri().path()) {
             Ok(path) => path,
             Err(rejection) => return reply::rejected(rejection, 0),
         };
-        if let (Port::Client, Some(page)) = (port, MonitoringPage::parse(&path)) {
-            return self.monitor(page, request).await;
+        if let (Port::Client, Some(endpoint)) = (port, MonitoringRoute::parse(&path)) {
+            return self.monitor(endpoint, request).await;
         }
         match port {
-            Port::Monitoring => match MonitoringPage::parse(&path) {
-                Some(page) => self.monitor(page, request).await,
+            Port::Monitoring => match MonitoringRoute::parse(&path) {
+                Some(endpoint) => self.monitor(endpoint, request).await,
                 None => reply::not_found(),
             },
             Port::Client => {
@@ -89,18 +89,18 @@ impl StandbyPages {
         }
     }
 
-    /// Answer a request for a page for monitoring. A standby is ready if it can redirect clients.
-    async fn monitor<B>(&self, page: MonitoringPage, request: &Request<B>) -> Reply {
+    /// Handles a request for a monitoring endpoint. A standby is ready if it can redirect clients.
+    async fn monitor<B>(&self, endpoint: MonitoringRoute, request: &Request<B>) -> Reply {
         let no_leader = self
             .leader
             .borrow()
             .is_none()
             .then_some("no leader is known");
-        match page {
-            MonitoringPage::Health => self.health(),
-            MonitoringPage::Metrics | MonitoringPage::Live | MonitoringPage::Ready => {
+        match endpoint {
+            MonitoringRoute::Health => self.health(),
+            MonitoringRoute::Metrics | MonitoringRoute::Live | MonitoringRoute::Ready => {
                 let ready = Check::new("leader", no_leader);
-                monitoring::server(&self.policy, page, request, ready).await
+                monitoring::server(&self.policy, endpoint, request, ready).await
             }
         }
     }

@@ -6,25 +6,25 @@ use hyper::Request;
 use hyper::body::Incoming;
 
 use super::ops::health::Check;
-use super::ops::monitoring::{self, MonitoringPage};
+use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::{ConnectionPolicy, Endpoint, route};
 
 /// The handler of the monitoring port until there is a member or a standby.
 pub fn starting(policy: ConnectionPolicy) -> Endpoint {
-    let pages = policy.clone();
+    let shared = policy.clone();
     Endpoint::Service(
         Arc::new(policy),
-        Arc::new(move |_, request| Box::pin(answer(pages.clone(), request))),
+        Arc::new(move |_, request| Box::pin(handle(shared.clone(), request))),
     )
 }
 
-async fn answer(policy: ConnectionPolicy, request: &Request<Incoming>) -> Reply {
+async fn handle(policy: ConnectionPolicy, request: &Request<Incoming>) -> Reply {
     let path = route::clean(request.uri().path());
-    match path.ok().and_then(|path| MonitoringPage::parse(&path)) {
-        Some(page) => {
+    match path.ok().and_then(|path| MonitoringRoute::parse(&path)) {
+        Some(endpoint) => {
             let check = Check::new("start", Some("the member is starting"));
-            monitoring::server(&policy, page, request, check).await
+            monitoring::server(&policy, endpoint, request, check).await
         }
         None => reply::not_found(),
     }

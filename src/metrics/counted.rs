@@ -41,7 +41,7 @@ impl Longest {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let value = minute << DURATION_BITS | micros.min((1 << DURATION_BITS) - 1);
         let slot = &self.slots[usize::from(minute % 2 == 1)];
-        // A later minute is the larger number too.
+        // The minute is in the high bits, so newer samples compare higher.
         if value > slot.load(Ordering::Relaxed) {
             slot.store(value, Ordering::Relaxed);
         }

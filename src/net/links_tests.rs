@@ -81,7 +81,7 @@ async fn configured_certificates_are_verified_in_both_directions() {
 }
 
 #[tokio::test]
-async fn pages_are_not_links() {
+async fn http_connections_are_not_links() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let client = tokio::spawn(async move {

@@ -24,8 +24,8 @@ pub(in crate::client) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3)
 /// a later index. The event history of every server is longer than this.
 const PROGRESS_AFTER: u64 = 900;
 
-/// A small page of every server, with the store's index.
-const STATUS_PAGE: &str = "/v2/keys/_etcd";
+/// A small endpoint of every server, with the store's index.
+const STATUS_PATH: &str = "/v2/keys/_etcd";
 
 /// The status of a member that responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ async fn check(
 ///
 /// The cause why it sent no usable response.
 pub(crate) async fn fetch_status(client: &Client, member: &Address) -> Result<MemberStatus, Cause> {
-    fetch(client, member, STATUS_PAGE).await
+    fetch(client, member, STATUS_PATH).await
 }
 
 /// The status of a member that has a quorum. Other servers than this project's write such a read to the log.
@@ -162,13 +162,13 @@ pub(super) async fn fetch_status_with_quorum(
     client: &Client,
     member: &Address,
 ) -> Result<MemberStatus, Cause> {
-    fetch(client, member, &format!("{STATUS_PAGE}?quorum=true")).await
+    fetch(client, member, &format!("{STATUS_PATH}?quorum=true")).await
 }
 
-async fn fetch(client: &Client, member: &Address, page: &str) -> Result<MemberStatus, Cause> {
+async fn fetch(client: &Client, member: &Address, path: &str) -> Result<MemberStatus, Cause> {
     let request = Request {
         timeout: Some(HEARTBEAT_TIMEOUT),
-        ..Request::page(page)
+        ..Request::page(path)
     };
     // The timeout of the client may be longer.
     let answer = match timeout(HEARTBEAT_TIMEOUT, client.send_to(member, &request)).await {

@@ -22,7 +22,7 @@ pub(crate) async fn identify(
     source: &Source,
     service: &Service,
 ) -> Result<Caller, Status> {
-    // Boxed, since the future of each call would have room for these.
+    // Boxed, since the future of each call would include these.
     if let Some(token) = find_token(headers) {
         return Ok(Box::pin(service.verify_token(&String::from_utf8_lossy(token))).await?);
     }

@@ -23,7 +23,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Timeout for the next request while no more connections can be accepted.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// A page that reads a body has a timeout of its own, and answers; this much later the connection is closed in any case.
+/// A handler that reads a body has its own timeout, and responds; this much later the connection is closed in any case.
 const BODY_GRACE: Duration = Duration::from_secs(1);
 
 /// An unread body up to this length is skipped, if it was received; the connection stays open then.
@@ -86,12 +86,12 @@ pub(crate) enum IdleEvent {
 const IDLE: u8 = 0;
 /// Reading the head of a request.
 const HEAD: u8 = 1;
-/// Answering a request.
+/// Handling a request.
 const REQUEST: u8 = 2;
 /// Sending the events of a watch.
 const WATCH: u8 = 3;
 
-/// Held while a request is answered; dropped when the response is sent.
+/// Held while a request is handled; dropped when the response is sent.
 pub(crate) struct RequestGuard {
     activity: Arc<Activity>,
     /// The response's share of the budget.
@@ -224,8 +224,8 @@ impl Activity {
         matches!(self.phase.load(Ordering::Relaxed), IDLE | HEAD)
     }
 
-    /// Whether the last request was answered, nothing of the next one has come, and the connection stays open.
-    pub(crate) fn is_answered(&self) -> bool {
+    /// Returns whether the last response was sent, nothing of the next one has come, and the connection stays open.
+    pub(crate) fn has_responded(&self) -> bool {
         let is_closing = self.is_closing.load(Ordering::Relaxed);
         self.phase.load(Ordering::Relaxed) == IDLE && !self.is_blocked() && !is_closing
     }
@@ -336,7 +336,7 @@ impl RequestGuard {
         !can_skip && !self.activity.has_body()
     }
 
-    /// Whether there is room for the body of the request now, if its length is known. It is counted while it is received. One
+    /// Checks that there is capacity for the body of the request now, if its length is known. It is counted while it is received. One
     /// above `bytes_max` will be refused and not received.
     ///
     /// # Errors
@@ -348,8 +348,8 @@ impl RequestGuard {
         };
         match usize::try_from(length) {
             Ok(length) if length > FREE_BYTES_MAX && length <= bytes_max => {
-                let room = self.activity.client.take(Resource::RequestBytes, length);
-                room.map(drop)
+                let permit = self.activity.client.take(Resource::RequestBytes, length);
+                permit.map(drop)
             }
             Ok(_) | Err(_) => Ok(()),
         }

@@ -1,8 +1,8 @@
 //! Keeps the connections of a port on as few threads as their requests need.
 //!
-//! Requests that a thread handles in one turn share wake-ups, and reach the driver together. So a thread that has little to do
-//! passes its busy connections to another one, and one that has too much passes some on. A connection moves between two
-//! requests; one that waits stays where it is.
+//! Requests that a thread handles in one turn share wake-ups, and reach the driver together. So a lightly loaded thread
+//! migrates its busy connections to another one, and an overloaded thread sheds some. A connection migrates between two
+//! requests; an idle one stays.
 
 use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 
-/// The load of a thread above which it passes connections on, in thousandths of a processor.
+/// The load of a thread above which it sheds connections, in thousandths of a CPU.
 const LOAD_MAX: u64 = 700;
 
-/// The load that two threads may have together for one to do the work of both.
+/// The highest combined load at which two threads are merged.
 const SHARED_LOAD_MAX: u64 = 500;
 
-/// Consecutive low-load samples before workers are merged.
+/// Consecutive low-load samples before threads are merged.
 const MERGE_SAMPLES: u32 = 10;
 
 /// Requests between two load samples.
@@ -28,12 +28,12 @@ const REQUESTS: u32 = 64;
 /// The shortest time over which a load is measured.
 const MEASURED_MIN: Duration = Duration::from_millis(10);
 
-/// The longest one, and how long a load counts.
+/// The longest time over which a load is measured, and the age at which a sample is stale.
 const MEASURED_MAX: Duration = Duration::from_millis(200);
 
 thread_local! {
     /// The state of this thread, if it serves a port.
-    static WORKER: OnceCell<WorkerState> = const { OnceCell::new() };
+    static THREAD: OnceCell<ThreadState> = const { OnceCell::new() };
 }
 
 /// The loads of all threads of a port.
@@ -43,7 +43,7 @@ pub(crate) struct Loads {
     threads: Vec<(AtomicU64, AtomicU64)>,
 }
 
-struct WorkerState {
+struct ThreadState {
     loads: Arc<Loads>,
     number: usize,
     requests: Cell<u32>,
@@ -51,14 +51,14 @@ struct WorkerState {
     measured: Cell<(Instant, Duration)>,
     /// The target and the number of the next migrations.
     leaving: Cell<(usize, u32)>,
-    /// Consecutive samples at which another worker could take this load too.
+    /// Consecutive samples at which another thread could take this load too.
     low_samples: Cell<u32>,
     /// The migration target of the running connection.
     destination: Cell<Option<usize>>,
 }
 
 impl Loads {
-    /// For this number of threads.
+    /// Creates the loads of this number of threads.
     pub(crate) fn new(threads: usize) -> Arc<Self> {
         Arc::new(Self {
             started: Instant::now(),
@@ -66,10 +66,10 @@ impl Loads {
         })
     }
 
-    /// Take part with the thread that calls this.
+    /// Registers the calling thread.
     pub(crate) fn join(self: Arc<Self>, number: usize) {
-        WORKER.with(|here| {
-            here.get_or_init(|| WorkerState {
+        THREAD.with(|here| {
+            here.get_or_init(|| ThreadState {
                 loads: self,
                 number,
                 requests: Cell::new(0),
@@ -81,7 +81,7 @@ impl Loads {
         });
     }
 
-    /// Set the load of a thread, and return those of all.
+    /// Sets the load of a thread, and returns those of all.
     fn exchange(&self, number: usize, load: u64) -> Vec<u64> {
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         if let Some((own, at)) = self.threads.get(number) {
@@ -104,13 +104,13 @@ impl Loads {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     Stay,
-    /// One goes to this thread: nobody knows how much each of them needs.
+    /// Migrate one to this thread; the load of a single connection is unknown.
     PassOne(usize),
-    /// All go to this thread, if the plan stays the same for a while.
+    /// Migrate all to this thread, after [`MERGE_SAMPLES`] samples with this plan.
     PassAll(usize),
 }
 
-impl WorkerState {
+impl ThreadState {
     /// Samples the load of this thread, and plans migrations until the next sample.
     fn sample_load(&self) {
         let (before, used_before) = self.measured.get();
@@ -128,7 +128,7 @@ impl WorkerState {
         let plan = if time < MEASURED_MAX {
             plan(&loads, self.number)
         } else {
-            // It had nothing to do for a while, which says nothing about now.
+            // A sample that spans an idle period does not reflect the current load.
             Plan::Stay
         };
         let samples = match plan {
@@ -144,7 +144,7 @@ impl WorkerState {
     }
 }
 
-/// The plan for the thread with this number.
+/// Returns the plan for the thread with this number.
 fn plan(loads: &[u64], number: usize) -> Plan {
     let own = loads.get(number).copied().unwrap_or_default();
     let lowest = loads.iter().enumerate().min_by_key(|(_, load)| **load);
@@ -159,9 +159,9 @@ fn plan(loads: &[u64], number: usize) -> Plan {
     to.map_or(Plan::Stay, Plan::PassAll)
 }
 
-/// Whether the connection that runs, and has just been answered, should [leave](leave).
+/// Returns whether the running connection, which has just sent a response, should [leave](leave).
 pub(crate) fn should_leave() -> bool {
-    WORKER.with(|here| {
+    THREAD.with(|here| {
         here.get().is_some_and(|here| {
             let requests = here.requests.get() + 1;
             here.requests.set(requests % REQUESTS);
@@ -173,13 +173,13 @@ pub(crate) fn should_leave() -> bool {
     })
 }
 
-/// Continue on another thread, if connections should leave this one. Returns whether it is another one.
+/// Migrates the running connection if this thread sheds connections. Returns whether it has migrated.
 pub(crate) async fn leave() -> bool {
     let mut has_left = false;
     poll_fn(|_| {
-        // The thread sees where the connection goes, and does not poll it again.
+        // The old thread takes the destination, and does not poll the connection again.
         let leaves =
-            !has_left && WORKER.with(|here| here.get().is_some_and(WorkerState::try_migrate));
+            !has_left && THREAD.with(|here| here.get().is_some_and(ThreadState::try_migrate));
         has_left |= leaves;
         if leaves {
             Poll::Pending
@@ -189,14 +189,14 @@ pub(crate) async fn leave() -> bool {
     })
     .await;
     if has_left {
-        // Where a connection comes from there is more work than here: it does not go back at once.
-        WORKER.with(|here| here.get().map(|here| here.leaving.set((0, 0))));
+        // Cancel the new thread's plan, so that the connection does not migrate straight back.
+        THREAD.with(|here| here.get().map(|here| here.leaving.set((0, 0))));
     }
     has_left
 }
 
-impl WorkerState {
-    /// Whether connections leave this thread. A plan is void once its sample is stale.
+impl ThreadState {
+    /// Returns whether connections leave this thread. A plan is void once its sample is stale.
     fn is_shedding(&self) -> bool {
         let is_shedding =
             self.leaving.get().1 > 0 && self.measured.get().0.elapsed() < MEASURED_MAX;
@@ -219,10 +219,10 @@ impl WorkerState {
 
 /// Takes the migration target of the connection that just ran, if it [left](leave).
 pub(crate) fn take_destination() -> Option<usize> {
-    WORKER.with(|here| here.get()?.destination.take())
+    THREAD.with(|here| here.get()?.destination.take())
 }
 
-/// The CPU time of this thread.
+/// Returns the CPU time of this thread.
 fn cpu_time() -> Duration {
     // It fails only for a clock that does not exist.
     let time = ClockId::CLOCK_THREAD_CPUTIME_ID.now();
@@ -233,9 +233,9 @@ fn cpu_time() -> Duration {
 pub(crate) mod tests {
     use super::*;
 
-    /// Let the next connection of this thread go to another one.
+    /// Makes the next connection of this thread migrate to another one.
     pub(in crate::http) fn let_next_leave(to: usize) {
-        WORKER.with(|here| {
+        THREAD.with(|here| {
             let here = here.get().expect("a thread that serves a port");
             here.measured.set((Instant::now(), Duration::ZERO));
             here.leaving.set((to, 1));

@@ -1,6 +1,6 @@
 //! Serving a connection of HTTP/2, for gRPC.
 //!
-//! The calls of a connection run within its task, and not as tasks of their own. So they stay on its worker, the driver wakes
+//! The calls of a connection run within its task, and not as tasks of their own. So they stay on its thread, the driver wakes
 //! it once for all their results, the responses of a turn share one write, and no call outlives its connection.
 
 use std::convert::Infallible;
@@ -45,7 +45,7 @@ const EARLY_RESETS_MAX: usize = 1024;
 /// The bytes that are collected for one write.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// The calls that may end in one turn, after which the worker serves its other connections.
+/// The calls that may end in one turn, after which the thread serves its other connections.
 const CALLS_PER_TURN: usize = 256;
 
 /// A byte stream of any kind, so that hyper's server is compiled once.

@@ -1,4 +1,4 @@
-//! Connections and worker threads.
+//! Connections and the threads that serve them.
 
 pub(super) mod accept;
 pub(super) mod activity;
@@ -10,5 +10,5 @@ pub(super) mod policy;
 pub(super) mod protocols;
 pub(super) mod serve;
 pub(super) mod source;
+pub(super) mod threads;
 pub(super) mod unix;
-pub(super) mod workers;

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
-use super::workers::Workers;
+use super::threads::ClientThreads;
 use crate::net::Guarded;
 use crate::net::links::{HANDSHAKE_BYTE, Incoming, is_link, read_client_hello};
 use crate::net::tls::{Acceptor, HANDSHAKE_TIMEOUT};
@@ -26,7 +26,7 @@ pub struct Protocols {
     /// Takes the links; none at other ports than the peer port.
     pub links: Option<Arc<PeerPort>>,
     /// The threads for the connections; none for those of the runtime that accepts them.
-    pub lanes: Option<Arc<Workers>>,
+    pub lanes: Option<Arc<ClientThreads>>,
 }
 
 /// A TLS connection that ends when its certificate is no longer trusted.
@@ -34,8 +34,7 @@ pub(crate) type HttpTls<S> = Box<Guarded<TlsStream<S>>>;
 
 /// An accepted connection, by protocol.
 pub(crate) enum Opened {
-    /// HTTP.
-    Pages(HttpStream),
+    Http(HttpStream),
     /// The peer protocol, between these addresses, the caller's first.
     Link(Box<Incoming>, [SocketAddr; 2]),
 }
@@ -67,7 +66,7 @@ impl Protocols {
         has_grpc: bool,
     ) -> io::Result<Opened> {
         if self.links.is_none() {
-            return Ok(Opened::Pages(match &self.tls {
+            return Ok(Opened::Http(match &self.tls {
                 None => HttpStream::Plain(stream),
                 Some(tls) => {
                     let acceptor = tls.clone();
@@ -79,7 +78,7 @@ impl Protocols {
                         }
                     };
                     let stream = match &self.lanes {
-                        Some(workers) => workers.offload(handshake).await?,
+                        Some(threads) => threads.offload(handshake).await?,
                         None => handshake.await?,
                     };
                     let certificate = certificate_of(&stream);
@@ -98,7 +97,7 @@ impl Protocols {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first != [HANDSHAKE_BYTE] && self.tls.is_none() {
-            return Ok(Opened::Pages(HttpStream::Plain(stream)));
+            return Ok(Opened::Http(HttpStream::Plain(stream)));
         }
         let ends = [stream.peer_addr()?, stream.local_addr()?];
         let incoming = timeout(HANDSHAKE_TIMEOUT, read_client_hello(stream)).await??;
@@ -109,13 +108,13 @@ impl Protocols {
             Some(tls) => {
                 let stream = tls.continue_handshake(incoming).await?;
                 let certificate = certificate_of(&stream);
-                Ok(Opened::Pages(HttpStream::Peer(
+                Ok(Opened::Http(HttpStream::Peer(
                     Box::new(tls.guard(stream)),
                     certificate,
                 )))
             }
             None => {
-                let what = "the pages of this port are served without TLS";
+                let what = "this port serves HTTP without TLS";
                 Err(io::Error::new(io::ErrorKind::InvalidData, what))
             }
         }

@@ -116,7 +116,7 @@ pub(crate) async fn serve_listeners(
                 drop((share, permit));
             };
             match &protocols.lanes {
-                Some(lanes) => lanes.spawn(stream, serve),
+                Some(threads) => threads.spawn(stream, serve),
                 None => drop(tokio::spawn(serve(stream))),
             }
         },
@@ -157,14 +157,14 @@ async fn serve_stream(
         opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read, has_grpc)) => opened,
     };
     match opened {
-        Ok(Opened::Pages(stream)) => {
-            let pages = serve_http(stream, source, endpoint, client, v3);
+        Ok(Opened::Http(stream)) => {
+            let serving = serve_http(stream, source, endpoint, client, v3);
             match &ticket {
                 Some(ticket) => tokio::select! {
                     () = ticket.closed() => {}
-                    () = pages => {}
+                    () = serving => {}
                 },
-                None => pages.await,
+                None => serving.await,
             }
         }
         Ok(Opened::Link(incoming, ends)) => {
@@ -425,7 +425,7 @@ pub(super) async fn serve_protocols<S>(
                 None
             }
         };
-        // In boxes: an idle connection needs room for neither.
+        // Boxed, so that an idle connection holds no memory for either.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
         let left = match Box::pin(requests).await {
             Some((left, Some(events))) => {
@@ -483,7 +483,7 @@ where
         .title_case_headers(true)
         // Most responses are short: to copy them costs less than to write head and body from two places.
         .writev(false)
-        // It would read on while a request is answered, only to notice the end of the connection; the socket does that.
+        // It would read on while a request is handled, only to notice the end of the connection; the socket does that.
         .half_close(true)
         .max_header_size(HEADER_BYTES_MAX)
         .max_buf_size(HEADER_BYTES_MAX)
@@ -496,7 +496,7 @@ where
         if let Some(events) = events() {
             return Poll::Ready(Served::Head(events));
         }
-        if activity.is_answered() && balance::should_leave() {
+        if activity.has_responded() && balance::should_leave() {
             return Poll::Ready(Served::Leaving);
         }
         interrupts.poll_next_unpin(context).map(Served::Interrupted)
@@ -530,7 +530,7 @@ enum Served {
     Connection(hyper::Result<()>),
     /// The head of a response was sent, and its events follow.
     Head(Events),
-    /// The last request was answered, and the next ones are served by another thread.
+    /// The last response was sent, and the next ones are served by another thread.
     Leaving,
     Interrupted(Option<Interrupt>),
 }

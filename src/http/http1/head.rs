@@ -9,10 +9,10 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::{memchr, memchr_iter, memchr2};
 
-/// Maximum length of a request line, in bytes: that of etcd 0.4. A longer one is answered with 414.
+/// Maximum length of a request line, in bytes: that of etcd 0.4. A longer one gets status 414.
 pub const REQUEST_LINE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum length of the headers of a request, in bytes; longer ones are answered with 431. Their number is limited
+/// Maximum length of the headers of a request, in bytes; longer ones get status 431. Their number is limited
 /// too, to 100.
 pub const HEADER_BYTES_MAX: usize = 128 << 10;
 
@@ -80,7 +80,7 @@ pub(crate) fn blank(bytes: &[u8]) -> usize {
     first.unwrap_or(bytes.len())
 }
 
-/// Whether a request can begin with this byte. The handshake of TLS does not, and its client waits for an answer.
+/// Whether a request can begin with this byte. The handshake of TLS does not, and its client waits for a response.
 pub(crate) fn can_begin(byte: u8) -> bool {
     byte.is_ascii_graphic()
 }

@@ -1,8 +1,8 @@
 //! The input of a client, given to hyper one request at a time.
 //!
 //! hyper gets the head of a request, with an escaped target ([`head`]), then its body (a short one with the head), and asks for more when the request
-//! is answered. So the place of each request line is known. The end of the connection ends a watch, whatever was sent
-//! before it, while another request is still answered if the client only closed its side for writing.
+//! has its response. So the place of each request line is known. The end of the connection ends a watch, whatever was sent
+//! before it, while another request still gets its response if the client only closed its side for writing.
 
 use std::io;
 use std::pin::Pin;
@@ -44,8 +44,8 @@ enum Next {
     Body(u64),
     /// The rest of a chunked body.
     Chunks(Chunks),
-    /// Nothing until the request is answered.
-    Answer,
+    /// Nothing until the response is sent.
+    Response,
     /// Everything as it is: hyper rejects the head.
     Raw,
 }
@@ -64,7 +64,8 @@ impl Input {
     /// Whether the client may still be sending something that nobody will read.
     pub(crate) fn has_unread(&mut self, activity: &Activity) -> bool {
         self.advance(activity);
-        let is_idle = matches!(self.next, Next::Head(_) | Next::Answer) && self.waiting.is_empty();
+        let is_idle =
+            matches!(self.next, Next::Head(_) | Next::Response) && self.waiting.is_empty();
         !self.has_ended && !is_idle
     }
 
@@ -86,8 +87,8 @@ impl Input {
                 self.end_body(activity);
                 return Poll::Ready(Ok(()));
             }
-            if let Next::Answer = self.next {
-                // hyper does not read before it has sent the answer, and then this is not reached.
+            if let Next::Response = self.next {
+                // hyper does not read before it has sent the response, and then this is not reached.
                 return Poll::Pending;
             }
             if self.has_ended {
@@ -138,7 +139,7 @@ impl Input {
                 self.body += read;
                 self.body
             }
-            Next::RestOfHead(_) | Next::AfterHead | Next::Answer | Next::Raw => 0,
+            Next::RestOfHead(_) | Next::AfterHead | Next::Response | Next::Raw => 0,
         };
         activity.charge(length).map_err(io::Error::other)
     }
@@ -204,7 +205,7 @@ impl Input {
                 | Next::AfterHead
                 | Next::Body(_)
                 | Next::Chunks(_)
-                | Next::Answer => {}
+                | Next::Response => {}
             }
         }
         self.keep(buffer);
@@ -223,7 +224,7 @@ impl Input {
         if let Next::AfterHead = self.next {
             self.body = 0;
             self.next = match activity.body_length() {
-                Some(_) if activity.has_body() => Next::Answer,
+                Some(_) if activity.has_body() => Next::Response,
                 Some(BodyLength::Known(length)) => Next::Body(length),
                 Some(BodyLength::Chunked) => Next::Chunks(Chunks::new()),
                 // hyper rejects the head, and reads no more.
@@ -231,7 +232,7 @@ impl Input {
             };
         }
         self.end_body(activity);
-        if let Next::Answer = self.next
+        if let Next::Response = self.next
             && activity.has_no_request()
         {
             self.next = Next::Head(0);
@@ -246,13 +247,13 @@ impl Input {
         let has_whole_body = match &self.next {
             Next::Body(left) => *left == 0,
             Next::Chunks(chunks) => chunks.has_ended(),
-            Next::Head(_) | Next::RestOfHead(_) | Next::AfterHead | Next::Answer | Next::Raw => {
+            Next::Head(_) | Next::RestOfHead(_) | Next::AfterHead | Next::Response | Next::Raw => {
                 false
             }
         };
         if has_whole_body {
             activity.note_body_received();
-            self.next = Next::Answer;
+            self.next = Next::Response;
         }
     }
 
@@ -293,7 +294,7 @@ impl Input {
     fn available(&self) -> usize {
         let waiting = self.waiting.len();
         match &self.next {
-            Next::Head(_) | Next::AfterHead | Next::Answer => 0,
+            Next::Head(_) | Next::AfterHead | Next::Response => 0,
             Next::RestOfHead(length) => *length,
             Next::Body(left) => usize::try_from(*left).map_or(waiting, |left| left.min(waiting)),
             Next::Chunks(chunks) => chunks.clone().skip(&self.waiting),
@@ -310,7 +311,7 @@ impl Input {
             Next::Chunks(chunks) => {
                 chunks.skip(&self.waiting[..given]);
             }
-            Next::Head(_) | Next::AfterHead | Next::Answer | Next::Raw => {}
+            Next::Head(_) | Next::AfterHead | Next::Response | Next::Raw => {}
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::limits::{Budget, Client, peer_port};
 /// Longer than any test may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A connection to a server that answers with what it was asked. A path that begins with `/watch` has an endless answer,
+/// A connection to a server that responds with what it was asked. A path that begins with `/watch` has an endless response,
 /// and `/events` has two events.
 fn connect() -> DuplexStream {
     connect_with(Limits::default(), peer_port(1024))
@@ -55,7 +55,7 @@ where
             Source::Internal,
             Endpoint::Service(
                 Arc::new(policy),
-                Arc::new(|_, request| Box::pin(answer(request))),
+                Arc::new(|_, request| Box::pin(echo(request))),
             ),
             client,
         )
@@ -64,7 +64,7 @@ where
     });
 }
 
-async fn answer(request: &mut hyper::Request<hyper::body::Incoming>) -> Response<Body> {
+async fn echo(request: &mut hyper::Request<hyper::body::Incoming>) -> Response<Body> {
     if request.uri().path().starts_with("/watch") {
         return Response::new(Body::stream(Box::pin(futures_util::stream::pending())));
     }
@@ -79,8 +79,8 @@ async fn answer(request: &mut hyper::Request<hyper::body::Incoming>) -> Response
     Response::new(Body::whole(format!("[{method} {path} {query} {sent}]")))
 }
 
-/// Send the pieces, end the connection for writing, and read all answers. Returns their bodies.
-async fn answers(pieces: impl Iterator<Item = &[u8]>) -> Vec<String> {
+/// Send the pieces, end the connection for writing, and read all responses. Returns their bodies.
+async fn responses(pieces: impl Iterator<Item = &[u8]>) -> Vec<String> {
     let mut stream = connect();
     for piece in pieces {
         stream.write_all(piece).await.expect("sent");
@@ -121,8 +121,8 @@ proptest! {
     #[test]
     fn pipelined_requests_are_the_same_however_they_are_split(length in 1_usize..200) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let answers = runtime.block_on(answers(REQUESTS.as_bytes().chunks(length)));
-        prop_assert_eq!(answers, expected());
+        let responses = runtime.block_on(responses(REQUESTS.as_bytes().chunks(length)));
+        prop_assert_eq!(responses, expected());
     }
 }
 
@@ -147,7 +147,7 @@ async fn only_an_announced_body_is_read_with_its_head() {
         ),
     ] {
         let first = format!("PUT /a HTTP/1.1\r\nHost: h\r\n{fields}\r\n\r\n{body}{next}");
-        let found = answers([next, &first, next].map(str::as_bytes).into_iter()).await;
+        let found = responses([next, &first, next].map(str::as_bytes).into_iter()).await;
         assert_eq!(
             found,
             [&["GET /%23b  "], &expected[..], &["GET /%23b  "]].concat(),
@@ -168,8 +168,8 @@ async fn only_an_announced_body_is_read_with_its_head() {
 async fn a_long_query_arrives_whole() {
     let value = "#\"x".repeat(300_000);
     let request = format!("PUT /a?value={value} HTTP/1.1\r\nHost: h\r\n\r\n");
-    let answers = answers([request.as_bytes()].into_iter()).await;
-    assert_eq!(answers, [format!("PUT /a value={value} ")]);
+    let responses = responses([request.as_bytes()].into_iter()).await;
+    assert_eq!(responses, [format!("PUT /a value={value} ")]);
 }
 
 #[tokio::test]
@@ -178,8 +178,8 @@ async fn nothing_is_read_after_a_body_with_an_unknown_coding() {
         POST /b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: x\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nb\r\n0\r\n\r\n\
         GET /c HTTP/1.1\r\nHost: h\r\n\r\n";
     for length in [1, 4, request.len()] {
-        let answers = answers(request.as_bytes().chunks(length)).await;
-        assert_eq!(answers, ["GET /a  "], "in pieces of {length}");
+        let responses = responses(request.as_bytes().chunks(length)).await;
+        assert_eq!(responses, ["GET /a  "], "in pieces of {length}");
     }
 }
 
@@ -189,7 +189,7 @@ async fn a_watch_ends_with_its_client_whatever_was_sent() {
     for more in ["", "\r\n", "x", &pipelined[..34], &pipelined] {
         let request = format!("GET /watch HTTP/1.1\r\nHost: h\r\n\r\n{more}");
         assert!(
-            answers([request.as_bytes()].into_iter()).await.is_empty(),
+            responses([request.as_bytes()].into_iter()).await.is_empty(),
             "{more:.40}"
         );
     }
@@ -223,13 +223,13 @@ async fn events_are_the_same_on_a_connection_that_stays_open() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_a_request_is_answered_at_once() {
+async fn what_cannot_be_a_request_is_rejected_at_once() {
     let mut stream = connect();
     // The beginning of a TLS handshake. The client then waits for the response.
     stream.write_all(b"\x16\x03\x01\x02").await.expect("sent");
     let mut text = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut text));
-    read.await.expect("an answer").expect("read");
+    read.await.expect("a response").expect("read");
     assert!(text.starts_with(b"HTTP/1.1 400 "), "{text:?}");
 }
 
@@ -249,7 +249,7 @@ async fn an_announced_body_takes_nothing_from_others() {
     last.write_all(&body).await.expect("received");
     let mut text = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, last.read_to_end(&mut text));
-    read.await.expect("an answer").expect("read");
+    read.await.expect("a response").expect("read");
     assert!(text.starts_with(b"HTTP/1.1 200 "));
 }
 
@@ -274,7 +274,7 @@ async fn an_idle_connection_serves_the_next_request() {
         while !text.ends_with(&expected) {
             let mut bytes = [0; 1024];
             let read = tokio::time::timeout(TIMEOUT, stream.read(&mut bytes));
-            let length = read.await.expect("an answer").expect("open");
+            let length = read.await.expect("a response").expect("open");
             assert!(length > 0, "closed after {text}");
             text.push_str(&String::from_utf8_lossy(&bytes[..length]));
         }
@@ -320,7 +320,7 @@ impl AsyncWrite for Buffering {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_late_gets_the_whole_answer() {
+async fn a_client_that_reads_late_gets_the_whole_response() {
     let check = Duration::from_millis(5);
     let limits = Limits {
         write: Duration::from_secs(60),
@@ -336,5 +336,5 @@ async fn a_client_that_reads_late_gets_the_whole_answer() {
     tokio::time::sleep(check * 250).await;
     let mut text = vec![0; value.len()];
     let read = tokio::time::timeout(TIMEOUT, client.read_exact(&mut text));
-    read.await.expect("an answer").expect("the whole answer");
+    read.await.expect("a response").expect("the whole response");
 }

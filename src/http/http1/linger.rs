@@ -1,7 +1,7 @@
 //! The end of a connection whose client is still sending.
 //!
-//! If it were closed at once, the system would tell the client so by a reset, which discards the answer that the client
-//! has not read yet. So the answer is followed by the end of our side, and what the client sends is discarded for a
+//! If it were closed at once, the system would tell the client so by a reset, which discards the response that the client
+//! has not read yet. So the response is followed by the end of our side, and what the client sends is discarded for a
 //! while.
 
 use std::pin::Pin;

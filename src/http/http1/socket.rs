@@ -1,5 +1,5 @@
-//! The byte stream of a connection: gives hyper one request at a time, notes what happens, replaces hyper's answer to a
-//! malformed request, and closes the connection so that the client can read the last answer.
+//! The byte stream of a connection: gives hyper one request at a time, notes what happens, replaces hyper's response to a
+//! malformed request, and closes the connection so that the client can read the last response.
 //!
 //! hyper does not let a service decide any of these.
 
@@ -28,7 +28,7 @@ pub(crate) struct Socket<S> {
     activity: Arc<Activity>,
     endpoint: Endpoint,
     input: Input,
-    /// After the last answer, to a client that is still sending.
+    /// After the last response, to a client that is still sending.
     linger: Option<Linger>,
     /// The unwritten rest of the response that replaces hyper's.
     replacement: Option<Bytes>,
@@ -97,7 +97,7 @@ impl<S: AsyncWrite + Unpin> Socket<S> {
     /// Write the replacement of `bytes`, if they are replaced: `Ready` with the length of `bytes` once all of the
     /// replacement is written.
     ///
-    /// hyper answers a malformed request itself, without a body. That answer is the last one on its connection.
+    /// hyper responds to a malformed request itself, without a body. That response is the last one on its connection.
     fn write_replacement(
         &mut self,
         context: &mut Context<'_>,
@@ -134,7 +134,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
         poll_fn(|context| self.input.poll_begin(&mut self.stream, context)).await
     }
 
-    /// hyper does not read while it sends an answer: notice here that the client of a watch closed the connection.
+    /// hyper does not read while it sends a response: notice here that the client of a watch closed the connection.
     ///
     /// # Errors
     ///

@@ -12,7 +12,7 @@ use crate::http::reply::{self, Reply};
 /// The path of the page.
 const PAGE: &str = "/mod/dashboard/";
 
-/// The root: a browser is redirected to the console, and other clients have no page here.
+/// The root: a browser is redirected to the console, and other clients get 404.
 pub(crate) fn root(request: &HeaderMap) -> Reply {
     let accept = request.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(console::prefers_html) {
@@ -22,7 +22,7 @@ pub(crate) fn root(request: &HeaderMap) -> Reply {
     }
 }
 
-/// A page below `/mod/dashboard`.
+/// Serves a path below `/mod/dashboard`.
 pub(crate) fn handle(name: &str, request: &HeaderMap) -> Reply {
     match name.strip_prefix('/') {
         None => reply::redirect(PAGE).unwrap_or_else(reply::not_found),

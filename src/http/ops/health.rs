@@ -15,7 +15,7 @@ use crate::http::v2::json;
 /// The version of oxetcd.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A member whose driver does not answer for this time does not live.
+/// The time without a response from the driver after which the liveness check fails.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member whose log has not been synced for this time is not ready.
@@ -108,7 +108,7 @@ pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
 }
 
 /// The endpoint of `checks`: with the query `verbose` all of them, otherwise those that failed.
-pub(crate) fn page(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
+pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
     let mut queries = query.unwrap_or_default().split('&');
     let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
     let mut text = String::new();
@@ -198,7 +198,7 @@ mod tests {
             (&checks[1..], Some("a=b&verbose"), 200, "[+]disk ok\nok\n"),
             (&checks[1..], Some("verbose=true"), 200, "[+]disk ok\nok\n"),
         ] {
-            let reply = page("readyz", checks, query);
+            let reply = to_reply("readyz", checks, query);
             assert_eq!(reply.status().as_u16(), status);
             let body = reply.into_body().collect().await.expect("in memory");
             assert_eq!(body.to_bytes(), text);

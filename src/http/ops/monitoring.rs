@@ -10,7 +10,7 @@ use crate::http::{ApiState, ConnectionPolicy};
 
 /// An endpoint for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MonitoringPage {
+pub(crate) enum MonitoringRoute {
     /// The metrics.
     Metrics,
     /// Whether the process lives.
@@ -21,7 +21,7 @@ pub(crate) enum MonitoringPage {
     Health,
 }
 
-impl MonitoringPage {
+impl MonitoringRoute {
     /// The endpoint at a clean path.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         match path {
@@ -35,27 +35,35 @@ impl MonitoringPage {
 }
 
 /// Handles a request to a member.
-pub(crate) async fn member<B>(api: &ApiState, page: MonitoringPage, request: &Request<B>) -> Reply {
+pub(crate) async fn member<B>(
+    api: &ApiState,
+    endpoint: MonitoringRoute,
+    request: &Request<B>,
+) -> Reply {
     let query = request.uri().query();
-    match page {
-        MonitoringPage::Metrics => metrics::member(api, request.headers()).await,
-        MonitoringPage::Live => health::page("livez", &health::live(api).await, query),
-        MonitoringPage::Ready => health::page("readyz", &health::ready(api, query).await, query),
-        MonitoringPage::Health => health::health(api, query).await,
+    match endpoint {
+        MonitoringRoute::Metrics => metrics::member(api, request.headers()).await,
+        MonitoringRoute::Live => health::to_reply("livez", &health::live(api).await, query),
+        MonitoringRoute::Ready => {
+            health::to_reply("readyz", &health::ready(api, query).await, query)
+        }
+        MonitoringRoute::Health => health::health(api, query).await,
     }
 }
 
 /// Handles a request to a server that is not a member, and whose readiness is this check.
 pub(crate) async fn server<B>(
     policy: &ConnectionPolicy,
-    page: MonitoringPage,
+    endpoint: MonitoringRoute,
     request: &Request<B>,
     ready: Check,
 ) -> Reply {
     let query = request.uri().query();
-    match page {
-        MonitoringPage::Metrics => metrics::server(&policy.metrics, request.headers()).await,
-        MonitoringPage::Live => health::page("livez", &[], query),
-        MonitoringPage::Ready | MonitoringPage::Health => health::page("readyz", &[ready], query),
+    match endpoint {
+        MonitoringRoute::Metrics => metrics::server(&policy.metrics, request.headers()).await,
+        MonitoringRoute::Live => health::to_reply("livez", &[], query),
+        MonitoringRoute::Ready | MonitoringRoute::Health => {
+            health::to_reply("readyz", &[ready], query)
+        }
     }
 }

@@ -19,7 +19,7 @@ const ID_BYTES_MAX: usize = 128;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// A request that is being answered.
+/// A request that is being handled.
 pub(crate) struct Observed {
     started: Instant,
     /// Its id, if all requests are logged.

@@ -9,7 +9,7 @@ use hyper::{Request, Uri};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::monitoring::{self, MonitoringPage};
+use super::monitoring::{self, MonitoringRoute};
 use crate::cluster::{Member, MemberId, peer_address};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::about::member_by_id;
@@ -23,12 +23,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 static IN_PROGRESS: Semaphore = Semaphore::const_new(8);
 
 /// Returns the member id and the endpoint in `/v2/members/ID/metrics` or `/v2/members/ID/health`.
-pub(crate) fn parse(path: &str) -> Option<(MemberId, MonitoringPage)> {
+pub(crate) fn parse(path: &str) -> Option<(MemberId, MonitoringRoute)> {
     let (id, endpoint) = path.strip_prefix("/v2/members/")?.split_once('/')?;
     let id = MemberId::new(u64::from_str_radix(id, 16).ok()?)?;
     match endpoint {
-        "metrics" => Some((id, MonitoringPage::Metrics)),
-        "health" => Some((id, MonitoringPage::Health)),
+        "metrics" => Some((id, MonitoringRoute::Metrics)),
+        "health" => Some((id, MonitoringRoute::Health)),
         _ => None,
     }
 }
@@ -39,7 +39,7 @@ pub(crate) fn parse_at_peer_port(
     api: &ApiState,
     source: &Source,
     path: &str,
-) -> Option<MonitoringPage> {
+) -> Option<MonitoringRoute> {
     let (id, endpoint) = parse(path)?;
     let mut ports = api.policy.metrics.certificates.iter();
     let is_open = !ports.any(|(port, _)| *port == "client");
@@ -57,7 +57,7 @@ pub(crate) fn parse_at_peer_port(
 pub(crate) async fn respond<B>(
     api: &ApiState,
     id: MemberId,
-    endpoint: MonitoringPage,
+    endpoint: MonitoringRoute,
     request: &Request<B>,
 ) -> Reply {
     if id == api.member.id {
@@ -86,10 +86,10 @@ pub(crate) async fn respond<B>(
 async fn fetch(
     api: &ApiState,
     member: &Member,
-    endpoint: MonitoringPage,
+    endpoint: MonitoringRoute,
 ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
     let address = peer_address(&member.peer_url)?;
-    let name = if endpoint == MonitoringPage::Metrics {
+    let name = if endpoint == MonitoringRoute::Metrics {
         "metrics"
     } else {
         "health"

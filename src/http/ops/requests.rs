@@ -40,7 +40,7 @@ impl Default for Counts {
 }
 
 impl Requests {
-    /// Count a request that is answered with this status after `took`; none for a watch.
+    /// Counts a request whose response has this status after `took`; none for a watch.
     pub(crate) fn count(&self, method: &Method, status: StatusCode, took: Option<Duration>) {
         let known = METHODS.iter().position(|name| *name == method.as_str());
         let counts = &self.methods[known.unwrap_or(METHODS.len() - 1)];

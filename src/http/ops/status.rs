@@ -34,7 +34,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Survey {
     /// One round of requests at a time; others wait for its responses.
     rounds: Semaphore,
-    answers: watch::Sender<Option<(Instant, Arc<ClusterStatus>)>>,
+    latest: watch::Sender<Option<(Instant, Arc<ClusterStatus>)>>,
 }
 
 #[derive(Serialize)]
@@ -75,7 +75,7 @@ struct EncodedRange {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ClusterStatus {
-    /// The member that answers.
+    /// The member that responds.
     member: String,
     /// The milliseconds since this member started; rates are computed from it.
     elapsed: f64,
@@ -86,17 +86,17 @@ struct ClusterStatus {
     /// Latency of a linearizable read at this member, in milliseconds; absent after a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     read_latency: Option<f64>,
-    members: Vec<Answer>,
+    members: Vec<MemberReport>,
 }
 
 /// A member's response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct MemberReport {
     name: String,
     #[serde(rename = "clientURL")]
     client_url: String,
-    /// The time until it answered, in milliseconds; absent for the member that asks.
+    /// The time until it responded, in milliseconds; absent for the member that asks.
     #[serde(skip_serializing_if = "Option::is_none")]
     round_trip: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +110,7 @@ impl Default for Survey {
     fn default() -> Self {
         Self {
             rounds: Semaphore::new(1),
-            answers: watch::Sender::new(None),
+            latest: watch::Sender::new(None),
         }
     }
 }
@@ -122,7 +122,7 @@ pub(crate) fn member(api: &ApiState) -> Reply {
     reply::json(json)
 }
 
-/// The status of all members, and what the caller may do. Members that do not answer within a second are listed with
+/// The status of all members, and what the caller may do. Members that do not respond within a second are listed with
 /// the reason.
 ///
 /// Keys can be changed in the console if the member is started so, or by a user who has logged in there.
@@ -179,7 +179,7 @@ fn v3_status(api: &ApiState, caller: &Caller, may_edit: bool) -> V3Status {
 /// The last responses of all members, or new ones; none if the member is stopping.
 async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
     let _round = api.survey.rounds.acquire().await.ok()?;
-    let kept = api.survey.answers.borrow().clone();
+    let kept = api.survey.latest.borrow().clone();
     if let Some((at, status)) = kept
         && at.elapsed() < KEPT
     {
@@ -187,7 +187,7 @@ async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
     }
     let status = Arc::new(survey(api).await);
     let kept = Some((Instant::now(), status.clone()));
-    api.survey.answers.send_replace(kept);
+    api.survey.latest.send_replace(kept);
     Some(status)
 }
 
@@ -204,8 +204,8 @@ async fn survey(api: &ApiState) -> ClusterStatus {
             view.origin.elapsed(),
         )
     };
-    let answers = join_all(members.into_iter().map(|member| ask(api, member)));
-    let (read_latency, mut members) = tokio::join!(measure_read(api), answers);
+    let reports = join_all(members.into_iter().map(|member| ask(api, member)));
+    let (read_latency, mut members) = tokio::join!(measure_read(api), reports);
     members.sort_by(|one, other| one.name.cmp(&other.name));
     ClusterStatus {
         member: api.member.name.clone(),
@@ -217,8 +217,8 @@ async fn survey(api: &ApiState) -> ClusterStatus {
     }
 }
 
-/// Ask one member; this one answers at once.
-async fn ask(api: &ApiState, member: Member) -> Answer {
+/// Fetches the status of one member; that of this member needs no request.
+async fn ask(api: &ApiState, member: Member) -> MemberReport {
     let started = Instant::now();
     let (status, round_trip) = if member.id == api.member.id {
         (Ok(own(api)), None)
@@ -234,7 +234,7 @@ async fn ask(api: &ApiState, member: Member) -> Answer {
         Ok(status) => (Some(status), None),
         Err(error) => (None, Some(error.to_string())),
     };
-    Answer {
+    MemberReport {
         name: member.name,
         client_url: member.client_url,
         round_trip: round_trip.filter(|_| status.is_some()),

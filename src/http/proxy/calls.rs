@@ -183,7 +183,7 @@ async fn exchange(
     Ok(Ok(Payload::Many(responses.boxed())))
 }
 
-/// Returns a connection to `member` with room for a call.
+/// Returns a connection to `member` with capacity for a call.
 async fn open_channel(
     upstream: &Upstream,
     member: &Address,

@@ -19,7 +19,7 @@ const CALLS_MAX: usize = 1000;
 /// The bytes that a member may send to one call before its client reads them.
 const STREAM_WINDOW: u32 = 256 << 10;
 
-/// The window of a connection, which has room for all calls: a slow client must not stall the others.
+/// The window of a connection, which is large enough for all calls: a slow client must not stall the others.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// The open connections.
@@ -33,14 +33,14 @@ pub(super) struct Channel {
 }
 
 impl Channels {
-    /// Returns a connection to `member` that has room for a call.
+    /// Returns a connection to `member` that has capacity for a call.
     pub(super) fn find(&self, member: &Address) -> Option<Arc<Channel>> {
         let mut channels = self.lock();
         channels.retain(|channel| !channel.sender.is_closed());
-        let has_room = |channel: &&Arc<Channel>| {
+        let has_capacity = |channel: &&Arc<Channel>| {
             channel.member == *member && Arc::strong_count(channel) <= CALLS_MAX
         };
-        channels.iter().find(has_room).cloned()
+        channels.iter().find(has_capacity).cloned()
     }
 
     /// Starts HTTP/2 on a stream to `member`. The connection ends if pings go unanswered for some multiples of `time_limit`.

@@ -15,7 +15,7 @@ use hyper::{HeaderMap, Request, Uri};
 use super::auth::caller::is_via_proxy;
 use super::http1::body;
 use super::ops::health::Check;
-use super::ops::monitoring::{self, MonitoringPage};
+use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::route;
 use super::v2::params::Rejection;
@@ -75,7 +75,9 @@ impl ProxyApi {
             ));
         }
         Ok(match route::client(&path) {
-            Some(route::Route::Monitoring(page)) if reads => self.monitor(page, request).await,
+            Some(route::Route::Monitoring(endpoint)) if reads => {
+                self.monitor(endpoint, request).await
+            }
             _ if !forwards => reply::not_found(),
             // Clients that synchronize their endpoints must keep using the proxy.
             Some(route::Route::Machines) if reads => {
@@ -103,11 +105,16 @@ impl ProxyApi {
         }
     }
 
-    async fn monitor<B>(&self, page: MonitoringPage, request: &Request<B>) -> Reply {
+    async fn monitor<B>(&self, endpoint: MonitoringRoute, request: &Request<B>) -> Reply {
         let Route { cluster, fault, .. } = self.upstream.route.borrow().clone();
-        if page != MonitoringPage::Health {
-            return monitoring::server(&self.policy, page, request, Check::new("leader", fault))
-                .await;
+        if endpoint != MonitoringRoute::Health {
+            return monitoring::server(
+                &self.policy,
+                endpoint,
+                request,
+                Check::new("leader", fault),
+            )
+            .await;
         }
         let mut health = serde_json::json!({
             "health": fault.is_none().to_string(),

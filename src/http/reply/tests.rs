@@ -46,7 +46,7 @@ async fn refusals_say_whether_the_write_may_still_be_applied() {
 }
 
 #[test]
-fn only_an_answer_of_hypers_own_is_replaced() {
+fn only_a_response_of_hypers_own_is_replaced() {
     let own = b"HTTP/1.1 431 Request Header Fields Too Large\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     let instead = malformed(own, None, || 5).expect("it is replaced");
     let instead = std::str::from_utf8(&instead).expect("text");

@@ -65,7 +65,7 @@ struct RolesJson<'a> {
 /// The failure of a change.
 enum Failure {
     /// The response that says so.
-    Answered(Box<Reply>),
+    Reply(Box<Reply>),
     /// It is not possible.
     Refused(Refusal),
 }
@@ -78,7 +78,7 @@ impl From<Refusal> for Failure {
 
 impl From<Reply> for Failure {
     fn from(reply: Reply) -> Self {
-        Self::Answered(Box::new(reply))
+        Self::Reply(Box::new(reply))
     }
 }
 
@@ -95,13 +95,13 @@ pub(crate) async fn handle(
     method: &Method,
     body: &[u8],
 ) -> Reply {
-    let answered = match *method {
+    let handled = match *method {
         Method::PUT => put(api, route, body).await,
         Method::DELETE => delete(api, route).await,
         _ => read(&api.service.rules(), route).map_err(Failure::Refused),
     };
-    answered.unwrap_or_else(|failure| match failure {
-        Failure::Answered(reply) => *reply,
+    handled.unwrap_or_else(|failure| match failure {
+        Failure::Reply(reply) => *reply,
         Failure::Refused(refusal) => reply::refused_access(&refusal),
     })
 }
@@ -163,20 +163,20 @@ async fn put(api: &ApiState, route: AuthRoute<'_>, body: &[u8]) -> Result<Reply,
             let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
             let roles = &user.roles;
             let json = json::encode(&UserJson { user: name, roles });
-            let answer = reply::json(json.freeze());
+            let response = reply::json(json.freeze());
             Ok(if created {
-                reply::created(answer)
+                reply::created(response)
             } else {
-                answer
+                response
             })
         }
         AuthRoute::Role(name) => {
             let created = commit(api, role_change(name, body)?).await?;
-            let answer = read(&api.service.rules(), route)?;
+            let response = read(&api.service.rules(), route)?;
             Ok(if created {
-                reply::created(answer)
+                reply::created(response)
             } else {
-                answer
+                response
             })
         }
         AuthRoute::Enable | AuthRoute::Users | AuthRoute::Roles => {

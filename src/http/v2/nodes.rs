@@ -163,7 +163,7 @@ impl Listing {
 }
 
 impl Document {
-    /// A document that begins with `start` and has values of about this length.
+    /// Creates a document that begins with `start` and has values of about this length.
     fn new(start: &[u8], values: usize) -> Self {
         let mut text = BytesMut::with_capacity(256 + values);
         text.extend_from_slice(start);
@@ -173,7 +173,7 @@ impl Document {
         }
     }
 
-    /// A document that others have too.
+    /// Wraps a shared JSON body.
     fn shared(text: Bytes) -> Self {
         Self {
             parts: VecDeque::from([Part::Text(text)]),
@@ -181,7 +181,7 @@ impl Document {
         }
     }
 
-    /// The document as a body. One that is long has a length only if `has_length`, which takes a while.
+    /// Converts the document to a body. A long one has a length only if `has_length`, which costs a second pass.
     pub(crate) fn into_body(mut self, has_length: bool) -> Body {
         if self.parts.is_empty() {
             return Body::whole(self.text);
@@ -194,7 +194,7 @@ impl Document {
         Body::long(length, move || self.next_piece())
     }
 
-    /// The next piece; none at the end.
+    /// Returns the next piece; none at the end.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
         match self.parts.pop_front() {
             Some(Part::Text(text)) => Some(text),

@@ -1,6 +1,6 @@
 //! Watches: a response that waits for changes.
 //!
-//! An event becomes JSON when the connection has room for it, and waits in the watch's bounded queue until then.
+//! An event becomes JSON when the connection can take it, and waits in the watch's bounded queue until then.
 //! A watch whose queue overflows is ended, and its client resumes at the next index.
 
 use std::sync::Arc;

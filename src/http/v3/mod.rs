@@ -135,7 +135,7 @@ impl Session {
             .await
             .and_then(|requests| Ok((requests, deadline?)))
         {
-            // Boxed, since the future of each short call would have room for this one.
+            // Boxed, since the future of each short call would include this one.
             Ok((requests, deadline)) if method.is_long_lived() => {
                 let starting = self.start_long_lived(method, format, head, requests, deadline);
                 match Box::pin(starting).await {

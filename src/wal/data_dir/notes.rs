@@ -7,7 +7,7 @@ use crate::wal::error::StorageError;
 /// The longest content, in bytes; the rest of a longer one is not read.
 const BYTES_MAX: usize = 1 << 20;
 
-/// One of these files.
+/// A small state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note {
     /// The members of the cluster, while this host is a standby.

@@ -16,27 +16,24 @@ use super::balance::{self, Loads};
 use crate::consensus::{Wakes, run_batcher};
 use crate::net::RuntimeThread;
 
-/// A thread for each processor, on which connections are served. A connection stays on its thread while that has the right
-/// load, so that its requests wake no other one: with a pool of threads that take over each other's tasks, a read
-/// takes a fifth more CPU time.
-pub struct Workers {
-    workers: Vec<Worker>,
-    /// The runtime that started the workers, if any.
+/// One thread per CPU that serves connections. A connection stays on its thread unless `balance` migrates it, so its
+/// requests wake no other thread: on a work-stealing runtime a read takes a fifth more CPU time.
+pub struct ClientThreads {
+    threads: Vec<ClientThread>,
+    /// The runtime that started the threads, if any.
     pool: Option<Handle>,
 }
 
-pub use self::Workers as Lanes;
-
-struct Worker {
-    thread: RuntimeThread,
+struct ClientThread {
+    runner: RuntimeThread,
     wakes: Arc<Wakes>,
 }
 
 /// The task of a connection.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-impl Workers {
-    /// Start the threads.
+impl ClientThreads {
+    /// Starts the threads.
     ///
     /// # Errors
     ///
@@ -47,22 +44,22 @@ impl Workers {
 
     fn with_threads(count: usize) -> io::Result<Self> {
         let loads = Loads::new(count);
-        let workers = (0..count).map(|number| {
-            let thread = RuntimeThread::start("clients")?;
+        let threads = (0..count).map(|number| {
+            let runner = RuntimeThread::start("clients")?;
             let wakes = Arc::new(Wakes::default());
             let loads = loads.clone();
-            thread.runtime().spawn(async move { loads.join(number) });
-            thread.runtime().spawn(wakes.clone().pass_on());
-            thread.runtime().spawn(run_batcher());
-            Ok(Worker { thread, wakes })
+            runner.runtime().spawn(async move { loads.join(number) });
+            runner.runtime().spawn(wakes.clone().pass_on());
+            runner.runtime().spawn(run_batcher());
+            Ok(ClientThread { runner, wakes })
         });
         Ok(Self {
-            workers: workers.collect::<io::Result<_>>()?,
+            threads: threads.collect::<io::Result<_>>()?,
             pool: Handle::try_current().ok(),
         })
     }
 
-    /// Runs CPU-heavy work, such as a TLS handshake, on the pool: on a worker it would delay the other connections.
+    /// Runs CPU-heavy work, such as a TLS handshake, on the pool: on a client thread it would delay the other connections.
     ///
     /// # Errors
     ///
@@ -77,7 +74,7 @@ impl Workers {
         task.join_next().await.ok_or(io::ErrorKind::Interrupted)??
     }
 
-    /// Serve a connection on the thread that has the fewest.
+    /// Serves a connection on the thread that has the fewest.
     pub(crate) fn spawn<F>(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -86,14 +83,14 @@ impl Workers {
         F: Future<Output = ()> + Send,
     {
         let tasks = |number: &usize| {
-            self.workers[*number]
-                .thread
+            self.threads[*number]
+                .runner
                 .runtime()
                 .metrics()
                 .num_alive_tasks()
         };
         let closed = |error| debug!("connection closed before the first request: {error}");
-        match ((0..self.workers.len()).min_by_key(tasks), stream.into_std()) {
+        match ((0..self.threads.len()).min_by_key(tasks), stream.into_std()) {
             (Some(number), Ok(stream)) => {
                 let task = async move {
                     match TcpStream::from_std(stream) {
@@ -108,13 +105,13 @@ impl Workers {
         }
     }
 
-    /// Run a task on the thread with this number, until it ends or leaves for another one.
+    /// Runs a task on the thread with this number, until it ends or migrates.
     fn run(self: &Arc<Self>, number: usize, mut task: Task) {
-        let Some(worker) = self.workers.get(number) else {
+        let Some(thread) = self.threads.get(number) else {
             return;
         };
-        let (workers, wakes) = (self.clone(), worker.wakes.clone());
-        worker.thread.runtime().spawn(async move {
+        let (threads, wakes) = (self.clone(), thread.wakes.clone());
+        thread.runner.runtime().spawn(async move {
             let destination = {
                 let mut running = pin!(wakes.collect(task.as_mut()));
                 poll_fn(|context| match running.as_mut().poll(context) {
@@ -127,7 +124,7 @@ impl Workers {
                 .await
             };
             if let Some(destination) = destination {
-                workers.run(destination, task);
+                threads.run(destination, task);
             }
         });
     }
@@ -143,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_connection_continues_on_another_thread() {
-        let workers = Arc::new(Workers::with_threads(2).expect("threads"));
+        let threads = Arc::new(ClientThreads::with_threads(2).expect("threads"));
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let task = async move {
             assert!(!balance::leave().await);
@@ -156,7 +153,7 @@ mod tests {
                 sender.send(moved).expect("it is received");
             }
         };
-        workers.run(0, Box::pin(task));
+        threads.run(0, Box::pin(task));
         let moves: Vec<_> = std::iter::from_fn(|| receiver.blocking_recv()).collect();
         assert_eq!(moves, [true, true]);
     }

@@ -33,7 +33,7 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// The handler of a peer port while its host asks to join a cluster: no endpoints yet.
+    /// Returns the handler of a peer port while its host asks to join a cluster: no endpoints yet.
     pub fn joining(policy: ConnectionPolicy) -> Self {
         Self::Service(
             Arc::new(policy),
@@ -41,7 +41,7 @@ impl Endpoint {
         )
     }
 
-    /// The policy for its connections.
+    /// Returns the policy for its connections.
     pub(super) fn policy(&self) -> &ConnectionPolicy {
         match self {
             Self::Member(_, api) => &api.policy,
@@ -50,7 +50,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether it is that of a client port.
+    /// Returns whether it is that of a client port.
     pub(super) fn is_client_port(&self) -> bool {
         match self {
             Self::Member(port, _) | Self::Standby(port, _) => matches!(port, Port::Client),
@@ -58,7 +58,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether access control is enabled, so that passwords are verified.
+    /// Returns whether access control is enabled, so that passwords are verified.
     pub(super) fn has_users(&self) -> bool {
         match self {
             Self::Member(_, api) => api.service.has_access_control(),
@@ -66,7 +66,7 @@ impl Endpoint {
         }
     }
 
-    /// The longest write to the log of late; zero without a log.
+    /// Returns the longest write to the log of late; zero without a log.
     pub(super) fn longest_log_write(&self) -> Duration {
         match self {
             Self::Member(_, api) => {
@@ -77,7 +77,7 @@ impl Endpoint {
         }
     }
 
-    /// The store's index; 0 without a store.
+    /// Returns the store's index; 0 without a store.
     pub(super) fn index(&self) -> u64 {
         match self {
             Self::Member(_, api) => api.index(),
@@ -85,7 +85,7 @@ impl Endpoint {
         }
     }
 
-    /// The id of the cluster; none for a service that is not part of one.
+    /// Returns the id of the cluster; none for a service that is not part of one.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         match self {
             Self::Member(_, api) => Some(api.member.cluster),

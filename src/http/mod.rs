@@ -118,7 +118,7 @@ pub struct ApiState {
 pub type Pages = ApiState;
 
 impl Default for Limits {
-    /// Five minutes as in 0.4.6, values of 10 MiB.
+    /// Returns the defaults: five minutes as in 0.4.6, values of 10 MiB.
     fn default() -> Self {
         Self {
             read: Duration::from_secs(300),
@@ -313,7 +313,7 @@ impl ApiState {
         })
     }
 
-    /// The current index of the store.
+    /// Returns the current index of the store.
     fn index(&self) -> u64 {
         self.service.applied().store.index()
     }

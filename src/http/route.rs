@@ -60,7 +60,7 @@ pub(super) enum Route<'a> {
     Peer(PeerPage<'a>),
 }
 
-/// Clean the path of a request: decode it and resolve `//`, `.` and `..`, which cannot leave the root. A slash at the
+/// Cleans the path of a request: decodes it and resolves `//`, `.` and `..`, which cannot leave the root. A slash at the
 /// end stays.
 ///
 /// # Errors
@@ -99,7 +99,7 @@ pub fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
     Ok(Cow::Owned(format!("/{}{slash}", parts.join("/"))))
 }
 
-/// The endpoint of the client port at a clean path.
+/// Returns the endpoint of the client port at a clean path.
 pub(super) fn client(path: &str) -> Option<Route<'_>> {
     if let Some(key) = path.strip_prefix("/v2/keys") {
         return (key.is_empty() || key.starts_with('/')).then_some(Route::Keys(key));
@@ -137,7 +137,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
     }
 }
 
-/// The endpoint below `/v2/auth` at a clean path.
+/// Returns the endpoint below `/v2/auth` at a clean path.
 fn auth(path: &str) -> Option<AuthRoute<'_>> {
     let path = path.strip_prefix("/v2/auth/")?;
     match path.strip_suffix('/').unwrap_or(path) {
@@ -150,17 +150,17 @@ fn auth(path: &str) -> Option<AuthRoute<'_>> {
     }
 }
 
-/// The endpoint for monitoring at a clean path; other ports have them too.
+/// Returns the endpoint for monitoring at a clean path; other ports have them too.
 pub(super) fn monitoring(path: &str) -> Option<Route<'_>> {
     MonitoringRoute::parse(path).map(Route::Monitoring)
 }
 
-/// The endpoint of the peer port at a clean path.
+/// Returns the endpoint of the peer port at a clean path.
 pub(super) fn peer(path: &str) -> Option<Route<'_>> {
     PeerPage::parse(path).map(Route::Peer)
 }
 
-/// The one part of the path between `before` and `after`.
+/// Returns the one part of the path between `before` and `after`.
 fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let part = path.strip_prefix(before)?.strip_suffix(after)?;
     (!part.is_empty() && !part.contains('/')).then_some(part)
@@ -213,7 +213,8 @@ impl Route<'_> {
         })
     }
 
-    /// The methods to allow instead, if this endpoint does not serve `method`. OPTIONS is handled before the endpoint is known.
+    /// Returns the methods to allow instead, if this endpoint does not serve `method`. OPTIONS is handled before the
+    /// endpoint is known.
     pub(super) fn refuses(self, method: &Method) -> Option<&'static str> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         let (serves, allow) = match self {

@@ -40,12 +40,12 @@ impl StandbyPages {
         })
     }
 
-    /// The id of its cluster.
+    /// Returns the id of its cluster.
     pub(super) fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The policy for its connections.
+    /// Returns the policy for its connections.
     pub(super) fn policy(&self) -> &ConnectionPolicy {
         &self.policy
     }
@@ -105,7 +105,7 @@ impl StandbyPages {
         }
     }
 
-    /// Whether clients can be redirected.
+    /// Returns whether clients can be redirected.
     fn health(&self) -> Reply {
         let healthy = self.leader.borrow().is_some();
         let mut out = BytesMut::with_capacity(128);

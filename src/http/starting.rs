@@ -10,7 +10,7 @@ use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::{ConnectionPolicy, Endpoint, route};
 
-/// The handler of the monitoring port until there is a member or a standby.
+/// Returns the handler of the monitoring port until there is a member or a standby.
 pub fn starting(policy: ConnectionPolicy) -> Endpoint {
     let shared = policy.clone();
     Endpoint::Service(

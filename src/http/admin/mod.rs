@@ -44,12 +44,12 @@ fn name(api: &ApiState) -> Reply {
     reply::text(api.member.name.clone())
 }
 
-/// The version of 0.4's peer protocol, which tools ask for.
+/// Returns the version of 0.4's peer protocol, which tools ask for.
 fn version() -> Reply {
     reply::text("2")
 }
 
-/// Whether this member speaks that version of 0.4's peer protocol.
+/// Returns whether this member speaks that version of 0.4's peer protocol.
 fn version_check(version: &str) -> Reply {
     match version.parse::<u64>() {
         Ok(2) => reply::empty(),
@@ -58,12 +58,12 @@ fn version_check(version: &str) -> Reply {
     }
 }
 
-/// The URL of this member's client port.
+/// Returns the URL of this member's client port.
 fn client_url(api: &ApiState) -> Reply {
     reply::text(api.member.client_url.clone())
 }
 
-/// The cluster's settings, after a change if the request asks for one.
+/// Returns the cluster's settings, after a change if the request asks for one.
 async fn settings(api: &ApiState, method: &Method, json: Bytes) -> Reply {
     let settings = if *method == Method::PUT {
         match api.administration.configure(json, false).await {
@@ -78,7 +78,7 @@ async fn settings(api: &ApiState, method: &Method, json: Bytes) -> Reply {
     reply::json(format!("{settings}\n"))
 }
 
-/// All members.
+/// Returns all members.
 fn members(api: &ApiState) -> Reply {
     let (mut members, leader) = members_and_leader(api);
     members.sort_by(|one, other| one.name.cmp(&other.name));
@@ -94,7 +94,7 @@ fn members(api: &ApiState) -> Reply {
     reply::json(out.freeze())
 }
 
-/// One member, or its removal.
+/// Returns or removes one member.
 async fn member(api: &ApiState, name: &str, method: &Method) -> Reply {
     if *method == Method::DELETE {
         return remove(api, name).await;
@@ -111,7 +111,7 @@ async fn member(api: &ApiState, name: &str, method: &Method) -> Reply {
     }
 }
 
-/// Remove a member.
+/// Removes a member.
 async fn remove(api: &ApiState, name: &str) -> Reply {
     match api.administration.remove(name, false).await {
         Ok(()) => reply::empty(),
@@ -119,7 +119,7 @@ async fn remove(api: &ApiState, name: &str) -> Reply {
     }
 }
 
-/// The store's hash, and the index of the last applied entry: members at the same index have the same hash.
+/// Returns the store's hash, and the index of the last applied entry: members at the same index have the same hash.
 fn hash(api: &ApiState) -> Reply {
     let (store, position) = {
         let view = api.service.applied();
@@ -163,7 +163,7 @@ fn write_member(out: &mut BytesMut, member: &Member, leader: Option<MemberId>) {
     out.put_u8(b'}');
 }
 
-/// The member's key in the tree.
+/// Returns the member's key in the tree.
 fn key(name: &str) -> String {
     format!("/_etcd/machines/{name}")
 }

@@ -17,7 +17,7 @@ pub enum PeerPages {
 }
 
 impl PeerPages {
-    /// The endpoint with the member list.
+    /// Returns the response with the member list.
     pub(crate) fn member_list(&self) -> Reply {
         match self {
             Self::Member(membership) => member_list_page(&membership.member_list()),
@@ -26,7 +26,7 @@ impl PeerPages {
     }
 }
 
-/// The endpoint with the member list.
+/// Returns the response with the member list.
 pub fn member_list_page(list: &MemberList) -> Response<Body> {
     reply::json(api::encode_member_list(list))
 }

@@ -21,7 +21,7 @@ pub(crate) enum Invalid {
     Denied(Denied),
 }
 
-/// Check the host and the origin of a request. `has_users` is whether access control is enabled.
+/// Checks the host and the origin of a request. `has_users` is whether access control is enabled.
 pub(crate) fn check<B>(
     source: &Source,
     request: &Request<B>,
@@ -70,7 +70,7 @@ pub(crate) fn check<B>(
     Ok(())
 }
 
-/// The host that a request is for; only HTTP/1.0 allows none.
+/// Returns the host that a request is for; only HTTP/1.0 allows none.
 fn read_host(headers: &HeaderMap, version: Version) -> Result<Option<Authority>, Rejection> {
     let invalid = |why: &str| Err(Rejection::Form(why.to_owned()));
     let mut hosts = headers.get_all(HOST).iter();

@@ -61,7 +61,7 @@ impl From<Busy> for Unidentified {
     }
 }
 
-/// The caller of a request with these headers.
+/// Returns the caller of a request with these headers.
 ///
 /// While access control is disabled, a caller on this host is root. While it is enabled, that is the user root of this
 /// host at the unix socket; others show a password or a certificate.
@@ -115,13 +115,13 @@ pub(crate) async fn identify(
     Ok(caller.unwrap_or(Caller::Anonymous))
 }
 
-/// The user with this name.
+/// Returns the user with this name.
 fn to_caller(rules: &Rules, name: String) -> Option<Caller> {
     let password = rules.users.get(&name)?.password_number;
     Some(Caller::User { name, password })
 }
 
-/// The certificate that a client has shown at the peer port.
+/// Returns the certificate that a client has shown at the peer port.
 fn peer_certificate<'a>(port: &Port, source: &'a Source) -> Option<&'a CertificateDer<'static>> {
     match (port, source) {
         (Port::Peer(_), Source::Tcp { certificate, .. }) => certificate.as_ref(),
@@ -129,14 +129,14 @@ fn peer_certificate<'a>(port: &Port, source: &'a Source) -> Option<&'a Certifica
     }
 }
 
-/// Whether the request comes from the program at the other end of the connection, and not through a proxy or from a web page
-/// of another origin. Pages that `-cors` allows may use keys, but do not get the rights of a local program.
+/// Returns whether the request comes from the program at the other end of the connection, and not through a proxy or from a
+/// web page of another origin. Pages that `-cors` allows may use keys, but do not get the rights of a local program.
 pub(crate) fn is_from_here(headers: &HeaderMap) -> bool {
     let is_of_host = |origin| is_of_host(origin, headers);
     !is_proxied(headers) && headers.get(ORIGIN).is_none_or(is_of_host)
 }
 
-/// Whether a page of this origin came from the host that a request is for, as the console does.
+/// Returns whether a page of this origin came from the host that a request is for, as the console does.
 pub(crate) fn is_of_host(origin: &HeaderValue, headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).map(HeaderValue::as_bytes);
     let scheme = host.and_then(|host| origin.as_bytes().strip_suffix(host));
@@ -148,7 +148,7 @@ pub(crate) fn is_via_proxy(headers: &HeaderMap) -> bool {
     headers.get_all(VIA).iter().any(|via| via == VIA_PROXY)
 }
 
-/// Whether a proxy passed the request on.
+/// Returns whether a proxy passed the request on.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     // The usual headers of a client are skipped, since this runs for each local request.
     let mut names = headers.keys().map(|name| name.as_str());
@@ -175,7 +175,7 @@ pub(crate) fn challenge(request: &HeaderMap, response: &mut HeaderMap) {
     }
 }
 
-/// The name and the password of basic authentication.
+/// Returns the name and the password of basic authentication.
 fn parse_basic(value: &[u8]) -> Option<(String, String)> {
     let (scheme, encoded) = value.split_at_checked("Basic ".len())?;
     if !scheme.eq_ignore_ascii_case(b"Basic ") {

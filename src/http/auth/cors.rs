@@ -14,7 +14,7 @@ pub struct Cors {
 }
 
 impl Cors {
-    /// Allow these origins, such as `http://one.example:8080`; `*` allows any.
+    /// Allows these origins, such as `http://one.example:8080`; `*` allows any.
     pub fn new(origins: impl IntoIterator<Item = String>) -> Self {
         let origins: Vec<String> = origins
             .into_iter()
@@ -27,12 +27,12 @@ impl Cors {
         }
     }
 
-    /// Whether no origin is allowed.
+    /// Returns whether no origin is allowed.
     pub(crate) fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }
 
-    /// The value of `Access-Control-Allow-Origin` for a request with these headers; none if it is not allowed.
+    /// Returns the value of `Access-Control-Allow-Origin` for a request with these headers; none if it is not allowed.
     pub(crate) fn allowed(&self, request: &HeaderMap) -> Option<HeaderValue> {
         if self.any {
             return Some(HeaderValue::from_static("*"));
@@ -49,7 +49,7 @@ impl Cors {
     }
 }
 
-/// Add the three CORS headers to a response that `origin` may read.
+/// Adds the three CORS headers to a response that `origin` may read.
 pub(crate) fn allow(response: &mut HeaderMap, origin: HeaderValue) {
     response.insert(
         ACCESS_CONTROL_ALLOW_METHODS,

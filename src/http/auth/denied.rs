@@ -34,7 +34,7 @@ pub(crate) enum Denied {
 }
 
 impl Denied {
-    /// Log the refusal, once per client and minute.
+    /// Logs the refusal, once per client and minute.
     pub(crate) fn log<B>(&self, source: &Source, request: &Request<B>) {
         static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
         if let Some(suppressed) = LOG_LIMIT.allow(source.network(), Instant::now()) {

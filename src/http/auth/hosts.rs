@@ -10,19 +10,19 @@ use std::sync::Arc;
 pub struct AllowedHosts(Option<Arc<BTreeSet<String>>>);
 
 impl AllowedHosts {
-    /// Any host name: for a service behind a proxy.
+    /// Allows any host name: for a service behind a proxy.
     pub fn any() -> Self {
         Self(None)
     }
 
-    /// These host names; `*` allows any.
+    /// Allows these host names; `*` allows any.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let names = names.into_iter().map(|name| normalize(&name));
         let names: BTreeSet<String> = names.collect();
         Self((!names.contains("*")).then(|| Arc::new(names)))
     }
 
-    /// Whether a request for this host may come from a client on it. A name without a dot is one of this network, such
+    /// Returns whether a request for this host may come from a client on it. A name without a dot is one of this network, such
     /// as that of a container: no page of a stranger has it, because there are no such names in the public DNS.
     pub(crate) fn allows(&self, host: &str) -> bool {
         let Some(names) = &self.0 else { return true };
@@ -32,7 +32,7 @@ impl AllowedHosts {
     }
 }
 
-/// Host names are equal in any letter case, and with a dot at the end.
+/// Normalizes a host name: names are equal in any letter case, and with a dot at the end.
 fn normalize(name: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     name.strip_suffix('.').map(str::to_owned).unwrap_or(name)

@@ -14,7 +14,7 @@ use crate::limits::raise_open_files;
 /// Pause before the next accept when one failed, for example because no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Call `accept` for the next connection whenever fewer than `connections_max` are open, and `start` for each, with the
+/// Calls `accept` for the next connection whenever fewer than `connections_max` are open, and `start` for each, with the
 /// current value of `endpoints` and a permit to be dropped at its end. When the sender of `endpoints` is dropped, `accept`
 /// is too, and the function returns when the last connection has ended.
 pub(crate) async fn accept_all<T>(

@@ -101,7 +101,7 @@ pub(crate) struct RequestGuard {
 }
 
 impl Activity {
-    /// The activity of a new connection of `client`.
+    /// Returns the activity of a new connection of `client`.
     pub(crate) fn new(client: Client) -> Arc<Self> {
         Arc::new(Self {
             opened: Instant::now(),
@@ -123,7 +123,7 @@ impl Activity {
         &self.client
     }
 
-    /// Note that the head of a request was parsed, with a body of this length.
+    /// Notes that the head of a request was parsed, with a body of this length.
     pub(crate) fn start_request(self: &Arc<Self>, body: BodyLength) -> RequestGuard {
         let length = match body {
             BodyLength::Known(length) => length.min(CHUNKED - 1),
@@ -141,7 +141,7 @@ impl Activity {
         }
     }
 
-    /// Wait until one of the timeouts has expired, or no request has come since the last check.
+    /// Waits until one of the timeouts has expired, or no request has come since the last check.
     pub(crate) async fn next_idle_event(&self, limits: &Limits) -> IdleEvent {
         let shortest = [limits.read, limits.write, HEAD_TIME_MAX, STREAM_STALL_MAX]
             .into_iter()
@@ -158,7 +158,7 @@ impl Activity {
         }
     }
 
-    /// Whether the last response was sent this long ago, and nothing has come since.
+    /// Returns whether the last response was sent this long ago, and nothing has come since.
     fn is_idle_for(&self, time: Duration) -> bool {
         let idle = self
             .now()
@@ -212,14 +212,14 @@ impl Activity {
         u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Note that something was read.
+    /// Notes that something was read.
     pub(crate) fn note_read(&self) {
         if self.phase.load(Ordering::Relaxed) == IDLE {
             self.enter(HEAD);
         }
     }
 
-    /// Whether the connection waits for a request or reads its head.
+    /// Returns whether the connection waits for a request or reads its head.
     pub(crate) fn has_no_request(&self) -> bool {
         matches!(self.phase.load(Ordering::Relaxed), IDLE | HEAD)
     }
@@ -230,29 +230,29 @@ impl Activity {
         self.phase.load(Ordering::Relaxed) == IDLE && !self.is_blocked() && !is_closing
     }
 
-    /// Note that the connection is being closed.
+    /// Notes that the connection is being closed.
     pub(crate) fn note_close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a write waits: the client does not take it, or it is deferred.
+    /// Returns whether a write waits: the client does not take it, or it is deferred.
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether the response is a watch.
+    /// Returns whether the response is a watch.
     pub(crate) fn is_watch(&self) -> bool {
         self.phase.load(Ordering::Relaxed) == WATCH
     }
 
-    /// Note that the next head is given to hyper, and how many bytes were received behind it.
+    /// Notes that the next head is given to hyper, and how many bytes were received behind it.
     pub(crate) fn note_head(&self, behind: usize) {
         self.behind_head.store(behind, Ordering::Relaxed);
         self.body.store(NOT_PARSED, Ordering::Relaxed);
         self.has_body.store(false, Ordering::Relaxed);
     }
 
-    /// The length of the body, once the head is parsed.
+    /// Returns the length of the body, once the head is parsed.
     pub(crate) fn body_length(&self) -> Option<BodyLength> {
         match self.body.load(Ordering::Relaxed) {
             NOT_PARSED => None,
@@ -261,17 +261,17 @@ impl Activity {
         }
     }
 
-    /// Note that the whole body was received.
+    /// Notes that the whole body was received.
     pub(crate) fn note_body_received(&self) {
         self.has_body.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the whole body was received.
+    /// Returns whether the whole body was received.
     pub(crate) fn has_body(&self) -> bool {
         self.has_body.load(Ordering::Relaxed)
     }
 
-    /// Keep a query string that is too long for the URI of the next request.
+    /// Keeps a query string that is too long for the URI of the next request.
     pub(crate) fn set_long_query(&self, query: Option<Bytes>) {
         *self
             .long_query
@@ -279,7 +279,7 @@ impl Activity {
             .unwrap_or_else(PoisonError::into_inner) = query;
     }
 
-    /// Take that query string.
+    /// Takes that query string.
     pub(crate) fn take_long_query(&self) -> Option<Bytes> {
         let mut query = self
             .long_query
@@ -288,7 +288,7 @@ impl Activity {
         query.take()
     }
 
-    /// Count a request of which `received` bytes are here, or will be.
+    /// Counts a request of which `received` bytes are here, or will be.
     ///
     /// # Errors
     ///
@@ -314,7 +314,7 @@ impl Activity {
         *self.charged.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Note a write, and whether it has to be repeated.
+    /// Notes a write, and whether it has to be repeated.
     pub(crate) fn note_write(&self, blocked: bool) {
         let since = self.blocked.load(Ordering::Relaxed);
         if blocked && since == 0 {
@@ -326,7 +326,7 @@ impl Activity {
 }
 
 impl RequestGuard {
-    /// Whether the client may still be sending a body that was not read: its connection must be closed.
+    /// Returns whether the client may still be sending a body that was not read: its connection must be closed.
     pub(crate) fn has_unread_body(&self) -> bool {
         let behind_head = self.activity.behind_head.load(Ordering::Relaxed) as u64;
         let can_skip = match self.activity.body_length() {
@@ -355,7 +355,7 @@ impl RequestGuard {
         }
     }
 
-    /// Count the response as one of `resource`, until it is sent.
+    /// Counts the response as one of `resource`, until it is sent.
     ///
     /// # Errors
     ///
@@ -375,7 +375,7 @@ impl RequestGuard {
         self.is_duplex.load(Ordering::Relaxed)
     }
 
-    /// Note that the response is a watch, to which other timeouts apply.
+    /// Notes that the response is a watch, to which other timeouts apply.
     pub(crate) fn set_watch(&self) {
         self.activity.enter(WATCH);
     }

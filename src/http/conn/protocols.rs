@@ -53,7 +53,7 @@ pub(crate) enum HttpStream {
 }
 
 impl Protocols {
-    /// Find out what an accepted connection speaks, and perform the TLS handshake for HTTP. The
+    /// Finds out what an accepted connection speaks, and performs the TLS handshake for HTTP. The
     /// client may wait for `idle_max` before it begins; zero for no limit. With `has_grpc`, TLS offers HTTP/2.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Protocols {
     }
 }
 
-/// The certificate of the client, which was verified.
+/// Returns the certificate of the client, which was verified.
 fn certificate_of<S>(stream: &TlsStream<S>) -> Option<CertificateDer<'static>> {
     let (_, session) = stream.get_ref();
     session.peer_certificates()?.first().cloned()

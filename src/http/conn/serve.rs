@@ -49,12 +49,11 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
-/// Serve the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the sender is
-/// dropped, no connection is accepted any more, and the function returns when the last request has ended: at
-/// most [`GRACE`] after the stop signal of the last endpoint. No more connections are served at once than `budget`
-/// allows; further ones wait, or are closed if too many are from one address. `protocols` says what is spoken at the
-/// port. At the peer port, connections that are not of members never keep members out: an old one is closed for a new
-/// one.
+/// Serves the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the
+/// sender is dropped, no connection is accepted any more, and the function returns when the last request has ended: at most
+/// [`GRACE`] after the stop signal of the last endpoint. No more connections are served at once than `budget` allows;
+/// further ones wait, or are closed if too many are from one address. `protocols` says what is spoken at the port. At the
+/// peer port, connections that are not of members never keep members out: an old one is closed for a new one.
 pub async fn serve(
     listeners: Vec<TcpListener>,
     endpoints: watch::Receiver<Endpoint>,
@@ -176,7 +175,7 @@ async fn serve_stream(
     }
 }
 
-/// Wait until the connection must end in favour of another one; without a ticket, forever.
+/// Waits until the connection must end in favour of another one; without a ticket, forever.
 async fn closed(ticket: Option<&Ticket>) {
     match ticket {
         Some(ticket) => ticket.closed().await,
@@ -202,7 +201,7 @@ async fn serve_http(
     }
 }
 
-/// Log a failed TLS handshake, once per client and minute: anyone may connect as often as they like.
+/// Logs a failed TLS handshake, once per client and minute: anyone may connect as often as they like.
 fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
     let source = client.as_ref().ok().map(|client| network(client.ip()));
@@ -228,7 +227,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// The refusal of a request without a valid host, or that a web page may have sent.
+    /// Returns the refusal of a request without a valid host, or that a web page may have sent.
     fn refuse(&self, request: &Request<Incoming>) -> Option<Reply> {
         let headers = request.headers();
         let hosts = headers.get_all(HOST).iter();
@@ -342,7 +341,7 @@ impl Connection {
     }
 }
 
-/// Serve the requests of one connection, until it ends.
+/// Serves the requests of one connection, until it ends.
 pub async fn serve_connection<S>(stream: S, source: Source, endpoint: Endpoint, client: Client)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -441,7 +440,7 @@ pub(super) async fn serve_protocols<S>(
     }
 }
 
-/// Wait until a request begins. Returns whether one does; otherwise the connection ends.
+/// Waits until a request begins. Returns whether one does; otherwise the connection ends.
 async fn wait_for_request<S>(
     socket: &mut Socket<S>,
     interrupts: &mut (impl Stream<Item = Interrupt> + Unpin),
@@ -466,7 +465,7 @@ where
     }
 }
 
-/// Serve requests until the connection ends, is idle, [leaves](balance), or has `events` to send. It is returned without the
+/// Serves requests until the connection ends, is idle, [leaves](balance), or has `events` to send. It is returned without the
 /// buffers of hyper, which take more memory than all else of such a connection.
 async fn serve_requests<S, H>(
     socket: Socket<S>,
@@ -535,7 +534,7 @@ enum Served {
     Interrupted(Option<Interrupt>),
 }
 
-/// Send the events of a watch. Returns the connection if it stays open.
+/// Sends the events of a watch. Returns the connection if it stays open.
 async fn send_events<S>(
     mut socket: Socket<S>,
     mut events: Events,

@@ -31,7 +31,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The other end of a TCP connection without a certificate.
+    /// Returns the other end of a TCP connection without a certificate.
     ///
     /// # Errors
     ///
@@ -44,7 +44,7 @@ impl Source {
         })
     }
 
-    /// The same, with the certificate of the client.
+    /// Adds the certificate of the client.
     pub(crate) fn with_certificate(self, certificate: Option<CertificateDer<'static>>) -> Self {
         match self {
             Self::Tcp { client, server, .. } => Self::Tcp {
@@ -56,7 +56,7 @@ impl Source {
         }
     }
 
-    /// The address by which a client is counted; none without a network.
+    /// Returns the address by which a client is counted; none without a network.
     pub(crate) fn network(&self) -> Option<IpAddr> {
         match self {
             Self::Tcp { client, .. } => Some(network(client.ip())),
@@ -64,7 +64,7 @@ impl Source {
         }
     }
 
-    /// Whether the other end is a process on this host. The kernel discards packets from the network that claim to
+    /// Returns whether the other end is a process on this host. The kernel discards packets from the network that claim to
     /// come from loopback or from an address of this host. Other addresses of the loopback network than the one that
     /// the system itself uses are given to services that are kept apart.
     pub fn is_local(&self) -> bool {

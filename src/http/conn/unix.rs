@@ -14,7 +14,7 @@ use crate::limits::{Budget, Client};
 /// The largest number of open connections; further ones wait to be accepted.
 const CONNECTIONS_MAX: u32 = 1024;
 
-/// Serve the current value of `endpoints`, as `serve` does for a port.
+/// Serves the current value of `endpoints`, as `serve` does for a port.
 pub async fn serve_unix(
     listener: UnixListener,
     endpoints: watch::Receiver<Endpoint>,

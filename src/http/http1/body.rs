@@ -54,7 +54,7 @@ enum Content {
 }
 
 impl Body {
-    /// A complete body.
+    /// Returns a complete body.
     pub fn whole(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         let content = if bytes.is_empty() {
@@ -68,7 +68,7 @@ impl Body {
         }
     }
 
-    /// A long body, made piece by piece: `next` is called when the client has taken the piece before, on a thread for
+    /// Returns a long body, made piece by piece: `next` is called when the client has taken the piece before, on a thread for
     /// [long responses](long_responses).
     pub(crate) fn long(
         length: Option<u64>,
@@ -81,7 +81,7 @@ impl Body {
         }
     }
 
-    /// A long body of pieces that are made elsewhere.
+    /// Returns a long body of pieces that are made elsewhere.
     pub(crate) fn pieces(pieces: Chunks) -> Self {
         Self {
             content: Content::Long(pieces, None),
@@ -89,7 +89,7 @@ impl Body {
         }
     }
 
-    /// A body of chunks, each sent when it is ready. Only one chunk is in memory: if the client does not read,
+    /// Returns a body of chunks, each sent when it is ready. Only one chunk is in memory: if the client does not read,
     /// the stream waits, until the connection's timeout.
     pub(crate) fn stream(chunks: Chunks) -> Self {
         Self {
@@ -98,7 +98,7 @@ impl Body {
         }
     }
 
-    /// The limit that applies to it.
+    /// Returns the limit that applies to it.
     pub(crate) fn resource(&self) -> Option<Resource> {
         match self.content {
             Content::Long(..) => Some(Resource::LongResponses),
@@ -107,12 +107,12 @@ impl Body {
         }
     }
 
-    /// Whether it is sent event by event.
+    /// Returns whether it is sent event by event.
     pub(crate) fn is_watch(&self) -> bool {
         matches!(self.content, Content::Stream(_))
     }
 
-    /// Take the events out of it, if it is sent event by event. Then it has a head, and never ends.
+    /// Takes the events out of it, if it is sent event by event. Then it has a head, and never ends.
     pub(crate) fn take_events(&mut self) -> Option<Chunks> {
         match std::mem::replace(&mut self.content, Content::Taken) {
             Content::Stream(chunks) => Some(chunks),
@@ -123,7 +123,7 @@ impl Body {
         }
     }
 
-    /// Drop `busy` when the body was sent.
+    /// Drops `busy` when the body was sent.
     pub(crate) fn keep(&mut self, busy: RequestGuard) {
         self.busy = Some(busy);
     }
@@ -169,25 +169,25 @@ impl hyper::body::Body for Body {
     }
 }
 
-/// The length of the body of a request.
+/// Returns the length of the body of a request.
 pub(crate) fn length(request: &hyper::Request<Incoming>) -> BodyLength {
     let length = hyper::body::Body::size_hint(request.body()).exact();
     length.map_or(BodyLength::Chunked, BodyLength::Known)
 }
 
-/// Whether the body has a transfer coding besides `chunked`, the only one that is supported.
+/// Returns whether the body has a transfer coding besides `chunked`, the only one that is supported.
 pub(crate) fn has_unknown_coding(request: &hyper::Request<Incoming>) -> bool {
     let mut codings = request.headers().get_all(TRANSFER_ENCODING).iter();
     length(request) == BodyLength::Chunked
         && codings.any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked"))
 }
 
-/// Whether the query string of a request is not in its URI, because it is too long for that.
+/// Returns whether the query string of a request is not in its URI, because it is too long for that.
 pub fn has_long_query<B>(request: &hyper::Request<B>) -> bool {
     request.extensions().get::<LongQuery>().is_some()
 }
 
-/// The query string of a request.
+/// Returns the query string of a request.
 pub(crate) fn query<B>(request: &hyper::Request<B>) -> Option<Bytes> {
     match request.extensions().get::<LongQuery>() {
         Some(LongQuery(query)) => Some(query.clone()),
@@ -198,7 +198,7 @@ pub(crate) fn query<B>(request: &hyper::Request<B>) -> Option<Bytes> {
     }
 }
 
-/// The parameters of a request: those of its form, if its method has one, then those of its query string.
+/// Returns the parameters of a request: those of its form, if its method has one, then those of its query string.
 /// The body is read to its end in any case, within `limits`.
 ///
 /// # Errors
@@ -228,7 +228,7 @@ pub(crate) async fn params(
     Ok(params)
 }
 
-/// The whole body of a request. A body that is too long is rejected as soon as that is certain.
+/// Returns the whole body of a request. A body that is too long is rejected as soon as that is certain.
 ///
 /// # Errors
 ///
@@ -255,7 +255,7 @@ pub(crate) async fn whole(
     body.unwrap_or(Err(Rejection::Slow))
 }
 
-/// Parse a long body on another thread: this one serves other clients too.
+/// Parses a long body on another thread: this one serves other clients too.
 pub(crate) async fn parse_elsewhere<T: Send + 'static>(
     parse: impl FnOnce() -> Result<T, Rejection> + Send + 'static,
 ) -> Result<T, Rejection> {
@@ -280,7 +280,7 @@ fn form(headers: &HeaderMap, body: &Bytes) -> Result<Params, Rejection> {
     Ok(params)
 }
 
-/// The largest number of bytes that a form with a value of `value_max` may have: with a `prevValue` of the same length,
+/// Returns the largest number of bytes that a form with a value of `value_max` may have: with a `prevValue` of the same length,
 /// and three bytes for each that is escaped.
 pub(crate) fn bytes_max(value_max: usize) -> usize {
     3 * decoded_max(value_max)
@@ -290,7 +290,7 @@ fn decoded_max(value_max: usize) -> usize {
     2 * value_max + OTHER_BYTES_MAX
 }
 
-/// The whole body, if none of its fields can be longer than `value_max` when it is decoded.
+/// Returns the whole body, if none of its fields can be longer than `value_max` when it is decoded.
 async fn read(body: &mut Incoming, value_max: usize, is_encoded: bool) -> Result<Bytes, Rejection> {
     let received_max = if is_encoded {
         bytes_max(value_max)
@@ -329,7 +329,7 @@ async fn read(body: &mut Incoming, value_max: usize, is_encoded: bool) -> Result
 struct FieldLength(usize);
 
 impl FieldLength {
-    /// Continue with `data`. Returns the decoded length of the field that began before it; a field within one piece of
+    /// Continues with `data`. Returns the decoded length of the field that began before it; a field within one piece of
     /// data is short.
     fn longest_with(&mut self, data: &[u8]) -> usize {
         // A broken escape is shorter than it looks; it is rejected later.
@@ -357,7 +357,7 @@ pub(crate) fn find_exceeded(error: &hyper::Error) -> Option<Exceeded> {
     cause.downcast_ref().copied()
 }
 
-/// The next piece of data; trailers are skipped.
+/// Returns the next piece of data; trailers are skipped.
 async fn next(body: &mut Incoming) -> Result<Option<Bytes>, Rejection> {
     loop {
         let frame = std::future::poll_fn(|context| {

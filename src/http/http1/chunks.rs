@@ -30,17 +30,17 @@ enum Part {
 pub(crate) struct Chunks(Part);
 
 impl Chunks {
-    /// At the start of a body.
+    /// Starts at the beginning of a body.
     pub(crate) fn new() -> Self {
         Self(Part::Length(0))
     }
 
-    /// Whether the body has ended.
+    /// Returns whether the body has ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.0 == Part::End
     }
 
-    /// Continue with `bytes`. Returns how many of them belong to the body. Malformed ones do: hyper rejects them, and
+    /// Continues with `bytes`. Returns how many of them belong to the body. Malformed ones do: hyper rejects them, and
     /// closes the connection.
     pub(crate) fn skip(&mut self, bytes: &[u8]) -> usize {
         let mut rest = bytes;

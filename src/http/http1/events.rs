@@ -37,7 +37,7 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// For a connection that ends with the signal `stop`.
+    /// Creates the slot for a connection that ends with the signal `stop`.
     pub(crate) fn new(stop: watch::Receiver<bool>) -> Self {
         Self {
             events: Mutex::default(),
@@ -45,7 +45,7 @@ impl Handover {
         }
     }
 
-    /// Take the events of `reply`, if it has some and the connection stays open after them. Otherwise hyper sends them.
+    /// Takes the events of `reply`, if it has some and the connection stays open after them. Otherwise hyper sends them.
     pub(crate) fn put<B>(&self, request: &Request<B>, reply: &mut Reply, guard: RequestGuard) {
         let stays_open = |headers: &HeaderMap| {
             let mut values = headers.get_all(CONNECTION).iter();
@@ -68,7 +68,7 @@ impl Handover {
         }
     }
 
-    /// Take the events of the last request, if it has some.
+    /// Takes the events of the last request, if it has some.
     pub(crate) fn take(&self) -> Option<Events> {
         self.lock().take()
     }
@@ -79,7 +79,7 @@ impl Handover {
 }
 
 impl Events {
-    /// Send them in chunks, as they come, and the end of the body.
+    /// Sends them in chunks, as they come, and the end of the body.
     ///
     /// # Errors
     ///

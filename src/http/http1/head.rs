@@ -38,7 +38,7 @@ pub(crate) struct Escaped {
     pub(crate) query: Option<Bytes>,
 }
 
-/// The length of the head at the start of `bytes`, which do not start with an empty line; none if it is not complete.
+/// Returns the length of the head at the start of `bytes`, which do not start with an empty line; none if it is not complete.
 /// It is known not to end before `from`.
 pub(crate) fn find_end(bytes: &[u8], from: usize) -> Option<usize> {
     let rest = bytes.get(from..)?;
@@ -49,7 +49,7 @@ pub(crate) fn find_end(bytes: &[u8], from: usize) -> Option<usize> {
     })
 }
 
-/// Whether a head announces a body of exactly `length` bytes, and in no other way than by one `Content-Length`.
+/// Returns whether a head announces a body of exactly `length` bytes, and in no other way than by one `Content-Length`.
 pub(crate) fn announces(head: &[u8], length: usize) -> bool {
     let mut digits = itoa::Buffer::new();
     let digits = digits.format(length).as_bytes();
@@ -74,24 +74,24 @@ pub(crate) fn announces(head: &[u8], length: usize) -> bool {
     is_announced
 }
 
-/// The number of bytes before the request line. Some clients send an empty line after a body (RFC 9112, 2.2).
+/// Returns the number of bytes before the request line. Some clients send an empty line after a body (RFC 9112, 2.2).
 pub(crate) fn blank(bytes: &[u8]) -> usize {
     let first = bytes.iter().position(|byte| !matches!(byte, b'\r' | b'\n'));
     first.unwrap_or(bytes.len())
 }
 
-/// Whether a request can begin with this byte. The handshake of TLS does not, and its client waits for a response.
+/// Returns whether a request can begin with this byte. The handshake of TLS does not, and its client waits for a response.
 pub(crate) fn can_begin(byte: u8) -> bool {
     byte.is_ascii_graphic()
 }
 
-/// Whether hyper reads the target of this head as etcd 0.4 did.
+/// Returns whether hyper reads the target of this head as etcd 0.4 did.
 pub(crate) fn is_plain(head: &[u8]) -> bool {
     let target = &head[find_target(head)];
     target.len() <= TARGET_BYTES_MAX && target.iter().all(|&byte| PLAIN[usize::from(byte)])
 }
 
-/// The same head with an escaped target.
+/// Returns the head with an escaped target.
 pub(crate) fn escape(head: &[u8]) -> Escaped {
     let range = find_target(head);
     let target = &head[range.clone()];
@@ -109,7 +109,7 @@ pub(crate) fn escape(head: &[u8]) -> Escaped {
     Escaped { head: out, query }
 }
 
-/// Append a part of a target, escaped.
+/// Appends a part of a target, escaped.
 pub(crate) fn escape_into(out: &mut BytesMut, part: &[u8]) {
     for &byte in part {
         if PLAIN[usize::from(byte)] {
@@ -121,7 +121,7 @@ pub(crate) fn escape_into(out: &mut BytesMut, part: &[u8]) {
     }
 }
 
-/// The target: what follows the first space, up to the next space or the end of the line.
+/// Returns the target: what follows the first space, up to the next space or the end of the line.
 fn find_target(head: &[u8]) -> Range<usize> {
     let line = &head[..memchr(b'\n', head).unwrap_or(head.len())];
     let Some(space) = memchr(b' ', line) else {

@@ -51,7 +51,7 @@ enum Next {
 }
 
 impl Input {
-    /// Before the first request.
+    /// Creates the input of a new connection.
     pub(crate) fn new() -> Self {
         Self {
             next: Next::Head(0),
@@ -61,7 +61,7 @@ impl Input {
         }
     }
 
-    /// Whether the client may still be sending something that nobody will read.
+    /// Returns whether the client may still be sending something that nobody will read.
     pub(crate) fn has_unread(&mut self, activity: &Activity) -> bool {
         self.advance(activity);
         let is_idle =
@@ -69,7 +69,7 @@ impl Input {
         !self.has_ended && !is_idle
     }
 
-    /// Read for hyper, into its empty `buffer`.
+    /// Reads for hyper, into its empty `buffer`.
     pub(crate) fn poll_read<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -102,7 +102,7 @@ impl Input {
         }
     }
 
-    /// Ready when the next request begins, or the client closed the connection.
+    /// Is ready when the next request begins, or the client closed the connection.
     pub(crate) fn poll_begin<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -131,7 +131,7 @@ impl Input {
         self.waiting.freeze()
     }
 
-    /// Count `read` more bytes of a request. What a client merely announces takes no memory.
+    /// Counts `read` more bytes of a request. What a client merely announces takes no memory.
     fn charge(&mut self, activity: &Activity, read: usize) -> io::Result<()> {
         let length = match self.next {
             Next::Head(_) => self.waiting.len() + read,
@@ -144,7 +144,7 @@ impl Input {
         activity.charge(length).map_err(io::Error::other)
     }
 
-    /// Receive what the client of a watch sends, which hyper does not read. The task of `context` is woken when there is
+    /// Receives what the client of a watch sends, which hyper does not read. The task of `context` is woken when there is
     /// more.
     ///
     /// # Errors
@@ -168,7 +168,7 @@ impl Input {
         Err(io::ErrorKind::ConnectionAborted.into())
     }
 
-    /// Take what was read into `buffer`. True if hyper may have what is left there: nearly all requests arrive whole,
+    /// Takes what was read into `buffer`. True if hyper may have what is left there: nearly all requests arrive whole,
     /// and are not copied.
     fn accept(&mut self, activity: &Activity, buffer: &mut ReadBuf<'_>) -> bool {
         let read = buffer.filled();
@@ -212,14 +212,14 @@ impl Input {
         false
     }
 
-    /// Move what was read from `buffer` to the waiting bytes; nothing was read at the end of the connection.
+    /// Moves what was read from `buffer` to the waiting bytes; nothing was read at the end of the connection.
     fn keep(&mut self, buffer: &mut ReadBuf<'_>) {
         self.has_ended = buffer.filled().is_empty();
         self.waiting.extend_from_slice(buffer.filled());
         buffer.clear();
     }
 
-    /// Decide what hyper gets next, by what is waiting and by what hyper has done.
+    /// Decides what hyper gets next, by what is waiting and by what hyper has done.
     fn advance(&mut self, activity: &Activity) {
         if let Next::AfterHead = self.next {
             self.body = 0;
@@ -242,7 +242,7 @@ impl Input {
         }
     }
 
-    /// Note it if hyper has the whole body.
+    /// Notes it if hyper has the whole body.
     fn end_body(&mut self, activity: &Activity) {
         let has_whole_body = match &self.next {
             Next::Body(left) => *left == 0,
@@ -290,7 +290,7 @@ impl Input {
         }
     }
 
-    /// The number of waiting bytes that hyper may have.
+    /// Returns the number of waiting bytes that hyper may have.
     fn available(&self) -> usize {
         let waiting = self.waiting.len();
         match &self.next {
@@ -302,7 +302,7 @@ impl Input {
         }
     }
 
-    /// Note that hyper gets this many of the waiting bytes.
+    /// Notes that hyper gets this many of the waiting bytes.
     fn note_given(&mut self, given: usize) {
         match &mut self.next {
             Next::RestOfHead(length) if *length == given => self.next = Next::AfterHead,

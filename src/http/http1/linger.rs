@@ -27,7 +27,7 @@ pub(crate) struct Linger {
 }
 
 impl Linger {
-    /// Begin now.
+    /// Starts to linger.
     pub(crate) fn new() -> Self {
         Self {
             end: Instant::now() + TIME_MAX,
@@ -35,7 +35,7 @@ impl Linger {
         }
     }
 
-    /// Ready when the client has closed its side, or the time is over.
+    /// Is ready when the client has closed its side, or the time is over.
     pub(crate) fn poll<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,

@@ -37,7 +37,7 @@ pub(crate) struct Socket<S> {
 }
 
 impl<S> Socket<S> {
-    /// Wrap `stream`. Must be called on a tokio runtime.
+    /// Wraps `stream`. Must be called on a tokio runtime.
     pub(crate) fn new(stream: S, activity: Arc<Activity>, endpoint: Endpoint) -> Self {
         Self {
             stream,
@@ -60,8 +60,8 @@ impl<S> Socket<S> {
         (self.stream, self.input.into_waiting())
     }
 
-    /// Let the other tasks of this thread that are ready run before a response is written. Returns whether the write is deferred;
-    /// until it is repeated, the connection counts as blocked.
+    /// Lets the other tasks of this thread that are ready run before a response is written. Returns whether the write is
+    /// deferred; until it is repeated, the connection counts as blocked.
     ///
     /// So a thread first makes all responses of a turn, and then sends them in a row. The code of each step stays in the cache
     /// of the processor, and a client with many connections is woken less often.
@@ -76,7 +76,7 @@ impl<S> Socket<S> {
 }
 
 impl<S: 'static> Socket<S> {
-    /// Let the runtime of this thread watch the stream, after the connection came here from another one.
+    /// Lets the runtime of this thread watch the stream, after the connection came here from another one.
     pub(crate) fn reregister(&mut self) {
         let stream: &mut dyn Any = &mut self.stream;
         let stream = match stream.downcast_mut::<HttpTls<TcpStream>>() {
@@ -94,7 +94,7 @@ impl<S: 'static> Socket<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Socket<S> {
-    /// Write the replacement of `bytes`, if they are replaced: `Ready` with the length of `bytes` once all of the
+    /// Writes the replacement of `bytes`, if they are replaced: `Ready` with the length of `bytes` once all of the
     /// replacement is written.
     ///
     /// hyper responds to a malformed request itself, without a body. That response is the last one on its connection.
@@ -125,7 +125,7 @@ impl<S: AsyncWrite + Unpin> Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> Socket<S> {
-    /// Wait until the next request begins, or the client closed the connection.
+    /// Waits until the next request begins, or the client closed the connection.
     ///
     /// # Errors
     ///
@@ -134,7 +134,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
         poll_fn(|context| self.input.poll_begin(&mut self.stream, context)).await
     }
 
-    /// hyper does not read while it sends a response: notice here that the client of a watch closed the connection.
+    /// Detects that the client of a watch closed the connection: hyper does not read while it sends a response.
     ///
     /// # Errors
     ///
@@ -147,7 +147,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
         Ok(())
     }
 
-    /// Note a write, and whether it would block.
+    /// Notes a write, and whether it would block.
     fn note_write(&mut self, context: &mut Context<'_>, is_blocked: bool) -> io::Result<()> {
         self.activity.note_write(is_blocked);
         if is_blocked {

@@ -12,7 +12,7 @@ use crate::http::reply::{self, Reply};
 /// The path of the page.
 const PAGE: &str = "/mod/dashboard/";
 
-/// The root: a browser is redirected to the console, and other clients get 404.
+/// Serves the root: a browser is redirected to the console, and other clients get 404.
 pub(crate) fn root(request: &HeaderMap) -> Reply {
     let accept = request.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(console::prefers_html) {
@@ -30,7 +30,7 @@ pub(crate) fn handle(name: &str, request: &HeaderMap) -> Reply {
     }
 }
 
-/// A file, or the statement that the browser has it. The browser asks each time, so that a page never runs with the
+/// Sends a file, or reports that the browser has it. The browser asks each time, so that a page never runs with the
 /// scripts of another version.
 fn send(file: &File, request: &HeaderMap) -> Reply {
     let tag = file.entity_tag();

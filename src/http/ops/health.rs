@@ -31,7 +31,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// A check that failed if there is a reason.
+    /// Returns a check that failed if there is a reason.
     pub(crate) fn new(name: &'static str, failure: Option<impl Into<String>>) -> Self {
         Self {
             name,
@@ -40,7 +40,7 @@ impl Check {
     }
 }
 
-/// Whether the process lives: a restart may help if it does not.
+/// Returns whether the process lives: a restart may help if it does not.
 pub(crate) async fn live(api: &ApiState) -> Vec<Check> {
     let failure = match timeout(DRIVER_TIMEOUT, api.service.driver_health()).await {
         Ok(Ok(_)) => None,
@@ -107,7 +107,7 @@ pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
     ]
 }
 
-/// The endpoint of `checks`: with the query `verbose` all of them, otherwise those that failed.
+/// Returns the response for `checks`: with the query `verbose` all of them, otherwise those that failed.
 pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
     let mut queries = query.unwrap_or_default().split('&');
     let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
@@ -149,7 +149,7 @@ struct Health<'a> {
     votes: bool,
 }
 
-/// The checks of `/readyz` as JSON, with the first reason.
+/// Returns the checks of `/readyz` as JSON, with the first reason.
 pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
     let reason = ready(api, query)
         .await

@@ -14,7 +14,7 @@ use crate::http::{ApiState, ServerMetrics};
 use crate::metrics::{Format, Sample};
 use crate::transport::stats::Reading;
 
-/// The metrics of a member.
+/// Returns the metrics of a member.
 pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     let mut sample = Sample::default();
     {
@@ -41,7 +41,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     encode(sample, request)
 }
 
-/// The metrics of a server that is not a member.
+/// Returns the metrics of a server that is not a member.
 pub(crate) async fn server(metrics: &ServerMetrics, request: &HeaderMap) -> Reply {
     let mut sample = Sample::default();
     metrics.sample(&mut sample).await;
@@ -139,7 +139,7 @@ fn sample_v3(sample: &mut Sample, view: &AppliedState) {
     );
 }
 
-/// Add what the driver and the thread of the log measure.
+/// Adds what the driver and the thread of the log measure.
 fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
     for (name, number) in [
         (

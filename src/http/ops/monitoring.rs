@@ -22,7 +22,7 @@ pub(crate) enum MonitoringRoute {
 }
 
 impl MonitoringRoute {
-    /// The endpoint at a clean path.
+    /// Returns the endpoint at a clean path.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         match path {
             "/metrics" => Some(Self::Metrics),

@@ -30,7 +30,7 @@ pub(crate) struct Observed {
 #[derive(Clone, Copy)]
 struct ClusterWait(Duration);
 
-/// Note that the request of this response waited for the cluster since `since`.
+/// Notes that the request of this response waited for the cluster since `since`.
 pub(crate) fn note_cluster_wait(reply: &mut Reply, since: Instant) {
     let waited = since.elapsed();
     if waited >= SLOW_REQUEST {
@@ -39,7 +39,7 @@ pub(crate) fn note_cluster_wait(reply: &mut Reply, since: Instant) {
 }
 
 impl Observed {
-    /// Begin to measure a request.
+    /// Begins to measure a request.
     pub(crate) fn new<B>(request: &Request<B>) -> Self {
         Self {
             started: Instant::now(),
@@ -47,7 +47,7 @@ impl Observed {
         }
     }
 
-    /// Count the request, and log it.
+    /// Counts the request, and logs it.
     pub(crate) fn finish<B>(self, endpoint: &Endpoint, request: &Request<B>, reply: &mut Reply) {
         let (took, status) = (self.started.elapsed(), reply.status());
         let is_watch = reply.body().is_watch();
@@ -67,7 +67,7 @@ impl Observed {
     }
 }
 
-/// Log a slow request with where the time went: to the cluster, and within that perhaps to the disk of this member.
+/// Logs a slow request with where the time went: to the cluster, and within that perhaps to the disk of this member.
 fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: Duration) {
     static RATE_LIMIT: RateLimit = RateLimit::new();
     let Some(suppressed) = RATE_LIMIT.allow(Instant::now()) else {
@@ -81,7 +81,7 @@ fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: D
     warn!(%method, path, status, took_ms, cluster_ms, disk_ms, suppressed, "slow request");
 }
 
-/// The id that the client gave, or a new one.
+/// Returns the id that the client gave, or a new one.
 fn choose_id(headers: &HeaderMap) -> HeaderValue {
     static LAST: AtomicU64 = AtomicU64::new(0);
     if let Some(id) = headers.get(REQUEST_ID)

@@ -53,7 +53,7 @@ impl Requests {
         }
     }
 
-    /// Add the counts to a sample.
+    /// Adds the counts to a sample.
     pub(crate) fn sample(&self, sample: &mut Sample) {
         self.calls.sample(sample);
         for (method, counts) in METHODS.into_iter().zip(&self.methods) {

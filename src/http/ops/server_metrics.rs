@@ -45,7 +45,7 @@ pub struct ServerMetrics {
 }
 
 impl ServerMetrics {
-    /// Add the metrics of the process and its ports to a sample.
+    /// Adds the metrics of the process and its ports to a sample.
     pub(crate) async fn sample(&self, sample: &mut Sample) {
         sample.set_for("oxetcd_build_info", [env!("CARGO_PKG_VERSION")], 1);
         sample.set_for("oxetcd_commit_info", [COMMIT.unwrap_or("unknown")], 1);
@@ -78,7 +78,7 @@ impl ServerMetrics {
         self.sample_system(sample).await;
     }
 
-    /// Add what the system tells, unless it takes too long: the disk may be stuck.
+    /// Adds what the system tells, unless it takes too long: the disk may be stuck.
     async fn sample_system(&self, sample: &mut Sample) {
         let data_dir = self.data_dir.clone();
         let measured =

@@ -115,14 +115,14 @@ impl Default for Survey {
     }
 }
 
-/// The status of this member.
+/// Returns the status of this member.
 pub(crate) fn member(api: &ApiState) -> Reply {
     let mut json = json::encode(&own(api));
     json.extend_from_slice(b"\n");
     reply::json(json)
 }
 
-/// The status of all members, and what the caller may do. Members that do not respond within a second are listed with
+/// Returns the status of all members, and what the caller may do. Members that do not respond within a second are listed with
 /// the reason.
 ///
 /// Keys can be changed in the console if the member is started so, or by a user who has logged in there.
@@ -176,7 +176,7 @@ fn v3_status(api: &ApiState, caller: &Caller, may_edit: bool) -> V3Status {
     }
 }
 
-/// The last responses of all members, or new ones; none if the member is stopping.
+/// Returns the last responses of all members, or new ones; none if the member is stopping.
 async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
     let _round = api.survey.rounds.acquire().await.ok()?;
     let kept = api.survey.latest.borrow().clone();
@@ -191,7 +191,7 @@ async fn cluster(api: &ApiState) -> Option<Arc<ClusterStatus>> {
     Some(status)
 }
 
-/// Ask all members.
+/// Asks all members.
 async fn survey(api: &ApiState) -> ClusterStatus {
     let (members, counters, revision, elapsed) = {
         let view = api.service.applied();
@@ -243,7 +243,7 @@ async fn ask(api: &ApiState, member: Member) -> MemberReport {
     }
 }
 
-/// The time of a linearizable read, which waits for a response of a quorum.
+/// Returns the time of a linearizable read, which waits for a response of a quorum.
 async fn measure_read(api: &ApiState) -> Option<f64> {
     let started = Instant::now();
     let limit = READ_TIMEOUT.max(2 * api.policy.metrics.election_timeout);

@@ -9,7 +9,7 @@ use crate::http::ApiState;
 use crate::http::http1::{body, head};
 use crate::http::reply::{self, Reply};
 
-/// The version of the API, which clients parse.
+/// Returns the version of the API, which clients parse.
 pub(crate) fn version() -> Reply {
     reply::text("etcd 0.4.6")
 }
@@ -30,7 +30,7 @@ pub(crate) async fn cluster_version(api: &ApiState, method: &Method) -> Reply {
     ))
 }
 
-/// The leader's peer URL.
+/// Returns the leader's peer URL.
 pub(crate) fn leader(api: &ApiState) -> Reply {
     let (leader, index) = {
         let view = api.service.applied();
@@ -47,7 +47,7 @@ pub(crate) fn leader(api: &ApiState) -> Reply {
     }
 }
 
-/// The client URLs of all members, on one line, the leader's first.
+/// Returns the client URLs of all members, on one line, the leader's first.
 pub(crate) fn machines(api: &ApiState) -> Reply {
     let (mut members, leader) = {
         let view = api.service.applied();
@@ -69,12 +69,12 @@ pub(crate) fn machines(api: &ApiState) -> Reply {
     reply::text(urls.join(", "))
 }
 
-/// The member with this id, if it is in the store.
+/// Returns the member with this id, if it is in the store.
 pub(crate) fn member_by_id(view: &AppliedState, id: MemberId) -> Option<Member> {
     view.store.members().find(|member| member.id == id).cloned()
 }
 
-/// `url` with the path and query of `request`.
+/// Returns `url` with the path and query of `request`.
 pub(crate) fn with_target<B>(url: &str, request: &Request<B>) -> String {
     let mut target = BytesMut::from(url.trim_end_matches('/'));
     target.extend_from_slice(request.uri().path().as_bytes());

@@ -26,7 +26,7 @@ struct Active {
     reason: &'static str,
 }
 
-/// The active alarms. With DELETE they are ended first; a member whose alarm still has its cause raises it again.
+/// Returns the active alarms. With DELETE they are ended first; a member whose alarm still has its cause raises it again.
 pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
     let (alarms, list) = {
         let view = api.service.applied();
@@ -52,7 +52,7 @@ pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
     reply::json(json)
 }
 
-/// Whether a member has an alarm of each name. Its own disk counts at once, before the others know.
+/// Returns whether a member has an alarm of each name. Its own disk counts at once, before the others know.
 pub(crate) fn of_member(view: &AppliedState, id: MemberId) -> [(&'static str, bool); 2] {
     let has = |name| {
         let mut alarms = view.store.alarms();

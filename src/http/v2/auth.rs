@@ -196,7 +196,7 @@ async fn delete(api: &ApiState, route: AuthRoute<'_>) -> Result<Reply, Failure> 
     Ok(reply::empty())
 }
 
-/// The change that a request for a user asks for, and whether the response is that it was created: 2.3 does not say so
+/// Returns the change that a request for a user asks for, and whether the response is that it was created: 2.3 does not say so
 /// if the user has roles from the start.
 async fn user_change(api: &ApiState, name: &str, json: &[u8]) -> Result<(Change, bool), Failure> {
     let mut request = UserRequest::decode(name, json)?;
@@ -212,7 +212,7 @@ async fn user_change(api: &ApiState, name: &str, json: &[u8]) -> Result<(Change,
     Ok((change, created))
 }
 
-/// Commit a change. Returns whether it created something.
+/// Commits a change. Returns whether it created something.
 async fn commit(api: &ApiState, change: Change) -> Result<bool, Failure> {
     let changed = api.service.change_access(change).await;
     changed.map_err(|error| reply::service_error(&error, api.index()).into())

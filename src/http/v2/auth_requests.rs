@@ -60,7 +60,7 @@ impl From<Permissions> for PermissionsJson {
 }
 
 impl UserRequest {
-    /// Decode a request for the user `name`.
+    /// Decodes a request for the user `name`.
     ///
     /// # Errors
     ///
@@ -76,12 +76,12 @@ impl UserRequest {
         }
     }
 
-    /// Take the password out of it, to hash it; none if there is none, or an empty one.
+    /// Takes the password out of it, to hash it; none if there is none, or an empty one.
     pub fn take_password(&mut self) -> Option<String> {
         self.password.take().filter(|password| !password.is_empty())
     }
 
-    /// Whether it changes a user, and creates none. The user `exists` or not.
+    /// Returns whether it changes a user, and creates none. The user `exists` or not.
     ///
     /// # Errors
     ///
@@ -106,7 +106,7 @@ impl UserRequest {
         }
     }
 
-    /// The change that it asks for. `password` is the hash of its password.
+    /// Returns the change that it asks for. `password` is the hash of its password.
     ///
     /// # Errors
     ///
@@ -131,7 +131,7 @@ impl UserRequest {
     }
 }
 
-/// Decode the change that a request for the role `name` asks for.
+/// Decodes the change that a request for the role `name` asks for.
 ///
 /// # Errors
 ///

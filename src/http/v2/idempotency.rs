@@ -14,7 +14,7 @@ const NAME: &str = "Idempotency-Key";
 /// The longest key, in bytes.
 const BYTES_MAX: usize = 255;
 
-/// The idempotency key of a request, if it has one.
+/// Returns the idempotency key of a request, if it has one.
 ///
 /// # Errors
 ///

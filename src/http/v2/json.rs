@@ -13,7 +13,7 @@ use crate::store::lossy;
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
-/// Serialize `value`, without white space and in the order of its fields.
+/// Serializes `value`, without white space and in the order of its fields.
 pub(crate) fn encode(value: &impl Serialize) -> BytesMut {
     let mut out = BytesMut::with_capacity(512);
     let mut serializer = Serializer::with_formatter((&mut out).writer(), GoFormatter);
@@ -63,14 +63,14 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// Whether a string is ASCII without [special](is_special) bytes: then it is copied as it is.
+/// Returns whether a string is ASCII without [special](is_special) bytes: then it is copied as it is.
 fn is_plain(text: &[u8]) -> bool {
     let is_other = |any, &byte: &u8| any | is_special(byte) | !byte.is_ascii();
     let mut pieces = text.chunks(256);
     pieces.all(|piece| !piece.iter().fold(false, is_other))
 }
 
-/// Append `text` as a JSON string, with quotes.
+/// Appends `text` as a JSON string, with quotes.
 ///
 /// `<`, `>`, `&` and the two Unicode line separators are escaped too. Each byte that is not UTF-8 becomes
 /// U+FFFD.
@@ -85,17 +85,17 @@ pub fn string(out: &mut BytesMut, text: &[u8]) {
     out.put_u8(b'"');
 }
 
-/// Append a part of a JSON string, without quotes, as [`string`] does. No character is cut at its ends.
+/// Appends a part of a JSON string, without quotes, as [`string`] does. No character is cut at its ends.
 pub(crate) fn string_part(out: &mut BytesMut, text: &[u8]) {
     escape(out, &lossy(text));
 }
 
-/// Append an integer.
+/// Appends an integer.
 pub fn integer(out: &mut BytesMut, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Append a float: the shortest text that is parsed to the same number, with an exponent below 1e-6 and from
+/// Appends a float: the shortest text that is parsed to the same number, with an exponent below 1e-6 and from
 /// 1e21 on. `number` is finite.
 fn number(out: &mut BytesMut, number: f64) {
     let size = number.abs();
@@ -113,7 +113,7 @@ fn number(out: &mut BytesMut, number: f64) {
     }
 }
 
-/// Whether a byte may have to be escaped in a string. 0xe2 is the first byte of U+2028 and U+2029, and of others.
+/// Returns whether a byte may have to be escaped in a string. 0xe2 is the first byte of U+2028 and U+2029, and of others.
 ///
 /// Without branches, so that the compiler checks many bytes at once.
 fn is_special(byte: u8) -> bool {
@@ -126,7 +126,7 @@ fn is_special(byte: u8) -> bool {
         | (byte == 0xe2)
 }
 
-/// The position of the first special byte.
+/// Returns the position of the first special byte.
 fn find_special(text: &[u8]) -> Option<usize> {
     let (pieces, _) = text.as_chunks::<32>();
     let is_plain = |piece: &&[u8; 32]| {
@@ -164,7 +164,7 @@ fn escape(out: &mut BytesMut, text: &str) {
     out.extend_from_slice(rest);
 }
 
-/// Append `bytes`, which replace `length` bytes of the text.
+/// Appends `bytes`, which replace `length` bytes of the text.
 fn put(out: &mut BytesMut, bytes: &[u8], length: usize) -> usize {
     out.extend_from_slice(bytes);
     length

@@ -19,7 +19,7 @@ const NICER: i32 = 10;
 /// Makes one piece of a response.
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The pieces that `next` returns; it is called when the client has taken the piece before.
+/// Returns the pieces that `next` returns; it is called when the client has taken the piece before.
 pub(crate) fn pieces<F>(next: F) -> impl Stream<Item = Bytes> + Send
 where
     F: FnMut() -> Option<Bytes> + Send + 'static,
@@ -35,7 +35,7 @@ where
     })
 }
 
-/// Run a job on the thread, which starts with the first one. The queue is as long as there are long responses, of which
+/// Runs a job on the thread, which starts with the first one. The queue is as long as there are long responses, of which
 /// the number is limited.
 fn run(job: Job) {
     static THREAD: OnceLock<Option<Sender<Job>>> = OnceLock::new();

@@ -9,7 +9,7 @@ use crate::cluster::{Member, MemberId, Refusal};
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 
-/// All members.
+/// Returns all members.
 pub(crate) fn list(api: &ApiState) -> Reply {
     let members: Vec<_> = api.service.applied().store.members().cloned().collect();
     let mut out = BytesMut::from("{\"members\":[");
@@ -23,7 +23,7 @@ pub(crate) fn list(api: &ApiState) -> Reply {
     reply::json(out.freeze())
 }
 
-/// The leader.
+/// Returns the leader.
 pub(crate) fn leader(api: &ApiState) -> Reply {
     let leader = {
         let view = api.service.applied();
@@ -45,14 +45,14 @@ pub(crate) fn leader(api: &ApiState) -> Reply {
     }
 }
 
-/// Refuse to add a member: a host joins by itself, and is asked for its address and key.
+/// Refuses to add a member: a host joins by itself, and is asked for its address and key.
 pub(crate) fn refuse_addition() -> Reply {
     reply::refused_member_change(
         "members are not added in advance: start etcd on the new host with -peers and -peer-secret-file, and it joins",
     )
 }
 
-/// Change or remove a member by its id.
+/// Changes or removes a member by its id.
 pub(crate) async fn change(api: &ApiState, method: &Method, id: &str) -> Reply {
     match *method {
         Method::PUT => reply::refused_member_change(
@@ -62,7 +62,7 @@ pub(crate) async fn change(api: &ApiState, method: &Method, id: &str) -> Reply {
     }
 }
 
-/// Remove a member by its id.
+/// Removes a member by its id.
 async fn remove(api: &ApiState, id: &str) -> Reply {
     let number = u64::from_str_radix(id, 16).ok();
     let removed = match number.and_then(MemberId::new) {
@@ -75,7 +75,7 @@ async fn remove(api: &ApiState, id: &str) -> Reply {
     }
 }
 
-/// Write a member as 2.x does.
+/// Writes a member as 2.x does.
 fn write_member(out: &mut BytesMut, member: &Member) {
     let id = member.id.to_short();
     for (before, text) in [

@@ -10,7 +10,7 @@ pub const PART_HEADERS_MAX: usize = 4096;
 /// Maximum length of a boundary, in bytes (RFC 2046); a longer one is rejected.
 pub const BOUNDARY_MAX: usize = 70;
 
-/// Add the fields of `body` to `params`, by the names in their `Content-Disposition`. The value of a file field is
+/// Adds the fields of `body` to `params`, by the names in their `Content-Disposition`. The value of a file field is
 /// the content of the file. `content_type` is the header of the request, with the boundary.
 ///
 /// # Errors
@@ -57,7 +57,7 @@ pub(crate) fn read(params: &mut Params, content_type: &str, body: &Bytes) -> Res
     Err(invalid("too many parts"))
 }
 
-/// The name of a field, from the headers of its part; none if the part is not a field.
+/// Returns the name of a field, from the headers of its part; none if the part is not a field.
 fn field_name(headers: &[u8]) -> Result<Option<String>, Rejection> {
     if headers.len() > PART_HEADERS_MAX {
         return Err(invalid("the headers of a part are too long"));
@@ -79,7 +79,7 @@ fn field_name(headers: &[u8]) -> Result<Option<String>, Rejection> {
     Ok(None)
 }
 
-/// The value of a parameter in a header, as in `type; name=value` or `type; name="va\"lue"`.
+/// Returns the value of a parameter in a header, as in `type; name=value` or `type; name="va\"lue"`.
 fn find_parameter(header: &str, wanted: &str) -> Option<String> {
     let mut rest = header.split_once(';')?.1;
     loop {
@@ -98,7 +98,7 @@ fn find_parameter(header: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// A quoted value and the rest behind it; none if the closing quote is missing. A backslash only escapes a quote
+/// Returns a quoted value and the rest behind it; none if the closing quote is missing. A backslash only escapes a quote
 /// or another backslash, since browsers do not escape Windows paths.
 fn unquote(quoted: &str) -> Option<(String, &str)> {
     let mut value = String::new();
@@ -116,7 +116,7 @@ fn unquote(quoted: &str) -> Option<(String, &str)> {
     None
 }
 
-/// Split at the first `delimiter`.
+/// Splits at the first `delimiter`.
 fn split<'a>(text: &'a [u8], delimiter: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (first, others) = delimiter.split_first()?;
     let mut from = 0;

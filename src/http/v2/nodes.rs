@@ -46,7 +46,7 @@ struct Listing {
 }
 
 impl Clock {
-    /// The wall-clock time of a deadline.
+    /// Returns the wall-clock time of a deadline.
     fn wall(&self, deadline: ClusterTime) -> Timestamp {
         let nanos = i128::from(self.zero.as_nanos()) + i128::from(deadline.as_nanos());
         // Beyond the largest timestamp: the largest timestamp.
@@ -54,7 +54,7 @@ impl Clock {
     }
 }
 
-/// The response to a read.
+/// Returns the response to a read.
 pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
     let start = b"{\"action\":\"get\",\"node\":";
     if !found.is_directory() {
@@ -75,7 +75,7 @@ pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
     Body::long(None, move || listing.next_piece())
 }
 
-/// An event, without a line end.
+/// Returns an event, without a line end.
 pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
     let before = event.prev_node.as_deref().map_or(0, length);
     let mut out = Document::new(b"", length(&event.node) + before);
@@ -88,7 +88,7 @@ pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
 pub(crate) struct LastEvent(Mutex<Option<(Arc<Event>, WallTime, Bytes)>>);
 
 impl LastEvent {
-    /// An event, without a line end. One that is long is made for each watcher, as the client takes it.
+    /// Returns an event, without a line end. One that is long is made for each watcher, as the client takes it.
     pub(crate) fn document(&self, event: &Arc<Event>, clock: &Clock) -> Document {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((known, zero, text)) = &*last
@@ -107,7 +107,7 @@ impl LastEvent {
     }
 }
 
-/// The results of a transaction.
+/// Returns the results of a transaction.
 pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document {
     let start: &[u8] = if result.succeeded {
         b"{\"succeeded\":true,\"results\":["
@@ -126,7 +126,7 @@ pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document
 }
 
 impl Listing {
-    /// Make the next piece of the document, at least, unless nodes are skipped more often than `skips_max`. True if it is
+    /// Makes the next piece of the document, at least, unless nodes are skipped more often than `skips_max`. True if it is
     /// complete.
     fn fill(&mut self, skips_max: usize) -> bool {
         let mut skips = 0;
@@ -212,7 +212,7 @@ impl Document {
         }
     }
 
-    /// Append an event.
+    /// Appends an event.
     fn event(&mut self, event: &Event, clock: &Clock) {
         self.text.extend_from_slice(b"{\"action\":\"");
         self.text.extend_from_slice(action(event.action).as_bytes());
@@ -225,13 +225,13 @@ impl Document {
         self.text.put_u8(b'}');
     }
 
-    /// Append a node without nodes below it.
+    /// Appends a node without nodes below it.
     fn node(&mut self, node: &NodeView, clock: &Clock) {
         self.head(node, clock);
         self.end(false, node.modified, node.created);
     }
 
-    /// Append the beginning of a node in a listing, up to the nodes below it.
+    /// Appends the beginning of a node in a listing, up to the nodes below it.
     fn begin(&mut self, node: &NodeView, place: Place, clock: &Clock) {
         match place {
             Place::Top => {}
@@ -275,7 +275,7 @@ impl Document {
         self.text.put_u8(b'"');
     }
 
-    /// Append the end of a node.
+    /// Appends the end of a node.
     fn end(&mut self, has_nodes: bool, modified: u64, created: u64) {
         if has_nodes {
             self.text.put_u8(b']');
@@ -286,7 +286,7 @@ impl Document {
     }
 }
 
-/// The length of the value, unless it is sent in pieces.
+/// Returns the length of the value, unless it is sent in pieces.
 fn length(node: &NodeView) -> usize {
     let length = node.value.as_ref().map_or(0, |value| value.len());
     if length > VALUE_BYTES_MAX { 0 } else { length }
@@ -301,14 +301,14 @@ fn find_cut(value: &[u8], length: usize) -> usize {
     cuts.find(|at| !continues(at)).unwrap_or(length)
 }
 
-/// Append a time as in RFC 3339: UTC, without trailing zeros of the nanoseconds.
+/// Appends a time as in RFC 3339: UTC, without trailing zeros of the nanoseconds.
 fn time(out: &mut BytesMut, time: Timestamp) {
     out.put_u8(b'"');
     out.extend_from_slice(time.to_string().as_bytes());
     out.put_u8(b'"');
 }
 
-/// Append a number, unless it is zero.
+/// Appends a number, unless it is zero.
 fn count(out: &mut BytesMut, name: &[u8], number: u64) {
     if number != 0 {
         out.extend_from_slice(name);

@@ -134,7 +134,7 @@ struct Flags {
 }
 
 impl Params {
-    /// Add the parameters of a query string or of a form in the same encoding, unless they are already set: a form
+    /// Adds the parameters of a query string or of a form in the same encoding, unless they are already set: a form
     /// is read before the query string.
     ///
     /// # Errors
@@ -163,7 +163,7 @@ impl Params {
         Ok(())
     }
 
-    /// Add one parameter, unless it is already set or unknown.
+    /// Adds one parameter, unless it is already set or unknown.
     pub fn add(&mut self, name: &[u8], value: Bytes) {
         let index = NAMES.iter().position(|known| known.as_bytes() == name);
         if let Some(field) = index.and_then(|index| self.fields.get_mut(index)) {
@@ -171,13 +171,13 @@ impl Params {
         }
     }
 
-    /// The length of the longest one, in bytes.
+    /// Returns the length of the longest one, in bytes.
     pub fn longest(&self) -> usize {
         let fields = self.fields.iter().flatten();
         fields.map(Bytes::len).max().unwrap_or(0)
     }
 
-    /// The operation of a request with these parameters; other methods than PUT, POST and DELETE read.
+    /// Returns the operation of a request with these parameters; other methods than PUT, POST and DELETE read.
     ///
     /// # Errors
     ///
@@ -388,7 +388,7 @@ impl Params {
     }
 }
 
-/// Parse an index: digits only, below 2^64.
+/// Parses an index: digits only, below 2^64.
 fn parse_index(text: &[u8]) -> Option<u64> {
     if !text.iter().all(u8::is_ascii_digit) {
         return None;
@@ -396,7 +396,7 @@ fn parse_index(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Decode a name or a value, which is a part of `whole`; one without escapes shares its bytes.
+/// Decodes a name or a value, which is a part of `whole`; one without escapes shares its bytes.
 fn decode(whole: &Bytes, part: &[u8]) -> Result<Bytes, Rejection> {
     if memchr2(b'%', b'+', part).is_none() {
         return Ok(whole.slice_ref(part));
@@ -408,7 +408,7 @@ fn decode(whole: &Bytes, part: &[u8]) -> Result<Bytes, Rejection> {
     percent_decode(&spaced).map(Bytes::from)
 }
 
-/// Replace each `%XX` by its byte.
+/// Replaces each `%XX` by its byte.
 ///
 /// # Errors
 ///

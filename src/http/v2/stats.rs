@@ -96,7 +96,7 @@ struct FollowerCounts {
     success: u64,
 }
 
-/// The statistics of this member.
+/// Returns the statistics of this member.
 pub(crate) fn own(api: &ApiState) -> Reply {
     let (status, led_for, leader) = {
         let view = api.service.applied();
@@ -133,7 +133,7 @@ pub(crate) fn own(api: &ApiState) -> Reply {
     }))
 }
 
-/// The statistics of this member's store.
+/// Returns the statistics of this member's store.
 pub(crate) fn store(api: &ApiState) -> Reply {
     let counts = api.service.applied().store.counters();
     reply::json(json::encode(&StoreStats {
@@ -156,7 +156,7 @@ pub(crate) fn store(api: &ApiState) -> Reply {
     }))
 }
 
-/// The statistics of the followers; a member that is not the leader redirects to it.
+/// Returns the statistics of the followers; a member that is not the leader redirects to it.
 pub(crate) fn leader<B>(api: &ApiState, request: &Request<B>) -> Reply {
     let (leads, leader, members, index) = {
         let view = api.service.applied();
@@ -188,7 +188,7 @@ pub(crate) fn leader<B>(api: &ApiState, request: &Request<B>) -> Reply {
     }))
 }
 
-/// The number of successful changes.
+/// Returns the number of successful changes.
 pub(crate) fn changes(counts: &Counts) -> u64 {
     counts.sets_success
         + counts.delete_success
@@ -216,12 +216,12 @@ fn follower_stats(follower: &Follower) -> FollowerStats {
     }
 }
 
-/// A rate, left out if it is zero.
+/// Returns a rate, left out if it is zero.
 fn rate(rate: f64) -> Option<f64> {
     (rate != 0.0).then(|| finite(rate))
 }
 
-/// Replace infinities and NaN, which JSON cannot represent, by 0.
+/// Replaces infinities and NaN, which JSON cannot represent, by 0.
 fn finite(number: f64) -> f64 {
     if number.is_finite() { number } else { 0.0 }
 }
@@ -234,7 +234,7 @@ pub(crate) fn state(role: Role) -> &'static str {
     }
 }
 
-/// Format a duration as Go does: `1h2m3.5s`, `24.6ms`.
+/// Formats a duration as Go does: `1h2m3.5s`, `24.6ms`.
 fn format_duration(duration: Duration) -> String {
     let nanos = duration.subsec_nanos();
     if duration.is_zero() {
@@ -257,7 +257,7 @@ fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Format nanoseconds in a unit of 10^`digits` nanoseconds, without trailing zeros.
+/// Formats nanoseconds in a unit of 10^`digits` nanoseconds, without trailing zeros.
 fn format_fraction(nanos: u64, digits: usize, unit: &str) -> String {
     let text = format!("{nanos:0>width$}", width = digits + 1);
     let (whole, fraction) = text.split_at(text.len() - digits);

@@ -34,7 +34,7 @@ struct TransactionJson {
     otherwise: Vec<OperationJson>,
 }
 
-/// A list that is refused at the first item that is too many, since the body may have millions.
+/// Returns a list that is refused at the first item that is too many, since the body may have millions.
 fn short_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(list: D) -> Result<Vec<T>, D::Error> {
     struct ShortList<T>(PhantomData<T>);
 
@@ -134,7 +134,7 @@ async fn read(
     Ok((key, transaction))
 }
 
-/// The transaction in a body.
+/// Returns the transaction in a body.
 ///
 /// # Errors
 ///

@@ -53,14 +53,14 @@ pub(crate) async fn handle(
 }
 
 impl EventBody {
-    /// The events as JSON: one, or with `stream` all of them.
+    /// Returns the events as JSON: one, or with `stream` all of them.
     fn into_chunks(self) -> Chunks {
         Box::pin(stream::unfold(self, |mut watch| async move {
             Some((watch.next_piece().await?, watch))
         }))
     }
 
-    /// The next piece of an event; none when the watch ends.
+    /// Returns the next piece of an event; none when the watch ends.
     async fn next_piece(&mut self) -> Option<Bytes> {
         loop {
             if let Some(sending) = &mut self.sending {
@@ -75,7 +75,7 @@ impl EventBody {
         }
     }
 
-    /// The JSON of the next event; none when the watch ends.
+    /// Returns the JSON of the next event; none when the watch ends.
     async fn next_document(&mut self) -> Option<Document> {
         let mut stop = self.api.policy.stop.clone();
         let event = tokio::select! {

@@ -1,7 +1,7 @@
 //! The discovery service: directories of tokens, stored in an embedded member or in an etcd cluster.
 //!
 //! - `route`: the endpoint of a path.
-//! - `pages`: the response of each endpoint.
+//! - `handlers`: the response of each endpoint.
 //! - `backend`: where tokens are stored; the keys of a token are read and written as in the keys API.
 //! - `reply`: responses and their status numbers.
 //! - `program`: the service as a process.
@@ -10,7 +10,7 @@
 //! their registration every day, so a token that is in use does not expire.
 
 mod backend;
-mod pages;
+mod handlers;
 mod program;
 mod quota;
 mod reply;
@@ -85,8 +85,8 @@ impl Service {
             metrics: Arc::default(),
         };
         let base_url = config.base_url.unwrap_or(url);
-        let pages = pages::pages(base_url.clone(), backend.handle(), config.token_limits);
-        port.show(Endpoint::Service(Arc::new(policy), pages))?;
+        let handler = handlers::handler(base_url.clone(), backend.handle(), config.token_limits);
+        port.show(Endpoint::Service(Arc::new(policy), handler))?;
         info!("serving, new tokens at {base_url}/new");
         Ok(Self {
             port,

@@ -13,7 +13,7 @@ pub(super) const TOKEN_DIGITS: usize = 32;
 
 /// An endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Page<'a> {
+pub(super) enum Route<'a> {
     /// The usage text.
     Welcome,
     /// Create a token.
@@ -32,12 +32,12 @@ pub(super) enum Page<'a> {
 }
 
 /// Returns the endpoint of a clean path; none if there is none.
-pub(super) fn page(path: &str) -> Option<Page<'_>> {
+pub(super) fn parse(path: &str) -> Option<Route<'_>> {
     match path {
-        "/" => return Some(Page::Welcome),
-        "/new" => return Some(Page::New),
-        "/health" => return Some(Page::Health),
-        "/robots.txt" => return Some(Page::Robots),
+        "/" => return Some(Route::Welcome),
+        "/new" => return Some(Route::New),
+        "/health" => return Some(Route::Health),
+        "/robots.txt" => return Some(Route::Robots),
         _ => {}
     }
     let path = path.strip_prefix(KEYS).unwrap_or(path).strip_prefix('/')?;
@@ -45,10 +45,10 @@ pub(super) fn page(path: &str) -> Option<Page<'_>> {
     let key = key.strip_suffix('/').unwrap_or(key);
     let is_valid = key == "_config/size" || !key.contains('/');
     let key = Some(key).filter(|key| !key.is_empty());
-    (is_token(token) && is_valid).then_some(Page::Token { token, key })
+    (is_token(token) && is_valid).then_some(Route::Token { token, key })
 }
 
-impl Page<'_> {
+impl Route<'_> {
     /// The allowed methods, if `method` is not one of them.
     pub(super) fn not_allowed(self, method: &Method) -> Option<&'static str> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
@@ -79,13 +79,13 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
     #[test]
-    fn pages() {
-        let token = |key| Some(Page::Token { token: TOKEN, key });
+    fn paths_are_routed() {
+        let token = |key| Some(Route::Token { token: TOKEN, key });
         for (path, expected) in [
-            ("/", Some(Page::Welcome)),
-            ("/new", Some(Page::New)),
-            ("/health", Some(Page::Health)),
-            ("/robots.txt", Some(Page::Robots)),
+            ("/", Some(Route::Welcome)),
+            ("/new", Some(Route::New)),
+            ("/health", Some(Route::Health)),
+            ("/robots.txt", Some(Route::Robots)),
             ("/TOKEN", token(None)),
             ("/TOKEN/", token(None)),
             ("/TOKEN/node1", token(Some("node1"))),
@@ -103,17 +103,17 @@ mod tests {
             ("/v2/keys/TOKEN", None),
             ("/v2/keys/", None),
         ] {
-            assert_eq!(page(&path.replace("TOKEN", TOKEN)), expected, "{path}");
+            assert_eq!(parse(&path.replace("TOKEN", TOKEN)), expected, "{path}");
         }
     }
 
     #[test]
     fn methods() {
-        let token = |key| Page::Token { token: TOKEN, key };
-        assert_eq!(Page::New.not_allowed(&Method::DELETE), None);
+        let token = |key| Route::Token { token: TOKEN, key };
+        assert_eq!(Route::New.not_allowed(&Method::DELETE), None);
         assert_eq!(token(Some("x")).not_allowed(&Method::PUT), None);
         assert!(token(Some("x")).not_allowed(&Method::POST).is_some());
         assert!(token(None).not_allowed(&Method::PUT).is_some());
-        assert!(Page::Health.not_allowed(&Method::POST).is_some());
+        assert!(Route::Health.not_allowed(&Method::POST).is_some());
     }
 }

@@ -13,7 +13,7 @@ use super::task::{Failover, RETRY_AFTER};
 use super::{Change, WatchEvent, WatchSubject};
 use crate::client::error::{Cause, Failure};
 use crate::client::response::{BODY_BYTES_MAX, Response};
-use crate::client::{Answer, Client, Error, Request};
+use crate::client::{Answer, Client, Error, Request, error_code};
 use crate::cluster::Address;
 
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
@@ -217,7 +217,7 @@ fn lost(failure: Failure) -> End {
 /// An error of the API holds for every member, except one about the current state of the cluster (300 to 399).
 fn to_end(error: Error) -> End {
     match error {
-        Error::Api(api) if (300..400).contains(&api.error_code) => End::Lost(Cause::Api(api)),
+        Error::Api(api) if error_code::is_temporary(api.error_code) => End::Lost(Cause::Api(api)),
         Error::Api(api) => End::Refused(Error::Api(api)),
         Error::InvalidResponse { cause, .. } => End::Lost(Cause::NotAnEvent(cause)),
         Error::NoResponse { cause, .. } => End::Lost(*cause),

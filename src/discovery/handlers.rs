@@ -12,7 +12,7 @@ use super::TOKEN_TTL;
 use super::backend::{BackendError, BackendHandle};
 use super::quota::{self, Quota};
 use super::reply::{self, Reply};
-use super::route::{self, Page, REGISTRY};
+use super::route::{self, REGISTRY, Route};
 use crate::config::TokenLimits;
 use crate::http::ServicePages;
 use crate::wal::random_number;
@@ -27,23 +27,27 @@ const WELCOME: &str = include_str!("welcome.html");
 const ROBOTS: &str = "User-agent: *\nDisallow: /\n";
 
 /// The state shared by the endpoints.
-struct Pages {
+struct Context {
     base_url: String,
     backend: BackendHandle,
     quota: Quota,
 }
 
 /// Returns the handler of a service whose token URLs start with `base_url`.
-pub(super) fn pages(base_url: String, backend: BackendHandle, limits: TokenLimits) -> ServicePages {
-    let pages = Arc::new(Pages {
+pub(super) fn handler(
+    base_url: String,
+    backend: BackendHandle,
+    limits: TokenLimits,
+) -> ServicePages {
+    let context = Arc::new(Context {
         base_url,
         backend,
         quota: Quota::new(limits),
     });
     Arc::new(move |source, request| {
-        let (pages, address) = (pages.clone(), quota::address(source, request.headers()));
+        let (context, address) = (context.clone(), quota::address(source, request.headers()));
         Box::pin(async move {
-            match answer(&pages, address, request).await {
+            match respond(&context, address, request).await {
                 Ok(reply) => reply,
                 Err(error) => {
                     warn!("token backend unavailable: {error}");
@@ -54,14 +58,14 @@ pub(super) fn pages(base_url: String, backend: BackendHandle, limits: TokenLimit
     })
 }
 
-async fn answer(
-    pages: &Pages,
+async fn respond(
+    context: &Context,
     address: IpAddr,
     request: &mut Request<Incoming>,
 ) -> Result<Reply, BackendError> {
-    let Pages {
+    let Context {
         base_url, backend, ..
-    } = pages;
+    } = context;
     let Ok(path) = crate::http::clean(request.uri().path()) else {
         return Ok(reply::bad_request("the path has an invalid escape\n"));
     };
@@ -69,24 +73,24 @@ async fn answer(
         return Ok(reply::bad_request("the query string is too long\n"));
     }
     let path = path.into_owned();
-    let Some(page) = route::page(&path) else {
+    let Some(route) = route::parse(&path) else {
         return Ok(not_found(&path));
     };
-    if let Some(allow) = page.not_allowed(request.method()) {
+    if let Some(allow) = route.not_allowed(request.method()) {
         return Ok(reply::not_allowed(allow));
     }
-    match page {
-        Page::Welcome => {
+    match route {
+        Route::Welcome => {
             let html = WELCOME.replace("BASE", &escape_html(base_url));
             Ok(reply::html(html))
         }
-        Page::Robots => Ok(reply::text(ROBOTS)),
-        Page::Health => {
+        Route::Robots => Ok(reply::text(ROBOTS)),
+        Route::Health => {
             backend.check().await?;
             Ok(reply::text("OK"))
         }
-        Page::New => create_token(pages, address, request.uri().query()).await,
-        Page::Token { token, key } => answer_token(pages, token, key, request).await,
+        Route::New => create_token(context, address, request.uri().query()).await,
+        Route::Token { token, key } => respond_for_token(context, token, key, request).await,
     }
 }
 
@@ -97,7 +101,7 @@ fn escape_html(text: &str) -> String {
 }
 
 async fn create_token(
-    pages: &Pages,
+    context: &Context,
     address: IpAddr,
     query: Option<&str>,
 ) -> Result<Reply, BackendError> {
@@ -105,13 +109,13 @@ async fn create_token(
         let why = "size must be an integer above zero, as in /new?size=3\n";
         return Ok(reply::bad_request(why));
     };
-    if let Err(exceeded) = pages.quota.count_token(address, Instant::now()) {
+    if let Err(exceeded) = context.quota.count_token(address, Instant::now()) {
         return Ok(reply::refused(&exceeded));
     }
     let token = format!("{:016x}{:016x}", random_number()?, random_number()?);
-    pages.backend.create_token(&token, size).await?;
+    context.backend.create_token(&token, size).await?;
     info!(token, "token created");
-    Ok(reply::text(format!("{}/{token}", pages.base_url)))
+    Ok(reply::text(format!("{}/{token}", context.base_url)))
 }
 
 /// The size in a query string is not an integer above zero.
@@ -134,13 +138,13 @@ fn parse_size(query: Option<&str>) -> Result<Option<u32>, InvalidSize> {
 }
 
 /// Handles a request for the directory of a token, or for a key in it, as the keys API does.
-async fn answer_token(
-    pages: &Pages,
+async fn respond_for_token(
+    context: &Context,
     token: &str,
     key: Option<&str>,
     request: &mut Request<Incoming>,
 ) -> Result<Reply, BackendError> {
-    let backend = &pages.backend;
+    let backend = &context.backend;
     let Some(ttl) = backend.ttl(token).await? else {
         return Ok(unknown_token(token));
     };
@@ -150,7 +154,7 @@ async fn answer_token(
     let mut counted = None;
     if registers {
         let (existing, length) = (backend.keys(token).await?, quota::length(request));
-        match pages.quota.count_key(token, &existing, key, length) {
+        match context.quota.count_key(token, &existing, key, length) {
             Ok(pending) => counted = Some(pending),
             Err(exceeded) => return Ok(reply::refused(&exceeded)),
         }

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::client::Security;
 use super::load;
@@ -140,13 +140,23 @@ fn a_redirect_is_followed_once_and_remembered() {
 #[test]
 fn rate_and_duration_are_kept() {
     let (member, _) = server(Behavior::Ok);
-    let paced = Plan {
-        rate: Some(200.0),
-        limit: Limit::Duration(Duration::from_millis(200)),
-        ..plan(member, Workload::Put)
+    let count = |rate, limit| {
+        let paced = Plan {
+            rate: Some(rate),
+            limit,
+            ..plan(member.clone(), Workload::Put)
+        };
+        let outcome = load::run(&paced, &Security::default());
+        outcome.expect("an outcome").count()
     };
-    let outcome = load::run(&paced, &Security::default()).expect("an outcome");
-    assert_eq!(outcome.count(), 40);
+    let started = Instant::now();
+    assert_eq!(count(200.0, Limit::Total(41)), 41);
+    assert!(started.elapsed() >= Duration::from_millis(200));
+    // The second request would be due at the end.
+    assert_eq!(
+        count(1.0 / 64.0, Limit::Duration(Duration::from_secs(64))),
+        1
+    );
 }
 
 #[test]

@@ -121,10 +121,11 @@ pub(crate) fn find_later(
     sequence: u64,
 ) -> Option<usize> {
     // Most of a segment is zeros: only where the kind is right is a checksum worth its time.
-    let kind = KIND_BATCH.to_le_bytes();
-    (offset..segment.len())
-        .step_by(ALIGNMENT)
-        .filter(|at| segment.get(at + KIND_AT..at + KIND_AT + 4) == Some(&kind))
+    let kinds = segment.get(offset.checked_add(KIND_AT)?..)?;
+    memchr::memchr_iter(KIND_BATCH.to_le_bytes()[0], kinds)
+        .filter(|at| at.is_multiple_of(ALIGNMENT))
+        .filter(|at| kinds[*at..].starts_with(&KIND_BATCH.to_le_bytes()))
+        .map(|at| offset + at)
         .find(|at| header_at(segment, *at, binding).is_some_and(|found| found.sequence > sequence))
 }
 

@@ -18,6 +18,7 @@ const OUTAGE_MAX: Duration = Duration::from_millis(1_200);
 /// median counts. `OXETCD_FAILOVERS` sets the number of kills.
 #[test]
 fn a_lost_leader_is_replaced_quickly() {
+    crate::turn::run_alone();
     let given = std::env::var("OXETCD_FAILOVERS").ok();
     let kills = given.and_then(|text| text.parse().ok()).unwrap_or(5);
     let mut cluster = Cluster::start(3);

@@ -1,7 +1,12 @@
 //! Start, stop and exit statuses of the daemon.
 
+use std::time::Duration;
+
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
 use crate::http::{open_watch, receive};
+
+/// `TimeoutStopSec` of the unit, after which systemd kills the daemon.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Exit status for an unusable data directory: the service manager does not restart the daemon.
 const DATA_ERROR: i32 = 65;
@@ -33,7 +38,9 @@ fn stops_in_time_and_closes_watches() {
         let path = "/v2/keys/w?wait=true&stream=true";
         let watch = open_watch(cluster.members[0].client, path, "");
         cluster.members[0].signal(signal);
-        let status = cluster.members[0].end(TIMEOUT).expect("it stops");
+        let status = cluster.members[0]
+            .end(STOP_TIMEOUT)
+            .expect("it stops in time");
         let log = cluster.members[0].log();
         assert!(exited_with(status, 0), "{status:?}:\n{log}");
         assert!(!log.contains("timed out"), "{log}");

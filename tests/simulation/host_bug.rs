@@ -60,6 +60,18 @@ pub enum HostBug {
 }
 
 impl HostBug {
+    /// Returns the seed to try first for a bug that few seeds expose. If it no longer does, the search only takes longer.
+    pub fn likely_seed(self) -> Option<u64> {
+        let known = [
+            (Self::StaleReadAfterRepair, 10),
+            (Self::RemovedMember, 5),
+            (Self::DeposedRenewal, 17),
+        ];
+        known
+            .into_iter()
+            .find_map(|(bug, seed)| (bug == self).then_some(seed))
+    }
+
     /// All bugs, each with a part of the message of the check that finds it.
     pub const ALL: [(Self, &str); 16] = [
         (Self::ForgottenVote, "voted for"),

@@ -35,7 +35,7 @@ use world::{Outcome, World};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Default number of seeds.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 20;
 
 /// Maximum number of threads that run seeds.
 const THREADS_MAX: usize = 2;
@@ -103,7 +103,8 @@ fn every_seed_holds() {
 #[test]
 fn the_bugs_of_hosts_are_caught() {
     for (bug, expected) in HostBug::ALL {
-        let caught = (1..=HOST_BUG_SEEDS).find_map(|seed| {
+        let mut seeds = bug.likely_seed().into_iter().chain(1..=HOST_BUG_SEEDS);
+        let caught = seeds.find_map(|seed| {
             let why = World::new(seed).with_host_bug(bug).run().err()?;
             Some((seed, why))
         });

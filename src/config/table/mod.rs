@@ -50,7 +50,7 @@ impl Section {
             Self::Client => "Clients",
             Self::Peer => "Peers",
             Self::Cluster => "Cluster",
-            Self::Store => "Snapshots and history",
+            Self::Store => "Storage",
             Self::Output => "Output",
             Self::Ignored => "Accepted for compatibility with etcd 0.4, without effect",
         }

@@ -119,8 +119,8 @@ ETCD_OPTIONS = [
     PeersFile = value(&["peers-file"], &["ETCD_PEERS_FILE"], "FILE", None, Cluster,
         "File with peer addresses, in addition to -peers, separated by commas or white space."),
     ClusterSize = value(&["cluster-size"], &["ETCD_CLUSTER_SIZE"], "COUNT", None, Cluster,
-        "Number of members of a static cluster, where every host has the same -peers, its own address included. The first \
-         host of the list founds it. Without -peer-addr, a host uses its own address from the list."),
+        "Number of members of a static cluster, where every host has the same -peers, its own address included. The host \
+         whose address sorts first founds it. Without -peer-addr, a host uses its own address from the list."),
     Force = switch(&["force", "f"], &[], Some("false"), Cluster,
         "Move the contents of the data directory into a subdirectory, and start as with an empty one."),
     ForceNewCluster = switch(&["force-new-cluster"], &[], Some("false"), Cluster,

@@ -129,7 +129,7 @@ impl Transport {
                 }
                 // The server closed it while it was idle.
                 Err(error) if is_pooled && !error.is_sent => {}
-                Err(error) => return Err(to_failure(&error)),
+                Err(error) => return Err(self.to_failure(member, &error)),
             }
         }
     }
@@ -146,13 +146,22 @@ impl Transport {
     ) -> Result<hyper::Response<Incoming>, Failure> {
         let message = self.message(member, &request.target, request)?;
         let sent = self.connect(member).await?.send(message).await;
-        sent.map_err(|error| to_failure(&error))
+        sent.map_err(|error| self.to_failure(member, &error))
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
         let tls = lock(&self.tls).clone();
         let opened = Box::pin(Connection::open(member, &tls, &self.proxy, OPTIONS)).await;
         opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
+    }
+
+    fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
+        // In TLS 1.3 the verdict on the client's certificate follows the handshake.
+        lock(&self.tls).failures.record(member, &error.error);
+        Failure {
+            sent: error.is_sent,
+            ..Failure::unsent(Cause::Connection(error.to_string()))
+        }
     }
 
     fn message(
@@ -194,12 +203,5 @@ impl Transport {
         message
             .body(Full::new(bytes))
             .map_err(|_| Failure::unsent(Cause::Target(target.to_owned())))
-    }
-}
-
-fn to_failure(error: &SendError) -> Failure {
-    Failure {
-        sent: error.is_sent,
-        ..Failure::unsent(Cause::Connection(error.to_string()))
     }
 }

@@ -87,6 +87,7 @@ pub(super) async fn start_tls(
     let stream = tls
         .connect(&to.host, stream)
         .await
+        .inspect_err(|error| tls.failures.record(to, error))
         .map_err(|error| ConnectError::Tls(error.kind(), error.to_string()))?;
     Ok(Stream::Tls(Box::new(stream)))
 }

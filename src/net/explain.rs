@@ -5,7 +5,7 @@ use std::io;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
 /// An error of the TLS library, by its remedy. It is the payload of the I/O errors of TLS streams.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum TlsError {
     /// No trusted CA has signed the certificate of the other side.
     #[error("invalid peer certificate: {0}")]

@@ -24,6 +24,7 @@ pub(crate) mod roles;
 mod stream;
 mod thread;
 pub mod tls;
+mod tls_failures;
 mod validity;
 
 pub use certificate::{common_name, is_for_name};

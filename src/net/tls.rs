@@ -27,6 +27,7 @@ use tokio_rustls::{StartHandshake, TlsAcceptor, TlsConnector, client, server};
 
 use super::guarded::Guarded;
 use super::pinned::Pinned;
+use super::tls_failures::TlsFailures;
 use super::{certificate, explain, pem, validity};
 use crate::config::TlsFiles;
 
@@ -63,6 +64,7 @@ pub struct Connector {
     /// None until it is first needed: most clients do not use TLS.
     current: Arc<RwLock<Option<Connecting>>>,
     reloads: watch::Sender<u64>,
+    pub(crate) failures: TlsFailures,
 }
 
 /// The loaded settings of a client.

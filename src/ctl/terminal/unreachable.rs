@@ -1,17 +1,13 @@
 //! Diagnosis of unreachable members.
 
-use std::io;
 use std::time::Duration;
-
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
 
 use crate::client::{Cause, Error};
 use crate::cluster::Address;
 use crate::ctl::Exit;
 use crate::net::explain::TlsError;
 use crate::net::tls::Connector;
-use crate::net::{ConnectError, ConnectOptions, Stream, connect_tcp};
+use crate::net::{ConnectError, ConnectOptions, connect};
 
 /// Settings of the probe for TLS.
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -59,17 +55,14 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         Cause::Connect(ConnectError::Refused) => {
             plain("connection refused: no server listens on this port".to_owned())
         }
-        Cause::Connect(ConnectError::Tls(io::ErrorKind::TimedOut, error)) => {
-            describe_tls(member, None, error)
-        }
         Cause::Connect(ConnectError::Tls(_, error)) => {
-            describe_tls(member, find_tls_error(member, tls).await, error)
+            describe_tls(member, tls.failures.last(member), error)
         }
         Cause::Connect(error @ (ConnectError::Timeout(_) | ConnectError::System(..))) => {
             plain(error.to_string())
         }
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {
-            describe_tls(member, find_tls_error(member, tls).await, error)
+            describe_tls(member, tls.failures.last(member), error)
         }
         Cause::Timeout(_) | Cause::Api(_) => plain(cause.to_string()),
         Cause::Connection(_)
@@ -95,38 +88,17 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
     }
 }
 
-async fn handshake(member: &Address, tls: &Connector) -> io::Result<Stream> {
-    let stream = connect_tcp(member, OPTIONS).await?;
-    Ok(Stream::Tls(Box::new(
-        tls.connect(&member.host, stream).await?,
-    )))
-}
-
 /// Returns whether the server at a plain address responds to a TLS handshake.
 async fn serves_tls(member: &Address, tls: &Connector) -> bool {
-    if member.is_socket() {
-        return false;
+    let secured = member.clone().with_tls(true);
+    match connect(&secured, tls, OPTIONS).await {
+        Ok(_) => !member.is_socket(),
+        Err(ConnectError::Tls(..)) => !matches!(
+            tls.failures.last(&secured),
+            None | Some(TlsError::NotTls | TlsError::Other(_))
+        ),
+        Err(_) => false,
     }
-    match handshake(member, tls).await.map_err(io::Error::downcast) {
-        Err(Ok(TlsError::NotTls | TlsError::Other(_)) | Err(_)) => false,
-        Ok(_) | Err(Ok(_)) => true,
-    }
-}
-
-/// Connects again to get the TLS error with its type: the public errors of the client have only its text.
-async fn find_tls_error(member: &Address, tls: &Connector) -> Option<TlsError> {
-    let error = match handshake(member, tls).await {
-        Err(error) => error,
-        Ok(mut stream) => {
-            // In TLS 1.3 the verdict on the client's certificate follows the handshake. A server that accepts it just closes.
-            let _ = stream.shutdown().await;
-            timeout(OPTIONS.timeout, stream.read_u8())
-                .await
-                .ok()?
-                .err()?
-        }
-    };
-    error.downcast().ok()
 }
 
 /// Describes a failed TLS connection, whose own message is `original`.

@@ -218,7 +218,12 @@ pub(crate) fn overwrite(
     fill(&file, content, attributes)
 }
 
-fn fill(mut file: &File, mut content: impl Read, attributes: Attributes) -> io::Result<bool> {
+/// Writes, chowns and syncs an open file. Returns whether it has its owner.
+pub(crate) fn fill(
+    mut file: &File,
+    mut content: impl Read,
+    attributes: Attributes,
+) -> io::Result<bool> {
     let length = io::copy(&mut content, &mut file)?;
     file.set_len(length)?;
     // After the content, because a write clears the setuid and setgid bits.

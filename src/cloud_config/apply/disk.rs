@@ -65,7 +65,7 @@ impl FileSpec<'_> {
     /// # Errors
     ///
     /// The file cannot be created, written, synced or renamed. Nothing is left over.
-    pub(super) fn replace(&self, target: &Path) -> io::Result<bool> {
+    fn replace(&self, target: &Path) -> io::Result<bool> {
         let temporary = atomic_file::reserve(target.with_file_name(TEMPORARY))?;
         let owned = atomic_file::create(&temporary, self.content, self.attributes())?;
         atomic_file::commit(&temporary, target)?;

@@ -8,13 +8,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat};
+use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, mkdirat};
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use super::disk::{self, FileSpec, Ids};
+use super::disk::{self, Ids};
 use super::root;
-use crate::host::atomic_file::{PRIVATE, UNTRUSTED};
-use crate::host::target::path_in;
+use crate::host::atomic_file::{self, PRIVATE, UNTRUSTED};
 
 /// Maximum size of a file of keys, in bytes.
 const KEYS_BYTES_MAX: u64 = 16 << 20;
@@ -120,12 +120,31 @@ impl SshDirectory {
     ///
     /// The file cannot be created, written, renamed or synced. The old one is kept.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
-        let spec = FileSpec {
-            content,
-            mode: PRIVATE,
-            owner,
-        };
-        spec.replace(&path_in(&self.file, KEYS))
+        // By the descriptor and not by a path in /proc, which the chroot of an image may lack.
+        let unlink = || unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir);
+        // An interrupted run may have left a temporary file.
+        match unlink() {
+            Ok(()) | Err(Errno::ENOENT) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+        let temporary = openat(
+            &self.file,
+            disk::TEMPORARY,
+            flags,
+            Mode::S_IRUSR | Mode::S_IWUSR,
+        )?;
+        let attributes = disk::to_attributes(PRIVATE, owner);
+        let done = atomic_file::fill(&temporary.into(), content, attributes).and_then(|owned| {
+            renameat(&self.file, disk::TEMPORARY, &self.file, KEYS)?;
+            Ok(owned)
+        });
+        if done.is_err() {
+            let _ = unlink();
+        }
+        let owned = done?;
+        self.file.sync_all()?;
+        Ok(owned)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::config::{Action, ConfigError, MemberConfig, OptionId, Ready};
 use crate::consensus::{AppliedState, Role};
 use crate::host::logging::Logging;
 use crate::host::owner::switch_to_owner;
-use crate::host::systemd::{self, Sockets};
+use crate::host::systemd::{self, FOLLOWER, LEADER, Sockets};
 use crate::host::{Failure, signals};
 use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
@@ -299,11 +299,13 @@ fn describe_member(view: &AppliedState) -> String {
         .find(|member| Some(member.id) == status.leader)
         .map(|member| member.name.as_str());
     let role = match (status.role, status.leader, leader) {
-        (Role::Leader, _, _) => format!("leader of {members}"),
+        (Role::Leader, _, _) => format!("{LEADER} of {members}"),
         (Role::Follower | Role::Candidate, Some(_), Some(leader)) => {
-            format!("follower of {leader}, one of {members}")
+            format!("{FOLLOWER} of {leader}, one of {members}")
         }
-        (Role::Follower | Role::Candidate, Some(_), None) => format!("follower, one of {members}"),
+        (Role::Follower | Role::Candidate, Some(_), None) => {
+            format!("{FOLLOWER}, one of {members}")
+        }
         (Role::Follower | Role::Candidate, None, _) => format!("no leader among {members}"),
     };
     let damage = if status.diverged {

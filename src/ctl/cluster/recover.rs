@@ -12,6 +12,7 @@ use crate::cluster::Address;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::host::stderr;
+use crate::host::systemd::{FOLLOWER, LEADER};
 
 const EXAMPLE: &str = "\
 Examples:
@@ -177,9 +178,7 @@ fn read_peer_address() -> Option<Address> {
 
 /// Whether the status of the daemon names a leader.
 fn has_leader(status: &str) -> bool {
-    ["leader of ", "follower of "]
-        .iter()
-        .any(|start| status.starts_with(start))
+    matches!(status.split([' ', ',']).next(), Some(LEADER | FOLLOWER))
 }
 
 /// The command line in the property `ExecStart`: `{ path=... ; argv[]=/usr/bin/etcd ; ... }`.
@@ -259,6 +258,7 @@ mod tests {
         assert!(
             has_leader("leader of 3, index 4, term 2")
                 && has_leader("follower of n1, one of 3, index 4")
+                && has_leader("follower, one of 3, index 4")
         );
         assert!(!has_leader("no leader among 3, index 4, term 9") && !has_leader(""));
     }

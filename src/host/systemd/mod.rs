@@ -17,6 +17,10 @@ pub use service::inspected_environment;
 pub(crate) use service::member_name;
 pub use sockets::{SocketError, Sockets};
 
+/// The first word of the status of a member that has a leader. `etcdctl recover` reads it, also from earlier releases.
+pub(crate) const LEADER: &str = "leader";
+pub(crate) const FOLLOWER: &str = "follower";
+
 /// Send a notification. A failure is ignored, and not logged either, since log messages are notifications too.
 fn notify(states: &[NotifyState<'_>]) {
     let _ = sd_notify::notify(states);

@@ -1,5 +1,6 @@
 //! Metrics of the driver and the WAL thread. Each value has one writer, and all may read it without a lock.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ pub struct Metrics {
     /// The location of the log, once it is written.
     log: OnceLock<Arc<Presence>>,
     /// Held during a lookup, so that a file system that hangs blocks only one thread.
-    lookup: Arc<tokio::sync::Mutex<()>>,
+    lookup: AssertUnwindSafe<Arc<tokio::sync::Mutex<()>>>,
 }
 
 impl Metrics {

@@ -105,7 +105,7 @@ pub struct Registration {
     pub age: Duration,
 }
 
-/// ServiceRetry between attempts to reach the service, each twice as long as the last, and logged.
+/// Pauses between attempts to reach the service, each twice as long as the last, and logged.
 pub(super) struct ServiceRetry(Backoff);
 
 impl Default for ServiceRetry {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
+use crate::cluster::{Cluster, Member, exited_with};
 use crate::http::{open_watch, receive};
 
 /// `TimeoutStopSec` of the unit, after which systemd kills the daemon.

@@ -89,15 +89,11 @@ pub fn open_target(
             Err(error) => return Err(error.into()),
         }
     }
+    let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
     Ok(Some(Target {
-        path: path_in(&directory, name),
+        path: path.join(name),
         _directory: directory,
     }))
-}
-
-/// Returns a path to an entry of an open directory, valid until that is closed.
-pub(crate) fn path_in(directory: &File, name: impl AsRef<Path>) -> PathBuf {
-    Path::new(&format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name)
 }
 
 /// The components of a path, the last one first.

@@ -52,7 +52,7 @@ mod tests {
         failures.record(&one, &io::Error::other(TlsError::CertificateRequired));
         failures.record(&other, &io::Error::other(TlsError::NotTls));
         assert!(matches!(
-            failures.clone().last(&one),
+            failures.last(&one),
             Some(TlsError::CertificateRequired)
         ));
         failures.record(&one, &io::Error::from(io::ErrorKind::UnexpectedEof));

@@ -4,13 +4,9 @@
 //! type moves here with the functions that take or return it. The module that had an item re-exports it by name, which
 //! keeps its path. Nothing else refers to this module; `tests/tidy/graph.rs` checks that.
 
-// Options and the configuration.
+mod client;
 pub(crate) mod config;
-pub(crate) mod server;
-
-// The driver.
-pub(crate) mod driver;
-
-// The command line and hooks.
 pub(crate) mod ctl;
+pub(crate) mod driver;
 pub(crate) mod hook_keys;
+pub(crate) mod server;

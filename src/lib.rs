@@ -79,6 +79,7 @@ pub mod console;
 pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
+mod etcd3;
 mod grpc;
 #[doc(hidden)]
 pub mod hook;

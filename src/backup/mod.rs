@@ -1,5 +1,6 @@
 //! Backups: the file that `etcdctl snapshot save` writes, and what is made of it.
 
+mod etcd3;
 mod v3;
 
 use std::fs;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use crate::bootstrap;
 use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
+use crate::etcd3::Origin;
 use crate::host::Failure;
 use crate::store::image::{self, ImageError};
 use crate::store::lossy;
@@ -24,6 +26,8 @@ pub struct Backup {
     meta: SnapshotMeta,
     store: Store,
     bytes: u64,
+    /// What the store lacks of a snapshot of etcd; none for a backup of oxetcd.
+    origin: Option<Origin>,
 }
 
 /// A summary of a backup.
@@ -89,6 +93,7 @@ impl Backup {
             meta,
             store,
             bytes: file.len() as u64,
+            origin: None,
         })
     }
 

@@ -9,7 +9,7 @@ use crate::store::BumpError;
 use crate::store::mvcc::{KeyRange, KeyValue, Op, OpResult, Range};
 
 /// The size of the v3 keyspace.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct V3Summary {
     pub(crate) revision: i64,
     /// The number of keys, which are also among those of [`super::Summary`].
@@ -18,14 +18,14 @@ pub(crate) struct V3Summary {
 }
 
 impl Backup {
-    /// Returns the size of the v3 keyspace; none if it was never used.
+    /// Returns the size of the v3 keyspace; none if it was never used, except for a snapshot of etcd.
     pub(crate) fn v3_summary(&self) -> Option<V3Summary> {
         let summary = V3Summary {
             revision: self.store.keyspace().revision(),
             keys: self.store.keyspace().count(),
             leases: self.store.leases().count(),
         };
-        (summary.revision > 1 || summary.leases > 0).then_some(summary)
+        (summary.revision > 1 || summary.leases > 0 || self.origin.is_some()).then_some(summary)
     }
 
     /// Makes a restore continue more than `count` above the revision of the backup.

@@ -1,5 +1,5 @@
-//! Random bytes for everything that reads documents, configuration files, requests, and what other members send: no
-//! bytes cause a panic or a hang, a refused document has no plan, systemd reads from a drop-in what was written, and
+//! Random bytes for everything that reads documents, configuration files, requests, etcd's snapshots, and what other members
+//! send: no bytes cause a panic or a hang, a refused document has no plan, systemd reads from a drop-in what was written, and
 //! what is decoded is the same after it was encoded again.
 //!
 //! Existing texts are mutated at random: bytes are changed, parts are cut, repeated and exchanged, words are
@@ -12,6 +12,7 @@
 
 mod calls;
 mod checks;
+mod etcd_snapshot;
 mod peers;
 #[path = "../simulation/random.rs"]
 #[allow(dead_code, reason = "the simulation uses more of its functions")]
@@ -31,7 +32,7 @@ use runtime::runtime;
 type Check = (&'static str, fn(&[u8]));
 
 /// All checks; each has a file in `targets`.
-const CHECKS: [Check; 17] = [
+const CHECKS: [Check; 18] = [
     ("document", checks::document),
     ("substitution", checks::substitution),
     ("drop_in", checks::drop_in),
@@ -49,6 +50,7 @@ const CHECKS: [Check; 17] = [
     ("join", peers::join),
     ("snapshot", peers::snapshot),
     ("raft", peers::raft),
+    ("etcd_snapshot", etcd_snapshot::patched),
 ];
 
 /// Maximum length of a text, in bytes.

@@ -143,6 +143,11 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         ],
         "client operations know no protocol",
     ),
+    (
+        "src/etcd3",
+        &["crate::", "std::fs"],
+        "etcd's files are only read, by code that tests/fuzz includes",
+    ),
     ("src/proto", IMPURE, "messages are plain data"),
     (
         "src/proto",

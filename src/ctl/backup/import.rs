@@ -1,7 +1,7 @@
 //! `etcdctl import`.
 
 use std::collections::HashMap;
-use std::io::stdin;
+use std::io::{Cursor, stdin};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -10,8 +10,8 @@ use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
+use super::etcd_snapshot;
 use super::retry::retry;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
@@ -36,7 +36,7 @@ const FAILURES_SHOWN: usize = 10;
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("import")
-        .about("Import the keys of both APIs from an export or a backup.")
+        .about("Import the keys of both APIs from an export, a backup or a snapshot of etcd.")
         .after_help(
             "Examples:\n  \
              etcdctl import tree.json\n  \
@@ -51,7 +51,7 @@ pub(crate) fn command() -> Command {
             Arg::new("file")
                 .value_name("FILE")
                 .value_hint(ValueHint::FilePath)
-                .help("File written by etcdctl export or etcdctl snapshot save (default: stdin)."),
+                .help("File written by etcdctl export or etcdctl snapshot save, or a snapshot of etcd 3.4 or 3.5 (default: stdin)."),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
         ])
@@ -62,6 +62,15 @@ struct Source {
     dump: Dump,
     /// The backup that `dump` lists, with the exact bytes of the values.
     backup: Option<Backup>,
+}
+
+impl From<Backup> for Source {
+    fn from(backup: Backup) -> Self {
+        Self {
+            dump: Dump::from_backup(&backup),
+            backup: Some(backup),
+        }
+    }
 }
 
 /// The results for all nodes.
@@ -78,6 +87,12 @@ struct Tally {
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let mut source = read(args::text(matches, "file"))?;
     let (apis, prefix) = (Apis::read(matches), args::text(matches, "prefix"));
+    let origin = source.backup.as_ref().and_then(Backup::origin);
+    if origin.is_some() && !apis.v3 {
+        return Err(Exit::usage(
+            "--api v2: a snapshot of etcd has only v3 keys; for the others, use 'etcdctl export --api v2'",
+        ));
+    }
     if !apis.v2 {
         source.dump.nodes.clear();
     }
@@ -107,6 +122,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     } else if source.backup.as_ref().is_some_and(Backup::has_access_rules) {
         stderr::line(format_args!("warning: {NO_USERS}"));
     }
+    origin
+        .into_iter()
+        .for_each(etcd_snapshot::warn_of_omissions);
     let work = async |session: &Session| write(session, &source).await;
     if source.dump.nodes.is_empty() {
         session::run_v3(global, work)
@@ -119,21 +137,21 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
     let named = file.filter(|file| *file != "-");
     let name = named.unwrap_or("stdin");
     let invalid = |what: String| Exit::usage(format!("{name}: {what}"));
+    if let Some(file) = named
+        && let Some(backup) = etcd_snapshot::read_file(Path::new(file))?
+    {
+        return Ok(Source::from(backup));
+    }
     let bytes = match named {
         None => user_file::read_bytes_from(stdin(), FILE_BYTES_MAX),
         Some(file) => user_file::read_bytes(Path::new(file), FILE_BYTES_MAX),
     };
     let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
-    if is_etcd_snapshot(&bytes) {
-        return Err(invalid(ETCD_SNAPSHOT.to_owned()));
+    if let Some(backup) = etcd_snapshot::read(Path::new(name), Cursor::new(&bytes))? {
+        return Ok(Source::from(backup));
     }
     match Backup::decode(Path::new(name), &bytes) {
-        Ok(backup) => {
-            return Ok(Source {
-                dump: Dump::from_backup(&backup),
-                backup: Some(backup),
-            });
-        }
+        Ok(backup) => return Ok(Source::from(backup)),
         Err(error) if error.is_other_kind() => {}
         Err(error) => return Err(Exit::usage(error.to_string())),
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod data_dir;
 pub(super) mod dump;
+mod etcd_snapshot;
 pub(super) mod export;
 pub(super) mod import;
 mod retry;

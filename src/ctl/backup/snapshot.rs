@@ -1,7 +1,7 @@
 //! `etcdctl snapshot`: backups.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Cursor, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
-use super::data_dir::{ETCD_SNAPSHOT, is_etcd_snapshot};
-use crate::backup::{Backup, Summary, V3Summary};
+use super::etcd_snapshot;
+use crate::backup::{Backup, BackupError, Summary, V3Summary};
 use crate::client::{Answer, Request};
 use crate::config::hostname;
 use crate::ctl::session::Session;
@@ -66,7 +66,7 @@ pub(crate) fn command() -> Command {
             Command::new("status")
                 .about("Verify a backup, and print its index, key count and size.")
                 .after_help("Example: etcdctl snapshot status backup.snap")
-                .arg(file("Backup.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 or 3.5.")),
             Command::new("restore")
                 .about("Create the data directory of a new cluster from a backup.")
                 .after_help(
@@ -76,7 +76,7 @@ pub(crate) fn command() -> Command {
                      founds a new cluster; others join it with empty directories and -peers.",
                 )
                 .args([
-                    file("Backup."),
+                    file("Backup, or snapshot of etcd 3.4 or 3.5 without users."),
                     args::option("data-dir", "DIR", "Data directory to create; it must be empty.")
                         .required(true)
                         .value_parser(value_parser!(PathBuf))
@@ -112,17 +112,22 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 fn open(file: &Path) -> Result<Backup, Exit> {
     let mut progress = Progress::new();
     progress.show("checking the backup");
-    let backup = Backup::read(file);
+    let backup = read(file);
     progress.clear();
-    backup.map_err(|error| {
-        let mut head = [0; 20];
-        let is_read = file.is_file()
-            && File::open(file).is_ok_and(|mut file| file.read_exact(&mut head).is_ok());
-        if is_read && is_etcd_snapshot(&head) {
-            return Exit::usage(format!("{}: {ETCD_SNAPSHOT}", file.display()));
-        }
-        Exit::usage(error.to_string())
-    })
+    backup
+}
+
+fn read(file: &Path) -> Result<Backup, Exit> {
+    if let Some(backup) = etcd_snapshot::read_file(file)? {
+        return Ok(backup);
+    }
+    let invalid = |error: BackupError| Exit::usage(error.to_string());
+    let bytes = fs::read(file).map_err(|error| BackupError::Unreadable(file.into(), error));
+    let bytes = bytes.map_err(invalid)?;
+    match etcd_snapshot::read(file, Cursor::new(&bytes))? {
+        Some(backup) => Ok(backup),
+        None => Backup::decode(file, &bytes).map_err(invalid),
+    }
 }
 
 fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
@@ -264,6 +269,14 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     }
     let mut backup = open(file)?;
     let index = backup.summary().index;
+    let restored = match backup.origin() {
+        Some(origin) => {
+            etcd_snapshot::check_unprotected(file, origin)?;
+            etcd_snapshot::warn_of_omissions(origin);
+            String::from("a snapshot of etcd")
+        }
+        None => format!("index {index}"),
+    };
     let (v3, v3_text) = (backup.v3_summary(), describe_v3(&backup));
     if let Some(count) = args::read_number(matches, "bump-revision") {
         let bumped = backup.bump_revision(count);
@@ -281,7 +294,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         "clusterId": cluster.to_short(),
     });
     let text = format!(
-        "restored index {index} to {}, as member {name} of the new cluster {cluster}{v3_text}\n",
+        "restored {restored} to {}, as member {name} of the new cluster {cluster}{v3_text}\n",
         data_dir.display()
     );
     Ok(format.print_result(&text, &with_v3(json, v3))?)
@@ -331,6 +344,9 @@ fn to_json(backup: &Backup) -> Value {
 }
 
 fn print_summary(backup: &Backup, format: Output) -> Result<(), Exit> {
+    if let Some(origin) = backup.origin() {
+        return etcd_snapshot::print_summary(backup, origin, format);
+    }
     let summary = backup.summary();
     let row = [
         summary.index.to_string(),

@@ -1,7 +1,7 @@
 //! The v3 keyspace: revisions, leases and watches, beside the tree and as pure as it is.
 //!
 //! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
-//! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases.
+//! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases. `load`: a keyspace from etcd.
 //! - `apply`, `txn`: applying commands. A changed rule needs a new cluster version.
 //! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns.
 //! - `codec`, `image`: the encodings of commands and of the state.
@@ -16,6 +16,7 @@ mod error;
 pub(super) mod image;
 mod keyspace;
 mod lease;
+mod load;
 mod range;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,6 @@
 //!
 //! [`goraft`] and [`wal`] read the two formats; the snapshot and the changes of the log give a [`Tree`].
 
-mod bolt;
 mod goraft;
 mod message;
 mod tree;
@@ -11,6 +10,7 @@ mod wal;
 #[cfg(test)]
 mod tests;
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
+use crate::etcd3;
 use crate::plural::counted;
-pub(super) use bolt::{ETCD_SNAPSHOT, is_etcd_snapshot};
 use tree::Tree;
 
 /// The way to export the v3 keys of a data directory.
@@ -92,7 +92,9 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
 /// Returns the reason why [`read`] would leave out v3 keys; none if the directory has none.
 pub(crate) fn find_v3_keys(directory: &Path) -> Option<String> {
     let database = directory.join("member/snap/db");
-    (database.exists() && bolt::has_keys(&database) != Some(false))
+    let is_empty =
+        File::open(&database).is_ok_and(|file| matches!(etcd3::has_keys(file), Ok(false)));
+    (database.exists() && !is_empty)
         .then(|| format!("{} is not exported; {V3_ADVICE}", database.display()))
 }
 

@@ -1,0 +1,155 @@
+//! The database of etcd 3.4 and 3.5: the file `member/snap/db`, and a snapshot, which is that file with its SHA-256.
+//! It is only read.
+//!
+//! `bolt` has the file format, and `buckets` what etcd keeps in it. They use no other module, so that `tests/fuzz` can
+//! include them.
+
+mod bolt;
+mod buckets;
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek, SeekFrom};
+
+use bytes::Bytes;
+use prost::Message;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+
+use self::bolt::Bolt;
+use self::buckets::Buckets;
+
+/// A size of which that of every database is a multiple.
+const BLOCK_BYTES: u64 = 512;
+
+/// The current state in a database, without the history.
+#[derive(Debug)]
+pub(crate) struct Database {
+    pub(crate) revision: i64,
+    /// The keys that exist, in order.
+    pub(crate) keys: Vec<KeyValue>,
+    /// The granted TTL in seconds, by the id of the lease.
+    pub(crate) leases: BTreeMap<i64, i64>,
+    pub(crate) origin: Origin,
+}
+
+/// A version of a key (`mvccpb.KeyValue`).
+#[derive(Message)]
+pub(crate) struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(int64, tag = "2")]
+    pub(crate) create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub(crate) mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub(crate) version: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) value: Bytes,
+    #[prost(int64, tag = "6")]
+    pub(crate) lease: i64,
+}
+
+/// The content of a database that a store does not take.
+#[derive(Debug)]
+pub(crate) struct Origin {
+    /// The cluster version, such as `3.5`; none if the cluster had not agreed on one.
+    pub(crate) version: Option<String>,
+    pub(crate) has_access_control: bool,
+    pub(crate) users: Vec<Vec<u8>>,
+    pub(crate) roles: Vec<Vec<u8>>,
+    /// The keys whose lease does not exist. They never expire in etcd, and have no lease here.
+    pub(crate) orphans: Vec<Vec<u8>>,
+}
+
+/// The reason why a database cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    /// The file cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    /// A snapshot does not end with a checksum.
+    #[error(
+        "a database of etcd without the checksum of a snapshot: it is truncated, or a copy of member/snap/db, which can lack \
+         the last writes; save a snapshot of the running etcd with etcd's own 'etcdctl snapshot save'"
+    )]
+    NoChecksum,
+    /// The checksum of a snapshot is wrong.
+    #[error("a damaged snapshot of etcd: its SHA-256 is wrong; use another copy, or save it again")]
+    WrongChecksum,
+    /// The content is not valid.
+    #[error(
+        "a damaged database of etcd: {what} at byte {offset}; use one of another member, or an older one"
+    )]
+    Damaged {
+        /// The defect.
+        what: &'static str,
+        /// Its place in the file.
+        offset: u64,
+    },
+    /// Another version or another program wrote it.
+    #[error(
+        "not a database of etcd 3.4 or 3.5: it has {0}; start the etcd that wrote it, and move its keys with 'etcdctl export' \
+         and 'etcdctl import'"
+    )]
+    Unsupported(String),
+}
+
+impl Error {
+    const fn damaged(what: &'static str, offset: u64) -> Self {
+        Self::Damaged { what, offset }
+    }
+}
+
+impl Database {
+    /// Reads a snapshot. Besides the result, it holds one value in memory, and the names of the keys that existed at one time.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`].
+    pub(crate) fn read_snapshot(mut input: impl Read + Seek) -> Result<Self, Error> {
+        let length = verify_checksum(&mut input)?;
+        Buckets::open(Bolt::open(input, length)?)?.read()
+    }
+}
+
+/// Returns whether a file begins like a database. It is rewound afterwards.
+///
+/// # Errors
+///
+/// The file cannot be read.
+pub(crate) fn is_database(mut input: impl Read + Seek) -> io::Result<bool> {
+    let mut head = Vec::new();
+    input.by_ref().take(BLOCK_BYTES).read_to_end(&mut head)?;
+    input.rewind()?;
+    Ok(bolt::has_magic(&head))
+}
+
+/// Returns whether the file `member/snap/db` has a version of any key.
+///
+/// # Errors
+///
+/// [`Error::Unreadable`], [`Error::Damaged`] and [`Error::Unsupported`].
+pub(crate) fn has_keys(mut input: impl Read + Seek) -> Result<bool, Error> {
+    let length = input.seek(SeekFrom::End(0))?;
+    Buckets::open(Bolt::open(input, length)?)?.has_keys()
+}
+
+/// Verifies the SHA-256 at the end of a snapshot. Returns the length before it.
+fn verify_checksum(input: &mut (impl Read + Seek)) -> Result<u64, Error> {
+    let total = input.seek(SeekFrom::End(0))?;
+    if total % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
+        return Err(Error::NoChecksum);
+    }
+    let length = total - SHA256_OUTPUT_LEN as u64;
+    input.rewind()?;
+    let (mut sum, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 16]);
+    let mut content = input.by_ref().take(length);
+    while let count @ 1.. = content.read(&mut buffer)? {
+        sum.update(&buffer[..count]);
+    }
+    let mut stored = [0; SHA256_OUTPUT_LEN];
+    input.read_exact(&mut stored)?;
+    if sum.finish().as_ref() != stored {
+        return Err(Error::WrongChecksum);
+    }
+    Ok(length)
+}

@@ -1,0 +1,43 @@
+//! A keyspace that continues one of etcd.
+
+use std::sync::Arc;
+
+use super::{Error, KeyValue, LeaseId, Revision};
+use crate::store::Store;
+
+impl Store {
+    /// Fills an unused keyspace with leases, which get their full TTL, and with one version of each key. It continues at
+    /// `revision`, compacted there. No version may be later than that.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseNotFound`]: a key names a missing lease. Also the errors of granting a lease.
+    pub(crate) fn load_keyspace(
+        &mut self,
+        revision: Revision,
+        leases: impl IntoIterator<Item = (LeaseId, i64)>,
+        versions: impl IntoIterator<Item = KeyValue>,
+    ) -> Result<(), Error> {
+        let state = &mut self.v3;
+        for (id, ttl) in leases {
+            state.leases.grant(id, ttl, self.clock)?;
+        }
+        let mut last_changes = Vec::new();
+        for version in versions.into_iter().map(Arc::new) {
+            if version.lease != 0 && state.leases.get(version.lease).is_none() {
+                return Err(Error::LeaseNotFound);
+            }
+            state.leases.move_key(&version.key, 0, version.lease);
+            state.keyspace.insert(&version);
+            if version.mod_revision == revision {
+                last_changes.push(version);
+            }
+        }
+        if !last_changes.is_empty() {
+            state.keyspace.changes.insert(revision, last_changes.into());
+        }
+        state.keyspace.swept = revision;
+        state.skip_to(revision);
+        Ok(())
+    }
+}

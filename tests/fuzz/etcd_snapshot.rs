@@ -1,0 +1,58 @@
+//! The reader of etcd's database.
+
+#[path = "../../src/etcd3/mod.rs"]
+#[allow(dead_code, reason = "the programs read more of its fields")]
+mod etcd3;
+
+use std::io::Cursor;
+use std::sync::LazyLock;
+
+use etcd3::{Database, Error};
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+
+const SNAPSHOT: &[u8] = include_bytes!("../data/etcd-snapshots/3.5.snap");
+const DATABASE: &[u8] = SNAPSHOT.split_at(SNAPSHOT.len() - SHA256_OUTPUT_LEN).0;
+const PAGE_BYTES: usize = 4096;
+
+/// The offsets in the database that are not inside a long run of one byte.
+static PLACES: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    let windows = DATABASE.windows(24).enumerate();
+    let varied = windows.filter(|(_, bytes)| bytes.iter().any(|byte| *byte != bytes[0]));
+    (0..12).chain(varied.map(|(start, _)| start + 12)).collect()
+});
+
+/// Changes up to 8 bytes of a real snapshot as `bytes` say, and corrects its checksums, which random bytes never match.
+/// What is read without an error is a valid keyspace.
+pub fn patched(bytes: &[u8]) {
+    let mut file = DATABASE.to_vec();
+    // From all bytes, so that each mutation of a text changes other places.
+    let salt = usize::from(
+        bytes
+            .iter()
+            .fold(0, |sum: u16, byte| sum.rotate_left(3) ^ u16::from(*byte)),
+    );
+    for patch in bytes.chunks_exact(3).take(1 + bytes.len() % 8) {
+        let place = usize::from(u16::from_le_bytes([patch[0], patch[1]])) + salt;
+        file[PLACES[place % PLACES.len()]] = patch[2];
+    }
+    for meta in [16, PAGE_BYTES + 16] {
+        let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        let sum = file[meta..][..56].iter().fold(0xcbf2_9ce4_8422_2325, fnv);
+        file[meta + 56..][..8].copy_from_slice(&sum.to_le_bytes());
+    }
+    let has_keys = etcd3::has_keys(Cursor::new(&file));
+    let sum = digest(&SHA256, &file);
+    file.extend_from_slice(sum.as_ref());
+    let database = match Database::read_snapshot(Cursor::new(&file)) {
+        Ok(database) => database,
+        Err(Error::Damaged { .. } | Error::Unsupported(_)) if bytes.len() >= 3 => return,
+        Err(error) => panic!("{error}"),
+    };
+    assert!(has_keys.expect("a database") || database.keys.is_empty());
+    assert!(database.keys.is_sorted_by(|one, next| one.key < next.key));
+    for key in &database.keys {
+        assert!(!key.key.is_empty() && key.version > 0);
+        assert!([1, key.create_revision, key.mod_revision, database.revision].is_sorted());
+        assert!(key.lease == 0 || database.leases.contains_key(&key.lease));
+    }
+}

@@ -4,9 +4,10 @@ import json
 import re
 import subprocess
 
+import pytest
 from fixture.gateway import encode
 from fixture.members import ROOT
-from fixture.processes import TIMEOUT, run
+from fixture.processes import TIMEOUT, run, wait_for
 
 # Quotes, controls, bytes that are not UTF-8, and characters with and without a glyph.
 VALUE = b"\"\\'\x01\x07\t\n\x7f\xff\xc3 " + "ü\xa0\u200b e\u0301😀\U000e0001\ufffd".encode()
@@ -64,3 +65,36 @@ def test_export_logs_in_over_tls_and_a_data_directory_names_its_v3_keys(start_cl
     words = [programs / "etcdctl", "export", "--data-dir", member.directory]
     assert "member/snap/db is not exported; for its v3 keys, start etcd" in run(*words, status=4)
     assert json.loads(run(*words, "--api", "v2"))["format"] == "etcd-v2-tree/1"
+
+
+def restart(member, *options, etcdctl):
+    """Start upstream's etcd again with other options, and wait until its own `etcdctl` can read."""
+    member.kill()
+    member.options = options
+    member.start()
+    # On a busy host, a login takes longer than the default timeouts.
+    words = [*etcdctl, "--endpoints", member.url, "--dial-timeout=25s", "--command-timeout=25s", "get", "probe"]
+    settings = {"capture_output": True, "timeout": TIMEOUT}
+    wait_for(lambda: subprocess.run(words, check=False, **settings).returncode == 0, "etcd serves")
+
+
+@pytest.mark.parametrize("has_v2", ["false", "true"])
+def test_export_without_the_gateway_fails_and_names_its_option(has_v2, start_cluster, programs, upstream, folder):
+    member = start_cluster(is_upstream=True, size=1, election_ms=500).members[0]
+    member.gateway.put("/a", "1")
+    restart(member, "--enable-grpc-gateway=false", f"--enable-v2={has_v2}", etcdctl=[upstream / "etcdctl"])
+    error = run(programs / "etcdctl", "--endpoints", member.url, "export", folder / "keys.json", status=4)
+    assert "set enable-grpc-gateway to true" in error
+    assert not (folder / "keys.json").exists()
+
+
+def test_export_with_a_common_name_names_the_remedy(start_cluster, programs, upstream):
+    cluster = start_cluster(is_upstream=True, size=1, has_tls=True, election_ms=500)
+    member = cluster.members[0]
+    cluster.enable_access_control()
+    login = ["--cacert", cluster.ca, "--user", ":".join(ROOT)]
+    etcdctl = [upstream / "etcdctl", *login, "--cert", cluster.cert, "--key", cluster.key]
+    restart(member, "--client-cert-auth", "--trusted-ca-file", cluster.ca, etcdctl=etcdctl)
+    export = [programs / "etcdctl", "--endpoints", member.url, *login]
+    export += ["--cert-file", cluster.cert, "--key-file", cluster.key]
+    assert "needs a client certificate without a common name" in run(*export, "export", status=4)

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `key` | a revision; then `t` for a deletion | the version of a key, `mvccpb.KeyValue` |
 //! | `lease` | the id | `leasepb.Lease` |
+//! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `meta`, `cluster`, `auth` | the name of a field | its value |
 //! | `authUsers`, `authRoles` | the name | not read |
 //!
@@ -59,6 +60,18 @@ struct Lease {
     ttl: i64,
 }
 
+/// An active alarm (`etcdserverpb.AlarmMember`).
+#[derive(Message)]
+struct Alarm {
+    #[prost(uint64, tag = "1")]
+    member: u64,
+    #[prost(int32, tag = "2")]
+    kind: i32,
+}
+
+/// The kind of alarm by which etcd marks a member whose data differs.
+const CORRUPT: i32 = 2;
+
 impl<R: Read + Seek> Buckets<R> {
     pub(super) fn open(mut bolt: Bolt<R>) -> Result<Self, Error> {
         let (mut buckets, mut unknown) = (BTreeMap::new(), None);
@@ -109,7 +122,11 @@ impl<R: Read + Seek> Buckets<R> {
             }
         }
         let switch = self.read_field("auth", "authEnabled")?;
+        let alarms = self.read_names("alarm")?;
+        let alarms = alarms.iter().filter_map(|key| Alarm::decode(&key[..]).ok());
+        let corrupt = alarms.filter(|alarm| alarm.kind == CORRUPT);
         let origin = Origin {
+            corrupt_members: corrupt.map(|alarm| alarm.member).collect(),
             version,
             has_access_control: switch.is_some_and(|switch| switch != [0]),
             users: self.read_names("authUsers")?,
@@ -160,6 +177,10 @@ impl<R: Read + Seek> Buckets<R> {
             let deletion = key.strip_suffix(b"t").filter(|_| key.len() == 18);
             let at = decode_revision(deletion.unwrap_or(&key), value.start)?;
             revision = revision.max(at);
+            // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
+            if value.is_empty() {
+                return Ok(());
+            }
             let version = read_key(bolt, &value)?;
             if deletion.is_some() {
                 places.remove(&version.key);

@@ -54,6 +54,8 @@ pub(crate) struct Origin {
     /// The cluster version, such as `3.5`; none if the cluster had not agreed on one.
     pub(crate) version: Option<String>,
     pub(crate) has_access_control: bool,
+    /// The ids of the members with the alarm `CORRUPT`.
+    pub(crate) corrupt_members: Vec<u64>,
     pub(crate) users: Vec<Vec<u8>>,
     pub(crate) roles: Vec<Vec<u8>>,
     /// The keys whose lease does not exist. They never expire in etcd, and have no lease here.

@@ -167,6 +167,17 @@ def test_restored_cluster_of_3_5_grows_and_goes_on(member, programs):
     assert len(set(cluster.store_hashes())) == 1
 
 
+def test_bumped_revision_and_alarm_are_read(programs):
+    def status(name):
+        command = [programs / "etcdctl", "-o", "json", "snapshot", "status", RECORDED / name]
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=TIMEOUT)
+
+    bumped = status("3.5-bumped.snap")
+    assert json.loads(bumped.stdout)["v3"]["revision"] > 10**9
+    assert bumped.stderr == ""
+    assert "the alarm CORRUPT for its member" in status("3.5-corrupt-alarm.snap").stderr
+
+
 def test_users_are_not_dropped_silently(etcd, member, programs, upstream, folder):
     ours, file, directory = programs / "etcdctl", folder / "etcd.snap", folder / "restored"
     save = [upstream / "etcdctl", "--endpoints", etcd.url, "snapshot", "save", file]

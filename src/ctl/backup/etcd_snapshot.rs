@@ -53,8 +53,17 @@ pub(super) fn check_unprotected(path: &Path, origin: &Origin) -> Result<(), Exit
     )))
 }
 
+fn warn_of_corruption(origin: &Origin) {
+    for id in &origin.corrupt_members {
+        stderr::line(format_args!(
+            "warning: etcd had the alarm CORRUPT for its member {id:x}; if this snapshot is from that member, use one of another"
+        ));
+    }
+}
+
 /// Names on stderr what is left behind.
 pub(super) fn warn_of_omissions(origin: &Origin) {
+    warn_of_corruption(origin);
     for (kind, command, names) in [
         ("users", "user", &origin.users),
         ("roles", "role", &origin.roles),
@@ -94,6 +103,7 @@ fn to_list(names: &[Vec<u8>]) -> String {
 
 /// Prints the result of `snapshot status`.
 pub(super) fn print_summary(backup: &Backup, origin: &Origin, format: Output) -> Result<(), Exit> {
+    warn_of_corruption(origin);
     let (bytes, v3) = (
         backup.summary().bytes,
         backup.v3_summary().unwrap_or_default(),

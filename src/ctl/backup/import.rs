@@ -185,7 +185,8 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
 async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let dump = &source.dump;
     if let Some(keyspace) = &dump.v3 {
-        v3::import::check_target(&session.client, keyspace).await?;
+        let has_tree = source.backup.as_ref().and_then(Backup::origin).is_none();
+        v3::import::check_target(&session.client, keyspace, has_tree).await?;
     }
     let mut tally = Tally::default();
     let mut progress = Progress::new();

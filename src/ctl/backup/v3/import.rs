@@ -47,8 +47,12 @@ pub(crate) struct Tally {
     pub(crate) refused: Vec<String>,
 }
 
-/// Fails unless the cluster serves the v3 API to this caller.
-pub(crate) async fn check_target(client: &Client, keyspace: &Keyspace) -> Result<(), Exit> {
+/// Fails unless the cluster serves the v3 API to this caller. `can_skip` tells whether `--api v2` is a remedy.
+pub(crate) async fn check_target(
+    client: &Client,
+    keyspace: &Keyspace,
+    can_skip: bool,
+) -> Result<(), Exit> {
     let request = RangeRequest {
         key: keyspace
             .keys
@@ -60,8 +64,12 @@ pub(crate) async fn check_target(client: &Client, keyspace: &Keyspace) -> Result
     match retry(Error::is_transient, || client.call(&request)).await {
         // The user may have the right to write, and none to read.
         Err(error) if !error.is_permission_denied() => Err(Exit::refused(format!(
-            "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}; to import \
-             only the tree, add --api v2"
+            "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}{}",
+            if can_skip {
+                "; to import only the tree, add --api v2"
+            } else {
+                ""
+            }
         ))),
         Ok(_) | Err(_) => Ok(()),
     }

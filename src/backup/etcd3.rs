@@ -47,7 +47,7 @@ impl Backup {
         })
     }
 
-    /// Returns what it lacks of a snapshot of etcd; none for a backup of oxetcd.
+    /// Returns the metadata of an etcd snapshot; none for a backup of oxetcd.
     pub(crate) fn origin(&self) -> Option<&Origin> {
         self.origin.as_ref()
     }

@@ -26,7 +26,7 @@ pub struct Backup {
     meta: SnapshotMeta,
     store: Store,
     bytes: u64,
-    /// What the store lacks of a snapshot of etcd; none for a backup of oxetcd.
+    /// The metadata of an etcd snapshot: version, users, roles and alarms; none for a backup of oxetcd.
     origin: Option<Origin>,
 }
 

@@ -1,4 +1,4 @@
-//! What `etcd` was asked to do.
+//! Parsing the command line and configuration of `etcd` into an [`Action`].
 
 use std::ffi::OsString;
 

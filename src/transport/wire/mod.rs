@@ -1,4 +1,4 @@
-//! What is sent on a link: frames, and the messages in them.
+//! The wire format of peer links: framing and message encoding.
 
 pub(super) mod cursor;
 pub(super) mod frame;

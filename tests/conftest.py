@@ -16,7 +16,8 @@ FAILED = pytest.StashKey[bool]()
 
 def pytest_addoption(parser):
     parser.addoption("--programs", type=Path, help="folder with etcd and etcdctl of oxetcd")
-    parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3")
+    parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3.4")
+    parser.addoption("--upstream35", type=Path, help="folder with etcd and etcdctl of etcd 3.5")
     parser.addoption("--against-upstream", action="store_true", help="use etcd 3 as every server, to try a new test")
     parser.addoption("--seed", type=int, default=random.randrange(1 << 31), help="repeats choices, though not timing")
 
@@ -50,6 +51,11 @@ def programs(pytestconfig):
 @pytest.fixture
 def upstream(pytestconfig):
     return pytestconfig.getoption("upstream")
+
+
+@pytest.fixture
+def upstream35(pytestconfig):
+    return pytestconfig.getoption("upstream35")
 
 
 @pytest.fixture

@@ -1,11 +1,14 @@
-//! The numbers of started and handled calls, as etcd's metrics have them.
+//! The numbers, durations and bytes of calls, as etcd's metrics have them.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use bytes::Bytes;
+use futures_util::TryStreamExt;
 use tonic::Code;
 
-use super::{Handler, Method};
-use crate::metrics::{Number, Sample};
+use super::{Handler, Messages, Method, PREFIX_BYTES};
+use crate::metrics::{Histogram, Number, Sample};
 
 /// The names of the status codes in Go, by number.
 #[rustfmt::skip]
@@ -15,6 +18,10 @@ const CODES: [&str; 17] = [
     "DataLoss", "Unauthenticated",
 ];
 
+/// The codes that have a series before their first call. etcd's dashboard subtracts the handled calls from the started ones,
+/// and sums the failed ones; without a series, neither has a result.
+const CODES_SHOWN: [&str; 2] = ["OK", "Unavailable"];
+
 /// The counts of each method, in the order of the table.
 #[derive(Debug)]
 pub(crate) struct Counts(Vec<Arc<MethodCounts>>);
@@ -23,12 +30,16 @@ pub(crate) struct Counts(Vec<Arc<MethodCounts>>);
 struct MethodCounts {
     started: Number,
     handled: [Number; CODES.len()],
+    durations: Histogram,
+    received_bytes: Number,
+    sent_bytes: Number,
 }
 
 /// A call in progress. It counts as handled when it is dropped: as canceled, unless it has another code.
 pub(crate) struct Started {
     counts: Arc<MethodCounts>,
     code: Code,
+    since: Instant,
 }
 
 impl Default for Counts {
@@ -42,14 +53,19 @@ impl Counts {
     pub(crate) fn start(&self, method: Method) -> Started {
         let counts = self.0[method.number()].clone();
         counts.started.add(1);
-        let code = Code::Cancelled;
-        Started { counts, code }
+        Started {
+            counts,
+            code: Code::Cancelled,
+            since: Instant::now(),
+        }
     }
 
-    /// Adds the methods that were called to a sample.
+    /// Adds the counts to a sample.
     pub(crate) fn sample(&self, sample: &mut Sample) {
-        let all = Method::all().zip(&self.0);
-        for (method, counts) in all.filter(|(_, counts)| counts.started.get() > 0) {
+        let (mut received, mut sent) = (0, 0);
+        for (method, counts) in Method::all().zip(&self.0) {
+            received += counts.received_bytes.get();
+            sent += counts.sent_bytes.get();
             let (service, name) = method.path[1..].split_once('/').unwrap_or_default();
             let kind = match method.handler {
                 Handler::Unary(_) => "unary",
@@ -64,18 +80,48 @@ impl Counts {
             let handled = CODES
                 .into_iter()
                 .zip(counts.handled.iter().map(Number::get));
-            for (code, count) in handled.filter(|(_, count)| *count > 0) {
+            for (code, count) in
+                handled.filter(|(code, count)| *count > 0 || CODES_SHOWN.contains(code))
+            {
                 sample.set_for(
                     "grpc_server_handled_total",
                     [code, name, service, kind],
                     count,
                 );
             }
+            if counts.started.get() > 0 {
+                sample.set_durations_for(
+                    "grpc_server_handling_seconds",
+                    [name, service, kind],
+                    counts.durations.read(),
+                );
+            }
         }
+        sample.set("etcd_network_client_grpc_received_bytes_total", received);
+        sample.set("etcd_network_client_grpc_sent_bytes_total", sent);
     }
 }
 
 impl Started {
+    /// Counts the bytes of a request.
+    pub(crate) fn count_request(&self, message: &[u8]) {
+        self.counts.received_bytes.add(message.len() as u64);
+    }
+
+    /// Returns a stream that counts the bytes of its requests.
+    pub(crate) fn count_requests(&self, messages: Messages<Bytes>) -> Messages<Bytes> {
+        let counts = self.counts.clone();
+        Box::pin(
+            messages.inspect_ok(move |message| counts.received_bytes.add(message.len() as u64)),
+        )
+    }
+
+    /// Counts the bytes of a response, without gRPC's prefix.
+    pub(crate) fn count_response(&self, frame: &[u8]) {
+        let bytes = frame.len().saturating_sub(PREFIX_BYTES);
+        self.counts.sent_bytes.add(bytes as u64);
+    }
+
     /// Ends the call with this code.
     pub(crate) fn finish(mut self, code: Code) {
         self.code = code;
@@ -85,5 +131,6 @@ impl Started {
 impl Drop for Started {
     fn drop(&mut self) {
         self.counts.handled[self.code as usize].add(1);
+        self.counts.durations.add(self.since.elapsed());
     }
 }

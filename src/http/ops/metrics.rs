@@ -58,6 +58,7 @@ fn sample_raft(sample: &mut Sample, api: &ApiState, view: &AppliedState) {
     let (member, status) = (&api.member, &view.raft_status);
     let id = member.id.to_string();
     sample.set_for("oxetcd_member_info", [&member.name, &id], 1);
+    sample.set_for("etcd_server_id", [&format!("{:x}", member.id.get())], 1);
     let mut members = view.store.members();
     let leader = members.find(|member| Some(member.id) == status.leader);
     let leader = leader.map_or("", |leader| &leader.name);

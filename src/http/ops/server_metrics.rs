@@ -8,6 +8,7 @@ use jiff::Timestamp;
 
 use super::requests::Requests;
 use crate::config::help::COMMIT;
+use crate::grpc::VERSION;
 use crate::host::process;
 use crate::limits::{Budget, Resource};
 use crate::metrics::Sample;
@@ -49,6 +50,9 @@ impl ServerMetrics {
     pub(crate) async fn sample(&self, sample: &mut Sample) {
         sample.set_for("oxetcd_build_info", [env!("CARGO_PKG_VERSION")], 1);
         sample.set_for("oxetcd_commit_info", [COMMIT.unwrap_or("unknown")], 1);
+        sample.set_for("etcd_server_version", [VERSION], 1);
+        let minor = VERSION.rsplit_once('.').map_or(VERSION, |(minor, _)| minor);
+        sample.set_for("etcd_cluster_version", [minor], 1);
         let now = Timestamp::now().as_duration().as_secs_f64();
         sample.set_fraction("oxetcd_clock_timestamp_seconds", now);
         let started = self.started.as_duration().as_secs_f64();

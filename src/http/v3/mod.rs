@@ -82,6 +82,17 @@ impl Payload {
         }
     }
 
+    /// Counts the bytes of the messages as those that a call receives.
+    fn count_as_requests(self, started: &Started) -> Self {
+        match self {
+            Self::One(message) => {
+                started.count_request(&message);
+                Self::One(message)
+            }
+            Self::Many(messages) => Self::Many(started.count_requests(messages)),
+        }
+    }
+
     pub(super) fn into_stream(self) -> Messages<Bytes> {
         match self {
             Self::One(message) => stream::iter([Ok(message)]).boxed(),
@@ -133,7 +144,7 @@ impl Session {
         let deadline = Deadline::read(&head.headers, format, is_proxy);
         let result = match requests
             .await
-            .and_then(|requests| Ok((requests, deadline?)))
+            .and_then(|requests| Ok((requests.count_as_requests(&started), deadline?)))
         {
             // Boxed, since the future of each short call would include this one.
             Ok((requests, deadline)) if method.is_long_lived() => {
@@ -153,6 +164,9 @@ impl Session {
             },
             Err(status) => Err(status),
         };
+        if let Ok(Payload::One(response)) = &result {
+            started.count_response(response);
+        }
         let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
         trace!(method = method.path, client = %self.source, ?code, "call handled");
         started.finish(code);
@@ -260,7 +274,7 @@ fn supervise(
 ) -> Messages<Bytes> {
     let mut running = Some((responses, end, started, share));
     Box::pin(stream::poll_fn(move |context| {
-        let Some((responses, end, ..)) = &mut running else {
+        let Some((responses, end, started, _)) = &mut running else {
             return Poll::Ready(None);
         };
         let next = match end.poll_unpin(context) {
@@ -268,7 +282,10 @@ fn supervise(
             Poll::Pending => std::task::ready!(responses.poll_next_unpin(context)),
         };
         let code = match &next {
-            Some(Ok(_)) => return Poll::Ready(next),
+            Some(Ok(response)) => {
+                started.count_response(response);
+                return Poll::Ready(next);
+            }
             Some(Err(status)) => status.code(),
             None => Code::Ok,
         };

@@ -8,7 +8,7 @@ use super::sources::{credentials, env, flags, read_layers};
 use super::table::{ETCD_OPTIONS, OptionId};
 use super::validate::member::MemberConfig;
 use super::validate::{Merged, own_address, print, v3};
-use super::values;
+use super::{locate_data, values};
 
 /// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +79,10 @@ pub(crate) fn read_action(
         let text = print::print(&merged, &config);
         return Ok(Action::PrintConfig { text, notes });
     }
+    let location = locate_data(&config.data_dir, None);
+    config.data_dir = location.own;
+    config.etcd_files = location.etcd_files;
+    config.is_etcd3 = location.is_nested;
     let mut config = Box::new(config);
     if merged.require(OptionId::Check, values::parse_bool)? {
         // The member checks these itself when it reloads.

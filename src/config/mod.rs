@@ -6,6 +6,7 @@
 
 mod action;
 pub mod argv;
+mod data_dir;
 pub(crate) mod errors;
 pub mod nearest;
 pub(crate) mod origin;
@@ -18,6 +19,7 @@ pub(crate) mod values;
 mod tests;
 
 pub(crate) use action::{Action, read_action};
+pub(crate) use data_dir::{EtcdFiles, UNIT_DATA_DIR, is_claimed, locate_data};
 pub(crate) use errors::ConfigError;
 pub(crate) use sources::env::hostname;
 pub use sources::unknown::Unknown;

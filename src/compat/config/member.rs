@@ -120,6 +120,10 @@ impl TryFrom<MemberConfig> for Config {
         {
             values.insert(IS_V3_DEFAULT, address.clone());
         }
+        if let Some(files) = config.etcd_files.take() {
+            // The library takes nothing over, so that it refuses this directory.
+            config.data_dir = files.data_dir;
+        }
         if config.is_declared_existing {
             config.misspelled.push(EXISTING.to_owned());
         }

@@ -8,6 +8,7 @@ use super::Merged;
 use super::limits::ClientLimits;
 use super::proxy::ProxyMode;
 use crate::cluster::{Address, Settings};
+use crate::config::EtcdFiles;
 use crate::config::errors::ConfigError;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
@@ -23,8 +24,12 @@ pub(crate) struct MemberConfig {
     /// Whether the name was configured. If not it is the host name, and the name recorded in the data
     /// directory overrides it.
     pub(crate) name_chosen: bool,
-    /// The data directory, as given.
+    /// The directory of our files: the data directory as given, or a subdirectory if etcd has used that.
     pub(crate) data_dir: PathBuf,
+    /// The files of etcd in the data directory, if they exist.
+    pub(crate) etcd_files: Option<EtcdFiles>,
+    /// Whether the member is configured with etcd 3's URL options, or runs in a data directory of etcd.
+    pub(crate) is_etcd3: bool,
     /// The client port.
     pub(crate) client: PortAddress,
     /// The address for v3 clients; none if it is off.
@@ -33,6 +38,8 @@ pub(crate) struct MemberConfig {
     pub(crate) is_v3_default: bool,
     /// The peer port.
     pub(crate) peer: PortAddress,
+    /// Whether the advertised peer address was configured. If not it is a default.
+    pub(crate) is_peer_address_chosen: bool,
     /// TLS files of the client port; none for plain HTTP.
     pub(crate) client_tls: Option<TlsFiles>,
     /// TLS files of the peer port and of connections to peers; none for plain HTTP.
@@ -190,6 +197,10 @@ impl Merged {
             name,
             name_chosen,
             data_dir,
+            // Depend on the content of the data directory.
+            etcd_files: None,
+            is_etcd3: false,
+            is_peer_address_chosen: self.is_given(OptionId::PeerAddr),
             client: self.port_address(OptionId::Addr, OptionId::BindAddr, client_tls.is_some())?,
             peer: self.port_address(
                 OptionId::PeerAddr,

@@ -59,7 +59,7 @@ impl Merged {
 
     /// Checks that no value has a placeholder that a template or an example left.
     pub(crate) fn check_placeholders(&self) -> Result<(), ConfigError> {
-        let is_given = |id: &OptionId| !matches!(self.find(*id), Some((Source::Default(_), _)));
+        let is_given = |id: &OptionId| self.is_given(*id);
         for id in ETCD_OPTIONS.iter().map(|option| option.id).filter(is_given) {
             self.get(id, |text| match placeholder::find(text) {
                 None => Ok(()),
@@ -74,6 +74,11 @@ impl Merged {
             })?;
         }
         Ok(())
+    }
+
+    /// Tells whether an option has a value other than its default.
+    pub(crate) fn is_given(&self, id: OptionId) -> bool {
+        !matches!(self.find(id), None | Some((Source::Default(_), _)))
     }
 
     /// All values as text.

@@ -6,7 +6,7 @@ use std::path::Path;
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
 /// The directory that the service may write to.
-pub const DATA_DIRECTORY: &str = "/var/lib/etcd";
+pub const DATA_DIRECTORY: &str = crate::config::UNIT_DATA_DIR;
 
 /// Explains why `etcd.service` cannot see a path, and what to do; none if it can.
 pub fn explain_hidden(path: &Path) -> Option<String> {

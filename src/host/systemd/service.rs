@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{drop_ins, environment};
 use crate::config::sources::env::Variables;
-use crate::config::{Action, V3_DEFAULT_VARIABLE, read_action};
+use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
@@ -35,7 +35,8 @@ pub(crate) fn member_name(data_dir: &Path) -> Option<String> {
     let Ok(Action::Check { config, .. }) = read_action(["-check".into()], &variables) else {
         return None;
     };
-    (config.data_dir == std::path::absolute(data_dir).ok()?).then_some(config.name)
+    let own = locate_data(&std::path::absolute(data_dir).ok()?, None).own;
+    (config.data_dir == own).then_some(config.name)
 }
 
 fn service_environment() -> Option<(Variables, String)> {

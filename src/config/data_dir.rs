@@ -1,0 +1,133 @@
+//! The place of a member's files in a data directory that etcd 3 may have used.
+
+use std::path::{Path, PathBuf};
+
+/// The data directory that `etcd.service` sets.
+pub(crate) const UNIT_DATA_DIR: &str = "/var/lib/etcd";
+
+/// The directory of Debian's etcd within [`UNIT_DATA_DIR`].
+const DEBIAN_FOLDER: &str = "default";
+
+/// The directory of etcd's files within its data directory. A file of ours has the same name.
+const ETCD_FOLDER: &str = "member";
+
+/// The directory of our files within a data directory of etcd.
+const OWN_FOLDER: &str = "oxetcd";
+
+/// The files of etcd, which are only read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EtcdFiles {
+    /// The directory that has `member/snap`.
+    pub(crate) data_dir: PathBuf,
+    /// The directory of the log: `wal-dir`, or `member/wal` in `data_dir`.
+    pub(crate) wal_dir: PathBuf,
+}
+
+/// The content of a configured data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DataLocation {
+    /// The directory of our files, which may not exist yet.
+    pub(crate) own: PathBuf,
+    /// Whether `own` is within a data directory of etcd, whose files may have been deleted since.
+    pub(crate) is_nested: bool,
+    /// The files of etcd, if they exist.
+    pub(crate) etcd_files: Option<EtcdFiles>,
+}
+
+/// Finds our files and etcd's, given the options `data-dir` and `wal-dir`.
+pub(crate) fn locate_data(configured: &Path, wal_dir: Option<&Path>) -> DataLocation {
+    locate(configured, wal_dir, Path::new(UNIT_DATA_DIR))
+}
+
+/// Tells whether oxetcd has used a directory, or the operator permits it to.
+pub(crate) fn is_claimed(directory: &Path) -> bool {
+    let names = ["lock", "member", "ignore-etcd"];
+    names.iter().any(|name| directory.join(name).is_file())
+}
+
+fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLocation {
+    let nested = |directory: &Path| {
+        let (member, own) = (directory.join(ETCD_FOLDER), directory.join(OWN_FOLDER));
+        let etcd_files = member.is_dir().then(|| EtcdFiles {
+            data_dir: directory.to_owned(),
+            wal_dir: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
+        });
+        let is_nested = etcd_files.is_some() || own.is_dir() && !member.exists();
+        is_nested.then_some(DataLocation {
+            own,
+            is_nested,
+            etcd_files,
+        })
+    };
+    let of_debian = || {
+        let may_be_debian = configured == of_unit && !is_claimed(configured);
+        nested(&configured.join(DEBIAN_FOLDER)).filter(|_| may_be_debian)
+    };
+    nested(configured)
+        .or_else(of_debian)
+        .unwrap_or_else(|| DataLocation {
+            own: configured.to_owned(),
+            is_nested: false,
+            etcd_files: None,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Returns our directory and etcd's, relative to a directory with these entries; a final `/` makes a directory.
+    fn locate_among(entries: &[&str], is_of_unit: bool) -> (String, Option<String>) {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let root = temporary.path();
+        for entry in entries {
+            let path = root.join(entry);
+            if entry.ends_with('/') {
+                fs::create_dir_all(path).expect("created");
+            } else {
+                fs::write(path, "").expect("written");
+            }
+        }
+        let of_unit = if is_of_unit { root } else { Path::new("/none") };
+        let found = locate(root, None, of_unit);
+        assert_eq!(found.is_nested, found.own != root);
+        let relative = |path: &Path| {
+            path.strip_prefix(root)
+                .expect("below")
+                .display()
+                .to_string()
+        };
+        let etcd = found.etcd_files.map(|files| {
+            assert_eq!(files.wal_dir, files.data_dir.join("member/wal"));
+            relative(&files.data_dir)
+        });
+        (relative(&found.own), etcd)
+    }
+
+    #[test]
+    fn our_files_are_nested_only_where_etcd_was() {
+        let cases: [(&[&str], bool, &str, Option<&str>); 10] = [
+            (&[], true, "", None),
+            (&["member"], true, "", None),
+            (&["member", "oxetcd/"], true, "", None),
+            (&["member/"], false, "oxetcd", Some("")),
+            (&["oxetcd/"], false, "oxetcd", None),
+            (
+                &["default/member/"],
+                true,
+                "default/oxetcd",
+                Some("default"),
+            ),
+            (&["default/oxetcd/"], true, "default/oxetcd", None),
+            (&["default/member/"], false, "", None),
+            (&["default/member/", "ignore-etcd"], true, "", None),
+            (&["default/member/", "member"], true, "", None),
+        ];
+        for (entries, is_of_unit, own, etcd) in cases {
+            let wanted = (own.to_owned(), etcd.map(str::to_owned));
+            assert_eq!(locate_among(entries, is_of_unit), wanted, "{entries:?}");
+        }
+    }
+}

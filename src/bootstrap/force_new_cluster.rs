@@ -342,6 +342,7 @@ fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Fa
         let applied = store.apply(&stamped, &mut Vec::new());
         applied.map_err(|error| Failure::Other(error.to_string()))?;
     }
+    store.drop_permits();
     let others = old.into_iter().map(|member| member.name);
     let mut others: Vec<String> = others.filter(|name| *name != member.name).collect();
     others.sort();

@@ -186,6 +186,13 @@ impl PreparedMember {
             members,
             admissions,
         } = answer;
+        let own = identify(&directory, spec.clone())?;
+        // A host with a permit is listed under the permit's id.
+        if members.iter().all(|member| member.id != own.id)
+            && let Some(listed) = members.iter().find(|member| member.key == own.key)
+        {
+            directory.adopt_id(listed.id)?;
+        }
         directory.set_admissions(admissions)?;
         // Before it counts as a member: if it is interrupted, it asks these again.
         keep_members(&directory.disk(), cluster, &members)?;

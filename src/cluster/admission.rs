@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ClusterId, JoinRequest, Liveness, Member, MemberId, MemberList, Refusal, Settings, peer_address,
+    ClusterId, JoinRequest, Liveness, Member, MemberId, MemberList, Permit, Refusal, RefusalKind,
+    Settings, peer_address,
 };
 
 /// The membership at one moment, as the leader has it.
@@ -90,6 +91,36 @@ pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admissio
     } else {
         Admission::New
     })
+}
+
+/// Checks that a permit covers an admission: it is for the member with the permit's id, or for the replacement of that member.
+///
+/// # Errors
+///
+/// - [`Refusal::Unavailable`]: the permit has ended, or has passed to another member.
+/// - A refusal of the kind [`RefusalKind::Conflict`]: the host has the name of another member.
+pub(crate) fn check_permit(
+    permit: Option<&Permit>,
+    asking: &Member,
+    admission: Admission,
+) -> Result<(), Refusal> {
+    let changed = || Refusal::Unavailable("the members have changed meanwhile".to_owned());
+    let id = permit.ok_or_else(changed)?.id;
+    let name = &asking.name;
+    let message = match admission {
+        Admission::New | Admission::Known { .. } if asking.id == id => return Ok(()),
+        Admission::Replaces(old) if old == id => return Ok(()),
+        Admission::Replaces(old) => format!(
+            "the name {name} belongs to the member {old:x}: choose another with -name, or remove that member",
+            old = old.get()
+        ),
+        Admission::New | Admission::Known { .. } => format!(
+            "the member {id:x} has joined under another name: remove it, and add {name} again",
+            id = id.get()
+        ),
+    };
+    let kind = RefusalKind::Conflict;
+    Err(Refusal::Reported { kind, message })
 }
 
 /// Decide whether a new member may replace the one that has its name.

@@ -20,8 +20,11 @@ impl ClusterVersion {
     /// The v3 API: its commands in the log, and its state in images.
     pub(crate) const V3: Self = Self(3);
 
+    /// Join permits, learners that wait for an operator, the mark of a cluster formed from etcd 3, and bcrypt password hashes.
+    pub(crate) const V4: Self = Self(4);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V3;
+    pub(crate) const LATEST: Self = Self::V4;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

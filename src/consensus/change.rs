@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::{
-    Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, Refusal, Settings,
-    admit,
+    Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, PermitChange,
+    Refusal, Settings, admit, check_permit,
 };
 use crate::store::{Command, Store};
 use crate::wal::Configuration;
@@ -17,9 +17,11 @@ pub(crate) enum ClusterChange {
     /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
     /// its name and addresses. A dead member with the same name is removed by the same entry.
     Join(JoinRequest),
+    /// The same for a host at an address of the permit with this id.
+    JoinByPermit(JoinRequest, MemberId),
     /// Only decide whether the member may join: nothing is changed.
     MayJoin(JoinRequest),
-    /// Make a learner that has caught up a voter.
+    /// Make a learner that has caught up a voter, unless it was added as a learner; end its permit in any case.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -44,6 +46,8 @@ pub(super) enum Plan {
     Nothing,
     /// Propose this entry: a command for the store, and the steps of the change of Raft's configuration.
     Propose(Command, Vec<Step>),
+    /// The same with a change of the permits.
+    ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
 }
@@ -70,30 +74,19 @@ pub(super) fn plan(
     liveness: &Liveness,
 ) -> Result<Plan, Refusal> {
     match change {
-        ClusterChange::Join(request) | ClusterChange::MayJoin(request) => {
-            let members: Vec<Member> = store.members().cloned().collect();
-            let removed_ids: BTreeSet<MemberId> = store.removed_ids().collect();
-            let state = ClusterState {
-                cluster,
-                members: &members,
-                removed_ids: &removed_ids,
-                settings: read_settings(store),
-                liveness,
-            };
-            let admission = admit(request, &state)?;
-            if matches!(change, ClusterChange::MayJoin(_)) {
-                return Ok(Plan::Nothing);
-            }
+        ClusterChange::Join(request) => {
+            let admission = decide_admission(request, cluster, store, liveness)?;
             Ok(plan_join(&request.member, admission, configuration))
         }
-        ClusterChange::Promote(id) => {
-            let is_learner = configuration.learners.contains(&id.get());
-            Ok(if is_learner {
-                Plan::Propose(Command::Tick, vec![Step::AddVoter(id.get())])
-            } else {
-                Plan::Nothing
-            })
+        ClusterChange::JoinByPermit(request, permit) => {
+            let admission = decide_admission(request, cluster, store, liveness)?;
+            check_permit(store.permit(*permit), &request.member, admission)?;
+            Ok(plan_join(&request.member, admission, configuration))
         }
+        ClusterChange::MayJoin(request) => {
+            decide_admission(request, cluster, store, liveness).map(|_| Plan::Nothing)
+        }
+        ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration)),
         ClusterChange::Remove(id) if *id == liveness.leader => {
             liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
             Ok(Plan::TransferLeadership)
@@ -112,6 +105,40 @@ pub(super) fn plan(
             let text = settings.to_string().into();
             Ok(Plan::Propose(Command::PutSettings(text), Vec::new()))
         }
+    }
+}
+
+fn decide_admission(
+    request: &JoinRequest,
+    cluster: ClusterId,
+    store: &Store,
+    liveness: &Liveness,
+) -> Result<Admission, Refusal> {
+    let members: Vec<Member> = store.members().cloned().collect();
+    let removed_ids: BTreeSet<MemberId> = store.removed_ids().collect();
+    let mut settings = read_settings(store);
+    if store.is_etcd3() {
+        settings = settings.with_active_size(u64::MAX);
+    }
+    let state = ClusterState {
+        cluster,
+        members: &members,
+        removed_ids: &removed_ids,
+        settings,
+        liveness,
+    };
+    admit(request, &state)
+}
+
+/// Plans the step for a learner that has caught up.
+fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
+    let steps = vec![Step::AddVoter(id.get())];
+    match (store.permit(id), store.stays_learner(id)) {
+        _ if !configuration.learners.contains(&id.get()) => Plan::Nothing,
+        (Some(_), true) => Plan::ChangePermits(PermitChange::Hold(id), Vec::new()),
+        (None, true) => Plan::Nothing,
+        (None, false) if !store.is_forming() => Plan::Propose(Command::Tick, steps),
+        (_, false) => Plan::ChangePermits(PermitChange::Promote(id), steps),
     }
 }
 
@@ -141,7 +168,7 @@ fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
         .collect()
 }
 
-/// Returns the name of a member; empty if only Raft's configuration has it.
+/// Returns the name of a member; empty if only Raft's configuration or a permit has it.
 fn find_name(
     id: MemberId,
     store: &Store,
@@ -149,7 +176,7 @@ fn find_name(
 ) -> Result<String, Refusal> {
     match store.members().find(|member| member.id == id) {
         Some(member) => Ok(member.name.clone()),
-        None if configuration.contains(id.get()) => Ok(String::new()),
+        None if configuration.contains(id.get()) || store.permit(id).is_some() => Ok(String::new()),
         None => Err(Refusal::UnknownMember),
     }
 }

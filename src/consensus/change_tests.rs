@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::cluster::{PublicKey, QuorumLoss};
+use crate::cluster::{Permit, PublicKey, QuorumLoss, RefusalKind};
 use crate::store::{ClusterTime, HistoryLimits, Stamped};
 
 const CLUSTER: u64 = 9;
@@ -180,4 +180,63 @@ fn settings_are_written_even_if_they_are_the_same() {
         panic!("it is written");
     };
     assert_eq!(Settings::parse(&text), same);
+}
+
+fn permit(id: u64, is_learner: bool) -> Permit {
+    Permit {
+        id: MemberId::new(id).expect("not zero"),
+        name: String::new(),
+        peer_urls: vec![format!("http://host{id}:7001")],
+        is_learner,
+    }
+}
+
+#[test]
+fn a_permit_admits_its_own_member_and_no_other() {
+    let mut scene = Scene::new(&[3]);
+    scene
+        .store
+        .mark_as_etcd3([permit(4, false), permit(5, true)]);
+    let join = |scene: &Scene, member, permit_id| {
+        let request = JoinRequest {
+            member,
+            cluster: None,
+        };
+        scene.plan(ClusterChange::JoinByPermit(
+            request,
+            permit(permit_id, false).id,
+        ))
+    };
+    let refused = |plan: Result<Plan, Refusal>| plan.expect_err("refused").kind();
+    assert_eq!(
+        refused(join(&scene, member(4, "c"), 4)),
+        RefusalKind::Conflict,
+        "c is dead"
+    );
+    assert_eq!(
+        refused(join(&scene, member(6, "f"), 4)),
+        RefusalKind::Conflict
+    );
+    assert_eq!(
+        refused(join(&scene, member(6, "f"), 6)),
+        RefusalKind::Unavailable
+    );
+    // The second one is beyond the active size.
+    for new in [member(4, "d"), member(5, "e")] {
+        let steps = vec![Step::AddLearner(new.id.get())];
+        let joins = Plan::Propose(Command::PutMember(new.clone()), steps);
+        assert_eq!(join(&scene, new.clone(), new.id.get()), Ok(joins));
+        scene.learner(new);
+    }
+    let reinstalled = join(&scene, member(7, "d"), 4);
+    assert!(matches!(
+        reinstalled,
+        Ok(Plan::Propose(Command::ReplaceMember { .. }, _))
+    ));
+
+    let [voter, learner] = [4, 5].map(|number| permit(number, false).id);
+    let promotes = Plan::ChangePermits(PermitChange::Promote(voter), vec![Step::AddVoter(4)]);
+    assert_eq!(scene.plan(ClusterChange::Promote(voter)), Ok(promotes));
+    let holds = Plan::ChangePermits(PermitChange::Hold(learner), Vec::new());
+    assert_eq!(scene.plan(ClusterChange::Promote(learner)), Ok(holds));
 }

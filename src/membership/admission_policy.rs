@@ -3,7 +3,7 @@
 
 use super::secrets::Secrets;
 use crate::cluster::secret::{Proof, Prover, Secret, Transcript};
-use crate::cluster::{Address, Member, Refusal, peer_address};
+use crate::cluster::{Address, Member, Refusal, RefusalKind, peer_address};
 use crate::net::is_for_name;
 use crate::transport::Request;
 
@@ -26,12 +26,41 @@ pub(super) struct Conditions<'a> {
     pub(super) own_url: &'a str,
     /// Whether access control is on: then not every user of the machine may do everything.
     pub(super) has_access_control: bool,
+    /// Whether the cluster was formed from etcd 3's options or data: then neither loopback nor a certificate is a proof.
+    pub(super) is_etcd3: bool,
 }
 
 impl AdmissionPolicy {
     /// Returns whether a secret, a token or certificate names are configured as proofs.
     pub(super) fn has_proofs(&self) -> bool {
         !self.secrets.current().is_empty() || self.token.is_some() || !self.allowed_names.is_empty()
+    }
+
+    /// Checks that a permit is enough for the host that sent `request`, in a cluster formed from etcd 3's options or data.
+    ///
+    /// # Errors
+    ///
+    /// A refusal of the kind [`RefusalKind::Unproved`]: the cluster has a secret, or the certificate has no allowed name.
+    pub(super) fn accept_permit(&self, request: &Request) -> Result<(), Refusal> {
+        if !self.secrets.current().is_empty() {
+            Err(Refusal::Unproved { has_secret: false })
+        } else if self.allowed_names.is_empty() || self.has_allowed_name(request) {
+            Ok(())
+        } else {
+            Err(Refusal::Reported {
+                kind: RefusalKind::Unproved,
+                message:
+                    "the peer certificate of this host has none of the names that the members allow"
+                        .to_owned(),
+            })
+        }
+    }
+
+    fn has_allowed_name(&self, request: &Request) -> bool {
+        request.certificate.as_ref().is_some_and(|certificate| {
+            let mut names = self.allowed_names.iter();
+            names.any(|name| is_for_name(certificate, name))
+        })
     }
 
     /// Checks the proofs of the host that asks to join as `member`. Returns the secret that both have, if a secret is the
@@ -62,15 +91,11 @@ impl AdmissionPolicy {
         if let Some(shared) = accepted.find(is_shown) {
             return Ok(Some(shared));
         }
-        let certificate = request.certificate.as_ref();
-        let has_name = certificate.is_some_and(|certificate| {
-            let mut names = self.allowed_names.iter();
-            names.any(|name| is_for_name(certificate, name))
-        });
         let urls = [conditions.own_url, &member.peer_url, &member.client_url];
         let is_same_host = request.is_loopback && urls.into_iter().all(is_loopback);
         let needs_proof = has_file || conditions.has_access_control;
-        let may_join = has_name || self.is_open || is_same_host && !needs_proof;
+        let is_trusted = self.has_allowed_name(request) || is_same_host && !needs_proof;
+        let may_join = self.is_open || is_trusted && !conditions.is_etcd3;
         match (may_join, proofs.is_empty()) {
             (true, true) => Ok(None),
             (true, false) => Err(Refusal::OtherSecret),
@@ -140,6 +165,7 @@ mod tests {
         let conditions = Conditions {
             own_url: "http://127.0.0.1:7001",
             has_access_control,
+            is_etcd3: false,
         };
         let checked = policy.check(&request, &member, &proofs, &transcript, &conditions);
         checked.is_ok()

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::admin::Administration;
-use super::admission_policy::{AdmissionPolicy, Conditions, is_loopback};
+use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
 use super::join::Membership;
-use super::requests::{AdminRequest, NO_PROOF, decode_join, encode_response, member_at};
+use super::requests::{
+    AdminRequest, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
+};
 use super::static_list::dial_back;
-use crate::cluster::secret::{Prover, Transcript};
-use crate::cluster::{Address, JoinAnswer, Member, Refusal, RefusalKind};
+use crate::cluster::secret::{Prover, Secret, Transcript};
+use crate::cluster::{Address, JoinAnswer, Member, MemberId, Refusal, RefusalKind};
 use crate::host::log_limit::{LogLimit, network};
 use crate::transport::{Answer, Local, Purpose, Request};
 
@@ -28,6 +30,16 @@ pub struct Answers {
     /// The addresses of a static member list; empty without one.
     listed: Arc<[Address]>,
     log_limit: Arc<LogLimit<IpAddr>>,
+}
+
+/// The reason why a host may join.
+enum Grounds {
+    /// It is a member, or the successor of one.
+    Member,
+    /// It was found at an address of this permit.
+    Permit(MemberId),
+    /// It has another proof, and possibly a permit too.
+    Proof,
 }
 
 impl Answers {
@@ -90,28 +102,9 @@ impl Answers {
             joiner: (member.id, member.key),
             member: (self.local.id, self.local.key.public()),
         };
-        let conditions = Conditions {
-            own_url: &self.local.peer_url,
-            has_access_control: self.membership.has_access_control(),
-        };
-        let succession = proofs.succession.as_ref();
-        // The secret is checked even if the host needs no proof: it may require one from this member.
-        let checked =
-            self.policy
-                .check(&request, &member, &proofs.secrets, &transcript, &conditions);
-        let checked = match checked {
-            Err(_) if self.membership.is_authorized(&member, succession) => Ok(None),
-            Err(Refusal::Unproved { has_secret: false })
-                if !self.policy.has_proofs() && !conditions.has_access_control =>
-            {
-                dial_back(&self.local, &self.listed, &member)
-                    .await
-                    .map(|()| None)
-            }
-            checked => checked,
-        };
-        let secret = match checked {
-            Ok(secret) => secret,
+        let authorized = self.authorize(&request, &member, &proofs, &transcript);
+        let (grounds, secret) = match authorized.await {
+            Ok(authorized) => authorized,
             Err(refusal) => {
                 let Member {
                     name, id, peer_url, ..
@@ -124,7 +117,7 @@ impl Answers {
             }
         };
         let (name, id) = (member.name.clone(), member.id);
-        let response = self.admit(&request, member).await;
+        let response = self.admit(&request, member, grounds).await;
         match &response {
             Ok(_) => info!(name, %id, "member admitted"),
             Err(refusal) => info!(name, %id, reason = %refusal, "request to join refused"),
@@ -134,8 +127,51 @@ impl Answers {
         encode_response(json, &proof.unwrap_or(NO_PROOF))
     }
 
+    /// Checks that a host may join. Also returns the secret that this member proves in return.
+    async fn authorize(
+        &self,
+        request: &Request,
+        member: &Member,
+        proofs: &JoinProofs,
+        transcript: &Transcript<'_>,
+    ) -> Result<(Grounds, Option<Secret>), Refusal> {
+        let Self {
+            membership, policy, ..
+        } = self;
+        // Read first: without data, this member does not know which proofs count.
+        let has_data = membership.handle.applied().raft_index > 0;
+        let conditions = membership.conditions();
+        // The secret is checked even if the host needs no proof: it may require one from this member.
+        let checked = policy.check(request, member, &proofs.secrets, transcript, &conditions);
+        if membership.is_authorized(member, proofs.succession.as_ref()) {
+            return Ok((Grounds::Member, checked.unwrap_or(None)));
+        }
+        match checked {
+            Err(Refusal::Unproved { has_secret: false }) if !has_data => {
+                Err(Refusal::NotLeader { leader: None })
+            }
+            Err(Refusal::Unproved { has_secret: false }) if conditions.is_etcd3 => {
+                policy.accept_permit(request)?;
+                let permit = membership.require_permit(member).await?;
+                Ok((Grounds::Permit(permit), None))
+            }
+            Err(Refusal::Unproved { has_secret: false })
+                if !policy.has_proofs() && !conditions.has_access_control =>
+            {
+                dial_back(&self.local, &self.listed, member).await?;
+                Ok((Grounds::Proof, None))
+            }
+            checked => Ok((Grounds::Proof, checked?)),
+        }
+    }
+
     /// Admits a host that has proved that it may join, unless it could not dial this member afterwards.
-    async fn admit(&self, request: &Request, member: Member) -> Result<JoinAnswer, Refusal> {
+    async fn admit(
+        &self,
+        request: &Request,
+        member: Member,
+        grounds: Grounds,
+    ) -> Result<JoinAnswer, Refusal> {
         let Local { name, peer_url, .. } = &*self.local;
         if is_loopback(peer_url) && !request.is_loopback && !is_loopback(&member.peer_url) {
             return Err(Refusal::Reported {
@@ -146,7 +182,15 @@ impl Answers {
                 ),
             });
         }
-        self.membership.join(member).await
+        let permit = match grounds {
+            Grounds::Member => None,
+            Grounds::Permit(permit) => Some(permit),
+            Grounds::Proof => self.membership.find_permit(&member).await?,
+        };
+        match permit {
+            Some(permit) => self.membership.join_by_permit(member, permit).await,
+            None => self.membership.join(member).await,
+        }
     }
 
     /// Responds to an administrative request of another member.

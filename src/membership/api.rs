@@ -234,13 +234,21 @@ pub fn encode_join_answer(response: &JoinAnswer) -> Vec<u8> {
 ///
 /// [`Malformed`]: it is not the JSON of a response, or [`Malformed::NotListed`].
 pub fn decode_join_answer(body: &[u8], asking: MemberId) -> Result<JoinAnswer, Malformed> {
+    decode_admission(body, |member| member.id == asking)
+}
+
+/// Decodes the response to the member that `is_asking` accepts.
+pub(super) fn decode_admission(
+    body: &[u8],
+    is_asking: impl Fn(&Member) -> bool,
+) -> Result<JoinAnswer, Malformed> {
     let response: JoinResponseJson = serde_json::from_slice(body)?;
     let response = JoinAnswer {
         cluster: parse_cluster_id(&response.cluster)?,
         members: from_members_json(response.members)?,
         admissions: from_admissions_json(response.admissions)?,
     };
-    if response.members.iter().any(|member| member.id == asking) {
+    if response.members.iter().any(is_asking) {
         Ok(response)
     } else {
         Err(Malformed::NotListed)

@@ -183,6 +183,7 @@ pub(super) async fn request_admission(
         for one in undecided {
             match one {
                 Undecided::NotAMember(at, response) => {
+                    reasons.push((at.clone(), response.clone()));
                     not_a_member.get_or_insert(JoinFailure::NotAMember {
                         at,
                         answer: response,
@@ -195,7 +196,8 @@ pub(super) async fn request_admission(
                 }
             }
         }
-        if let Some(failure) = not_a_member {
+        // Without a limit, a cluster that cannot decide yet outweighs a host that still runs another program.
+        if let Some(failure) = not_a_member.filter(|_| !has_cluster || retry.attempts != 0) {
             return Err(failure);
         }
         round = round.saturating_add(1);
@@ -369,7 +371,9 @@ async fn ask_with_proofs(
         return Err(JoinAttemptError::NotAMember(what));
     }
     let json = response.map_err(JoinAttemptError::Refused)?;
-    api::decode_join_answer(json, local.id)
+    // A host with a permit is listed under the permit's id.
+    let is_own = |member: &Member| member.id == local.id || member.key == local.key.public();
+    api::decode_admission(json, is_own)
         .map_err(|error| JoinAttemptError::NotAMember(format!("not a valid answer: {error}")))
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::admission_policy::Conditions;
 use super::client::ask_leader;
 use super::requests::AdminRequest;
 use super::version;
@@ -33,9 +34,9 @@ const NAME_CONFLICT_INTERVAL: Duration = Duration::from_millis(200);
 /// The membership of this member's cluster.
 #[derive(Clone)]
 pub struct Membership {
-    cluster: ClusterId,
-    handle: Handle,
-    local: Arc<Local>,
+    pub(super) cluster: ClusterId,
+    pub(super) handle: Handle,
+    pub(super) local: Arc<Local>,
     /// The members with the addresses at which they are now.
     known: Arc<KnownMembers>,
 }
@@ -67,7 +68,12 @@ impl Membership {
         self.decide(ClusterChange::MayJoin(request.clone())).await?;
         let join = self.decide(ClusterChange::Join(request.clone()));
         version::admit_if_supported(&self.handle, &self.local, &request.member, join).await?;
-        let admitted = (request.member.id, request.member.key);
+        Ok(self.answer(&request.member))
+    }
+
+    /// Returns the response to a member that was admitted.
+    pub(super) fn answer(&self, member: &Member) -> JoinAnswer {
+        let admitted = (member.id, member.key);
         let Local {
             id,
             key,
@@ -81,11 +87,11 @@ impl Membership {
                 member.peer_url.clone_from(&self.local.peer_url);
             }
         }
-        Ok(JoinAnswer {
+        JoinAnswer {
             cluster: self.cluster,
             members,
             admissions: admissions.admit(self.cluster, (*id, key), admitted),
-        })
+        }
     }
 
     /// Returns whether a host needs no other proof to join: it is a member already, or the member of that name has signed
@@ -113,7 +119,7 @@ impl Membership {
         self.handle.change_cluster(ClusterChange::MayStop(id)).await
     }
 
-    async fn decide(&self, change: ClusterChange) -> Result<(), Refusal> {
+    pub(super) async fn decide(&self, change: ClusterChange) -> Result<(), Refusal> {
         let started = Instant::now();
         loop {
             let Err(refusal) = self.handle.change_cluster(change.clone()).await else {
@@ -128,9 +134,14 @@ impl Membership {
         }
     }
 
-    /// Returns whether access control is on, as far as this member has applied the log.
-    pub(super) fn has_access_control(&self) -> bool {
-        self.handle.applied().store.access().enabled
+    /// Returns the state that decides which proofs count, as far as this member has applied the log.
+    pub(super) fn conditions(&self) -> Conditions<'_> {
+        let store = &self.handle.applied().store;
+        Conditions {
+            own_url: &self.local.peer_url,
+            has_access_control: store.access().enabled,
+            is_etcd3: store.is_etcd3(),
+        }
     }
 
     /// Returns the members of the cluster, as far as this member has applied the log.

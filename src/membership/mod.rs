@@ -7,7 +7,7 @@
 //! - [`join`]: the server side of joining.
 //! - [`admin`]: removing members and changing the settings.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
-//! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof.
+//! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - [`status`]: the status of one member, and how another member requests it.
 
 pub mod access;
@@ -18,6 +18,7 @@ pub mod api;
 pub mod client;
 pub mod join;
 pub mod members_file;
+mod permit;
 pub(crate) mod probe;
 pub mod requests;
 pub mod secrets;

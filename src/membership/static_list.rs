@@ -1,20 +1,20 @@
-//! The proof of a static member list: a listed address shows the joiner's key when it is dialled back.
+//! The proof of a static member list and of a permit: a listed address shows the joiner's key when it is dialled back.
 
 use std::net::IpAddr;
 
 use crate::cluster::{Address, Member, Refusal, peer_address};
 use crate::transport::{Local, Purpose, dial};
 
-/// Checks that `joiner` is the host at one of the `listed` addresses.
+/// Checks that `joiner` is the host at one of the `listed` addresses, and returns that address.
 ///
 /// # Errors
 ///
 /// [`Refusal::NotReached`] if it names a listed address and is not found there; otherwise [`Refusal::Unproved`].
-pub(super) async fn dial_back(
+pub(super) async fn dial_back<'a>(
     local: &Local,
-    listed: &[Address],
+    listed: &'a [Address],
     joiner: &Member,
-) -> Result<(), Refusal> {
+) -> Result<&'a Address, Refusal> {
     let mut refusal = Refusal::Unproved { has_secret: false };
     let Ok(claimed) = peer_address(&joiner.peer_url) else {
         return Err(refusal);
@@ -37,7 +37,7 @@ pub(super) async fn dial_back(
         )
         .await
         {
-            Ok(_) => return Ok(()),
+            Ok(_) => return Ok(address),
             Err(error) if is_listed => {
                 refusal = Refusal::NotReached {
                     peer_url: joiner.peer_url.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::damage::watch_for_damage;
 use super::disk_watch;
@@ -19,7 +19,7 @@ use crate::config::{Console, MemberConfig};
 use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::{DriverInput, End, Handle, InputSender, Running, Settings, Start};
-use crate::host::Failure;
+use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,
@@ -39,6 +39,9 @@ use crate::wal::{
 
 /// Polling interval for the applied state.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Polling interval while the cluster is forming.
+const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time for the last messages to be sent after everything else has stopped.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
@@ -469,11 +472,32 @@ fn needed_index(prepared: &PreparedMember) -> u64 {
     known.max(recovered.snapshot.index).max(1)
 }
 
-/// Wait until the entry `index` is applied here.
+/// Waits until the entry `index` is applied here, and a majority of the cluster's initial voters has joined.
 async fn wait_until_applied(handle: &Handle, index: u64) {
     while handle.applied().raft_index < index {
         tokio::time::sleep(APPLIED_INTERVAL).await;
     }
+    let mut reported = String::new();
+    while let Some(missing) = list_missing_voters(handle) {
+        if missing != reported {
+            info!(missing, "waiting for a majority of the members to join");
+            systemd::status(&format!(
+                "waiting for a majority to join; missing: {missing}"
+            ));
+            reported = missing;
+        }
+        tokio::time::sleep(FORMING_INTERVAL).await;
+    }
+}
+
+/// Lists the peer URLs of the initial voters that have not joined; none unless the cluster is forming.
+fn list_missing_voters(handle: &Handle) -> Option<String> {
+    let store = &handle.applied().store;
+    let voters = store.join_permits().filter(|permit| !permit.is_learner);
+    let urls = voters.filter_map(|permit| permit.peer_urls.first().map(String::as_str));
+    store
+        .is_forming()
+        .then(|| urls.collect::<Vec<_>>().join(", "))
 }
 
 /// Turn what peers send into inputs of the driver. A snapshot, which is on disk by now, is first read, on another

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{AlarmChange, ClusterTime, Content, Path, Transaction, WallTime, mvcc};
 use crate::access::Change;
-use crate::cluster::{ClusterVersion, Member, MemberId};
+use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 
 /// The condition of a compare command; a field that is absent matches any file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -285,13 +285,22 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         command: mvcc::Command,
     },
+    /// A change of the join permits.
+    Permits {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        change: PermitChange,
+    },
 }
 
 impl LogEntry {
     /// Returns the id of the entry's command.
     pub(crate) fn id(&self) -> Option<CommandId> {
         match self {
-            Self::Command(Stamped { id, .. }) | Self::Raise { id, .. } | Self::V3 { id, .. } => *id,
+            Self::Command(Stamped { id, .. })
+            | Self::Raise { id, .. }
+            | Self::V3 { id, .. }
+            | Self::Permits { id, .. } => *id,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! order:
 //!
 //! - `command`, `transaction`, `event`, `error`, `time`: inputs and outputs.
-//! - `tree`: the keys and their listings. `state`: members, applied command ids, idempotency keys, alarms, counters.
+//! - `tree`: the keys and their listings. `state`: members, permits, applied command ids, idempotency keys, alarms, counters.
 //! - `apply`: a file for each verb. A changed rule needs a new cluster version.
 //! - `watch`: the event history, and the watchers of an event.
 //! - `mvcc`: the second keyspace, that of the v3 API.
@@ -63,6 +63,7 @@ use state::applied::Applied;
 use state::counters::Counters;
 use state::idempotency::IdempotencyCache;
 use state::members::Members;
+use state::permits::Permits;
 use tree::Tree;
 use watch::history::History;
 
@@ -78,6 +79,7 @@ pub struct Store {
     wall_clock_zero: WallTime,
     tree: Tree,
     members: Members,
+    permits: Permits,
     applied: Applied,
     idempotency: IdempotencyCache,
     access: Arc<Rules>,
@@ -113,6 +115,7 @@ impl Store {
             wall_clock_zero: WallTime::default(),
             tree: Tree::new(),
             members: Members::default(),
+            permits: Permits::default(),
             applied: Applied::default(),
             idempotency: IdempotencyCache::default(),
             access: Arc::default(),

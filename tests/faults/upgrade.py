@@ -14,7 +14,7 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
     expect_refusal(run, third)
     switch(run, third, run.programs)
-    assert "v3 API off; 3 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+    assert "v3 API off; 4 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
 
     # The old program has to read a snapshot and a log that the new one wrote.
     reinstall(run, second, run.programs)
@@ -24,8 +24,8 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "3\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 3/3") == 3, "all members have version 3")
+    assert raised.stdout == "4\n", raised.stderr
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 4/4") == 3, "all members have version 4")
     expect_old_program_kept_out(run, third)
 
 

@@ -12,7 +12,7 @@ use crate::cluster::quorum::is_removal_confirmed;
 use crate::cluster::{Liveness, Member, MemberId, Refusal, Settings};
 use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, Next};
-use crate::store::codec;
+use crate::store::{Store, codec};
 
 /// The time between two checks whether a member is to be removed; each check removes one member at most.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -152,32 +152,43 @@ impl Core {
         }
     }
 
-    /// Makes learners that have caught up voters.
+    /// Makes learners that have caught up voters, except those that wait for an operator.
     fn promote_learners(&mut self, now: Duration) {
-        let raft = &self.raft.raft;
-        let (committed, last) = (raft.raft_log.committed, raft.raft_log.last_index());
-        let caught_up = self.applier.configuration().learners.iter().filter(|id| {
-            let progress = raft.prs().get(**id);
-            progress.is_some_and(|progress| {
-                let is_near = progress.matched + self.settings.learner_lag_max >= committed;
-                // While nothing is written, one that has everything may stay in another state.
-                let is_replicating =
-                    progress.state == ProgressState::Replicate || progress.matched == last;
-                is_near && progress.recent_active && is_replicating
-            })
-        });
-        for id in caught_up
-            .filter_map(|id| MemberId::new(*id))
-            .collect::<Vec<_>>()
-        {
+        let is_due = |id: &MemberId| {
+            let is_held = |store: &Store| store.stays_learner(*id) && store.permit(*id).is_none();
+            let progress = self.raft.raft.prs().get(id.get());
+            progress.is_some_and(|progress| progress.recent_active)
+                && self.has_caught_up(*id)
+                && !self.applier.with_store(is_held)
+        };
+        let learners = self.applier.configuration().learners.iter();
+        let learners = learners.filter_map(|id| MemberId::new(*id));
+        for id in learners.filter(is_due).collect::<Vec<_>>() {
             self.changes.add(ClusterChange::Promote(id), None, now);
         }
     }
 
-    /// Removes a member that was silent for too long, or one of too many.
+    /// Returns whether a member has nearly all of this leader's log.
+    fn has_caught_up(&self, id: MemberId) -> bool {
+        let raft = &self.raft.raft;
+        let (committed, last) = (raft.raft_log.committed, raft.raft_log.last_index());
+        raft.prs().get(id.get()).is_some_and(|progress| {
+            let is_near = progress.matched + self.settings.learner_lag_max >= committed;
+            // While nothing is written, one that has everything may stay in another state.
+            is_near && (progress.state == ProgressState::Replicate || progress.matched == last)
+        })
+    }
+
+    /// Removes a member that was silent for too long, or one of too many, unless that is left to operators.
     fn remove_one_member(&mut self, now: Duration) {
+        if self.applier.with_store(Store::is_etcd3) {
+            return;
+        }
         let settings: Settings = self.applier.with_store(change::read_settings);
-        let liveness = self.liveness(now);
+        let mut liveness = self.liveness(now);
+        // As a standby it would come back as a voter.
+        self.applier
+            .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
         let silent = liveness.find_silent_member(&settings);
         let (id, reason) = match (silent, liveness.find_surplus_member(&settings)) {
             (Some(id), _) if liveness.learners.contains(&id) => {
@@ -219,11 +230,7 @@ impl Core {
         // Commands that came before it are proposed before it.
         self.propose(now);
         let id = self.writes.next_id();
-        let stamped = codec::entry(
-            self.stamp(now),
-            Some(id),
-            &codec::encode_command(&proposal.command),
-        );
+        let stamped = codec::entry(self.stamp(now), Some(id), &proposal.command);
         let proposed = if proposal.steps.is_empty() {
             self.raft.propose(Vec::new(), stamped.to_vec())
         } else {

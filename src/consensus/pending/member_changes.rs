@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::cluster::{ClusterId, Liveness, Member, MemberId, QuorumLoss, Refusal};
 use crate::consensus::change::{ClusterChange, Plan, Step, plan};
 use crate::consensus::settings::scale_timeout;
-use crate::store::{Command, CommandId, Store};
+use crate::store::{CommandId, Store, codec};
 use crate::wal::Configuration;
 
 /// Number of changes that may wait at the leader; one more is refused with [`Refusal::Busy`].
@@ -51,7 +51,8 @@ struct Proposed {
 
 /// A change that is ready to be proposed.
 pub(crate) struct Proposal {
-    pub(crate) command: Command,
+    /// The encoded command.
+    pub(crate) command: Bytes,
     pub(in crate::consensus) steps: Vec<Step>,
     change: ClusterChange,
     responder: Option<ChangeResponder>,
@@ -138,7 +139,10 @@ impl Changes {
                 change, responder, ..
             } = waiting;
             let (command, steps) = match planned {
-                Ok(Plan::Propose(command, steps)) => (command, steps),
+                Ok(Plan::Propose(command, steps)) => (codec::encode_command(&command), steps),
+                Ok(Plan::ChangePermits(change, steps)) => {
+                    (codec::encode_permit_change(&change), steps)
+                }
                 Ok(Plan::Nothing) => {
                     if let ClusterChange::MayStop(id) = change {
                         self.stopping = Some((id, now));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::cluster::{JoinRequest, MemberId, PublicKey};
-use crate::store::{ClusterTime, HistoryLimits, Stamped};
+use crate::store::{ClusterTime, Command, HistoryLimits, Stamped};
 
 const LIMITS: HistoryLimits = HistoryLimits {
     events: 9,

@@ -40,7 +40,7 @@ impl Store {
         Ok(event)
     }
 
-    /// Remove a member, and its key if the key still belongs to it. The id is closed: commands of the member
+    /// Remove a member or its permit, and its key if the key still belongs to it. The id is closed: commands of the member
     /// that are still under way are not applied.
     pub(super) fn remove_member(
         &mut self,
@@ -50,10 +50,12 @@ impl Store {
         self.applied.close(id);
         self.alarms.remove(id);
         self.v3.urls.remove(&id);
-        let Some(entry) = self.members.remove(id) else {
-            return Err(self.error(Code::KeyNotFound, &self.member_key(name)?));
-        };
-        self.remove_member_key(&entry)
+        let had_permit = self.permits.remove(id);
+        match self.members.remove(id) {
+            Some(entry) => self.remove_member_key(&entry),
+            None if had_permit => Ok(None),
+            None => Err(self.error(Code::KeyNotFound, &self.member_key(name)?)),
+        }
     }
 
     /// Remove the member `old`, and add the one that takes its place, usually under the same name.
@@ -67,6 +69,7 @@ impl Store {
         self.applied.close(old);
         self.alarms.remove(old);
         self.v3.urls.remove(&old);
+        self.permits.transfer(old, member.id);
         if let Some(entry) = self.members.remove(old)
             && entry.member.name != member.name
             && let Some(event) = self.remove_member_key(&entry)?

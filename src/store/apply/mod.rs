@@ -8,6 +8,7 @@ mod delete;
 mod expire;
 mod membership;
 mod once;
+mod permits;
 mod set;
 mod transaction;
 mod update;
@@ -87,6 +88,12 @@ impl Store {
             }
             LogEntry::V3 { stamp, id, command } => {
                 self.apply_v3(*stamp, *id, term, command);
+                Ok(None)
+            }
+            LogEntry::Permits { stamp, id, change } => {
+                if self.begin_entry(*stamp, *id) {
+                    self.change_permits(change);
+                }
                 Ok(None)
             }
         }

@@ -5,6 +5,7 @@
 
 pub(super) mod access_codec;
 pub(super) mod field_codec;
+pub(super) mod permit_codec;
 pub(super) mod transaction_codec;
 pub(super) mod v3_entry;
 
@@ -20,6 +21,8 @@ use super::{
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
+use permit_codec::decode_permit_change;
+pub(crate) use permit_codec::encode_permit_change;
 use transaction_codec::{put_transaction, transaction};
 
 /// The longest stamp and id, in bytes.
@@ -75,7 +78,7 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     match decode_entry(bytes)? {
         LogEntry::Command(stamped) => Ok(stamped),
-        LogEntry::Raise { .. } | LogEntry::V3 { .. } => {
+        LogEntry::Raise { .. } | LogEntry::V3 { .. } | LogEntry::Permits { .. } => {
             Err(Malformed("not a command of cluster version 1"))
         }
     }
@@ -97,6 +100,9 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
         }
         [kind::V3, ..] => {
             mvcc::codec::decode(reader).map(|command| LogEntry::V3 { stamp, id, command })
+        }
+        [kind::CHANGE_PERMITS, fields @ ..] => {
+            decode_permit_change(fields).map(|change| LogEntry::Permits { stamp, id, change })
         }
         _ => {
             let command = command(&mut reader)?;

@@ -10,6 +10,7 @@ use super::hash::hash_request;
 use super::idempotency::{receipt, request};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
+use crate::store::codec::permit_codec::permits;
 use crate::store::encoding::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
 use crate::store::state::counters::COUNTERS;
@@ -165,6 +166,9 @@ impl Decoder {
                 let (requests, nodes) = self.head(&mut reader)?;
                 let has_receipts = self.store.version >= ClusterVersion::V2;
                 let receipts = if has_receipts { reader.length()? } else { 0 };
+                if self.store.version >= ClusterVersion::V4 {
+                    self.store.permits = permits(&mut reader)?;
+                }
                 after_receipts(receipts, requests, nodes)
             }
             Expected::Receipts(left, requests, nodes) => {

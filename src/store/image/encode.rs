@@ -7,7 +7,9 @@ use super::super::{Event, Path, Store, mvcc};
 use super::MAGIC;
 use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
+use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::put_rules;
+use crate::store::codec::permit_codec::put_permits;
 use crate::store::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::{Receipt, Receipts};
@@ -148,5 +150,8 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
     put_length(out, store.tree.nodes().len());
     if let Some(receipts) = &store.idempotency.receipts {
         put_length(out, receipts.all().len());
+    }
+    if store.version >= ClusterVersion::V4 {
+        put_permits(out, &store.permits);
     }
 }

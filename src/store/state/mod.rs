@@ -5,4 +5,5 @@ pub(super) mod applied;
 pub(super) mod counters;
 pub(super) mod idempotency;
 pub(super) mod members;
+pub(super) mod permits;
 pub(super) mod receipts;

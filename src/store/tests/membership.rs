@@ -3,7 +3,7 @@
 use super::*;
 use crate::cluster::{Member, MemberId, PublicKey};
 
-fn member(id: u64, name: &str, port: u16) -> Member {
+pub(super) fn member(id: u64, name: &str, port: u16) -> Member {
     Member {
         id: MemberId::new(id).expect("not zero"),
         key: PublicKey::new([7; 32]),
@@ -13,7 +13,7 @@ fn member(id: u64, name: &str, port: u16) -> Member {
     }
 }
 
-fn remove(id: u64, name: &str) -> Command {
+pub(super) fn remove(id: u64, name: &str) -> Command {
     Command::RemoveMember {
         id: MemberId::new(id).expect("not zero"),
         name: name.to_owned(),

@@ -5,6 +5,7 @@ mod commands;
 mod images;
 mod membership;
 mod model;
+mod permits;
 mod transactions;
 mod verbs;
 mod versions;

@@ -245,6 +245,24 @@ impl DataDir {
         self.save(identity)
     }
 
+    /// Gives a member that has never run the id of its permit, or the one that it had in etcd.
+    ///
+    /// # Errors
+    ///
+    /// - [`StorageError::Impossible`]: the directory has no member, or one with another id that has run.
+    /// - [`StorageError::Io`]: the disk failed.
+    pub(crate) fn adopt_id(&mut self, id: MemberId) -> Result<(), StorageError> {
+        let identity = self.require_identity("an id without a member")?;
+        if identity.id == id {
+            return Ok(());
+        }
+        if identity.boots > 0 {
+            let what = format!("the id {id} for the member {}, which has run", identity.id);
+            return Err(StorageError::Impossible { what });
+        }
+        self.save(Identity { id, ..identity })
+    }
+
     /// Count this start durably. Returns its number, from 1. Call it once, before anything that must differ
     /// from an earlier start.
     ///

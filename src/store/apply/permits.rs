@@ -1,0 +1,98 @@
+//! Join permits, held learners, and the mark of a cluster that was formed from etcd 3's options or data.
+
+use crate::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};
+use crate::store::Store;
+use crate::store::state::permits::{Origin, Permits};
+
+impl Store {
+    /// Marks the first store of a cluster as formed from etcd 3's options or data, with a permit for each other member. Call it
+    /// after the founder was added. The cluster [is forming](Store::is_forming) until a majority of the voters has joined.
+    pub(crate) fn mark_as_etcd3(&mut self, permits: impl IntoIterator<Item = Permit>) {
+        self.upgrade(ClusterVersion::V4);
+        let permits = permits.into_iter().map(|permit| (permit.id, permit));
+        self.permits = Permits {
+            origin: Origin::Etcd3Forming,
+            by_id: permits.collect(),
+            ..Permits::default()
+        };
+        self.update_origin();
+    }
+
+    /// Drops all permits, for a new cluster of one member with this data. The mark stays.
+    pub(crate) fn drop_permits(&mut self) {
+        let is_marked = self.is_etcd3();
+        self.permits = Permits::default();
+        if is_marked {
+            self.permits.origin = Origin::Etcd3;
+        }
+    }
+
+    /// Returns whether the cluster was formed from etcd 3's options or data. Only operators change the members of such a cluster.
+    pub(crate) fn is_etcd3(&self) -> bool {
+        self.permits.origin != Origin::Native
+    }
+
+    /// Returns whether no majority of the initial voters has joined yet. Until then no member serves clients.
+    pub(crate) fn is_forming(&self) -> bool {
+        self.permits.origin == Origin::Etcd3Forming
+    }
+
+    /// Returns the member with this id.
+    pub(crate) fn member(&self, id: MemberId) -> Option<&Member> {
+        self.members.get(id).map(|entry| &entry.member)
+    }
+
+    /// Returns the permit with this id.
+    pub(crate) fn permit(&self, id: MemberId) -> Option<&Permit> {
+        self.permits.by_id.get(&id)
+    }
+
+    /// Returns all permits, by id.
+    pub(crate) fn join_permits(&self) -> impl Iterator<Item = &Permit> {
+        self.permits.by_id.values()
+    }
+
+    /// Returns the permits whose hosts are not members yet.
+    pub(crate) fn unused_permits(&self) -> impl Iterator<Item = &Permit> {
+        self.join_permits()
+            .filter(|permit| self.member(permit.id).is_none())
+    }
+
+    /// Returns whether `id` was added as a learner, and has not been promoted.
+    pub(crate) fn stays_learner(&self, id: MemberId) -> bool {
+        self.permits.held.contains(&id) || self.permit(id).is_some_and(|permit| permit.is_learner)
+    }
+
+    pub(super) fn change_permits(&mut self, change: &PermitChange) {
+        if self.version < ClusterVersion::V4 {
+            return;
+        }
+        match change {
+            PermitChange::Put(permit) => {
+                self.permits.by_id.insert(permit.id, permit.clone());
+            }
+            PermitChange::Hold(id) => {
+                if self.permits.remove(*id) {
+                    self.permits.held.insert(*id);
+                }
+            }
+            PermitChange::Promote(id) => {
+                self.permits.remove(*id);
+                self.update_origin();
+            }
+        }
+    }
+
+    /// Ends the forming of a cluster in which more voters have joined than are missing.
+    fn update_origin(&mut self) {
+        let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
+        let joined = self.members().filter(|member| is_voter(member.id)).count();
+        let missing = self
+            .join_permits()
+            .filter(|permit| !permit.is_learner)
+            .count();
+        if self.is_forming() && (joined > missing || missing == 0) {
+            self.permits.origin = Origin::Etcd3;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The encoding of join permits, in the log and in images.
+
+use bytes::Bytes;
+
+use crate::cluster::{Permit, PermitChange};
+use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_member_id};
+use crate::store::encoding::kind;
+use crate::store::state::permits::{Origin, Permits};
+
+const PUT: u8 = 1;
+const HOLD: u8 = 2;
+const PROMOTE: u8 = 3;
+
+/// Encodes the body of the command that changes the permits.
+pub(crate) fn encode_permit_change(change: &PermitChange) -> Bytes {
+    let mut out = vec![kind::CHANGE_PERMITS];
+    match change {
+        PermitChange::Put(permit) => put_permit(super::begin(&mut out, PUT), permit),
+        PermitChange::Hold(id) => put_member_id(super::begin(&mut out, HOLD), *id),
+        PermitChange::Promote(id) => put_member_id(super::begin(&mut out, PROMOTE), *id),
+    }
+    Bytes::from(out)
+}
+
+pub(super) fn decode_permit_change(fields: &[u8]) -> Result<PermitChange, Malformed> {
+    let mut reader = Reader::new(fields);
+    let change = match reader.byte()? {
+        PUT => PermitChange::Put(permit(&mut reader)?),
+        HOLD => PermitChange::Hold(reader.member_id()?),
+        PROMOTE => PermitChange::Promote(reader.member_id()?),
+        _ => return Err(Malformed("an unknown change of the permits")),
+    };
+    reader.end()?;
+    Ok(change)
+}
+
+pub(in crate::store) fn put_permits(out: &mut Vec<u8>, permits: &Permits) {
+    out.push(permits.origin as u8);
+    put_length(out, permits.by_id.len());
+    for permit in permits.by_id.values() {
+        put_permit(out, permit);
+    }
+    put_length(out, permits.held.len());
+    for id in &permits.held {
+        put_member_id(out, *id);
+    }
+}
+
+pub(in crate::store) fn permits(reader: &mut Reader<'_>) -> Result<Permits, Malformed> {
+    let origin = Origin::ALL.get(usize::from(reader.byte()?));
+    let origin = *origin.ok_or(Malformed("an unknown origin of the cluster"))?;
+    let all = (0..reader.length()?).map(|_| permit(reader));
+    let all: Vec<Permit> = all.collect::<Result<_, _>>()?;
+    let held = (0..reader.length()?).map(|_| reader.member_id());
+    let held: Vec<_> = held.collect::<Result<_, _>>()?;
+    if !all.is_sorted_by(|one, next| one.id < next.id) || !held.is_sorted_by(|one, next| one < next)
+    {
+        return Err(Malformed("the permits are out of order"));
+    }
+    Ok(Permits {
+        origin,
+        by_id: all.into_iter().map(|permit| (permit.id, permit)).collect(),
+        held: held.into_iter().collect(),
+    })
+}
+
+fn put_permit(out: &mut Vec<u8>, permit: &Permit) {
+    put_member_id(out, permit.id);
+    put_bytes(out, permit.name.as_bytes());
+    put_urls(out, &permit.peer_urls);
+    out.push(u8::from(permit.is_learner));
+}
+
+fn permit(reader: &mut Reader<'_>) -> Result<Permit, Malformed> {
+    Ok(Permit {
+        id: reader.member_id()?,
+        name: reader.text()?.to_owned(),
+        peer_urls: urls(reader)?,
+        is_learner: reader.flag()?,
+    })
+}
+
+fn put_urls(out: &mut Vec<u8>, urls: &[String]) {
+    put_length(out, urls.len());
+    for url in urls {
+        put_bytes(out, url.as_bytes());
+    }
+}
+
+fn urls(reader: &mut Reader<'_>) -> Result<Vec<String>, Malformed> {
+    let urls = (0..reader.length()?).map(|_| reader.text().map(str::to_owned));
+    urls.collect()
+}

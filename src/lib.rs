@@ -93,6 +93,7 @@ pub mod limits;
 pub mod membership;
 #[doc(hidden)]
 pub mod metrics;
+mod nearest;
 #[doc(hidden)]
 pub mod net;
 mod plural;

@@ -219,7 +219,7 @@ pub fn restore(
     store: Store,
     snapshot: &SnapshotMeta,
 ) -> Result<ClusterId, Failure> {
-    let mut directory = DataDir::open(path)?;
+    let mut directory = super::local::open_and_mark(path)?;
     let is_standby = Note::Standby.load(&directory.disk())?.is_some();
     if directory.identity().is_some() || directory.has_data() || is_standby {
         return Err(Failure::Directory(format!(

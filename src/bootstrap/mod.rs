@@ -173,7 +173,7 @@ fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
 
 /// Open the data directory, with a hint if the service's sandbox makes it read-only.
 fn open_directory(path: &Path) -> Result<DataDir, Failure> {
-    DataDir::open(path).map_err(|error| {
+    local::open_and_mark(path).map_err(|error| {
         let hint = if error.is_refused() {
             sandbox::explain_read_only(path)
         } else {

@@ -4,11 +4,12 @@ use std::ffi::OsString;
 
 use super::errors::ConfigError;
 use super::sources::layer::Layer;
-use super::sources::{credentials, env, flags, read_layers};
+use super::sources::{Dialect, credentials, env, flags, read_layers};
 use super::table::{ETCD_OPTIONS, OptionId};
+use super::validate::etcd3::Translation;
 use super::validate::member::MemberConfig;
 use super::validate::{Merged, own_address, print, v3};
-use super::{locate_data, values};
+use super::{stale, values};
 
 /// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,49 +41,98 @@ pub(crate) enum Action {
     },
 }
 
-/// Reads the arguments (without the name of the program), the environment `variables` and the configuration file.
+/// Reads the arguments (without the name of the program), the environment `variables` and the configuration files.
 ///
 /// # Errors
 ///
-/// The first error of [`flags::read`], of [`read_layers`] or of [`Merged::validate`].
+/// The first error of [`flags::read_table`], of [`read_layers`], of [`Translation`] or of [`Merged::validate`].
 pub(crate) fn read_action(
     arguments: impl IntoIterator<Item = OsString>,
     variables: &env::Variables,
 ) -> Result<Action, ConfigError> {
-    let flags = flags::read(arguments)?;
-    if flags.get(OptionId::Help, values::parse_bool)? == Some(true) {
-        return Ok(Action::Help);
+    let flags = flags::read_table(ETCD_OPTIONS, arguments, Dialect::Etcd3)?;
+    if let Some(action) = find_inquiry(&flags)? {
+        return Ok(action);
     }
-    if flags.get(OptionId::Version, values::parse_bool)? == Some(true) {
-        return Ok(Action::Version);
-    }
-    let unseen = if flags.get(OptionId::Check, values::parse_bool)? == Some(true) {
-        credentials::read_unseen(variables)
-    } else {
-        credentials::check_passed(variables)?;
-        Layer::default()
-    };
-    let layers = read_layers(flags, variables)?;
     let hostname = env::hostname();
-    let derived = own_address::derive(&Merged::new(&[], layers.clone()), hostname.as_deref());
-    let layers = layers.into_iter().chain([unseen, derived]);
-    let mut merged = Merged::new(ETCD_OPTIONS, layers);
-    let mut notes = merged.notes();
-    let mut config = merged.validate(hostname.as_deref())?;
-    if let Some(default) = v3::read_default(variables, &config) {
-        merged.extend_below(default);
-        config = merged.validate(hostname.as_deref())?;
-        config.is_v3_default = true;
+    let unseen = read_unseen(&flags, variables)?;
+    let given = stale::read_layers(flags, variables, hostname.as_deref())?;
+    let translation = Translation::new(given, hostname.as_deref())?;
+    let name = translation.default_name.as_deref();
+    let (layer, derived) = (translation.layer.clone(), &translation.derived);
+    to_action([layer, unseen], derived, variables, name, |config| {
+        translation.complete(config)
+    })
+}
+
+/// Reads the configuration as 0.1.0 did: without the options and the data of etcd 3.
+///
+/// # Errors
+///
+/// The same as for [`read_action`].
+pub(crate) fn read_released_action(
+    arguments: impl IntoIterator<Item = OsString>,
+    variables: &env::Variables,
+) -> Result<Action, ConfigError> {
+    let flags = flags::read(arguments)?;
+    if let Some(action) = find_inquiry(&flags)? {
+        return Ok(action);
     }
+    let unseen = read_unseen(&flags, variables)?;
+    let given = read_layers(flags, variables, Dialect::Released)?;
+    to_action(
+        [given, unseen],
+        &[],
+        variables,
+        env::hostname().as_deref(),
+        |_| Ok(Vec::new()),
+    )
+}
+
+/// Returns the action of `-h` or `-version`, which need no configuration.
+fn find_inquiry(flags: &Layer) -> Result<Option<Action>, ConfigError> {
+    for (id, action) in [
+        (OptionId::Help, Action::Help),
+        (OptionId::Version, Action::Version),
+    ] {
+        if flags.get(id, values::parse_bool)? == Some(true) {
+            return Ok(Some(action));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the credentials that `-check` cannot see. Any other action needs them all.
+fn read_unseen(flags: &Layer, variables: &env::Variables) -> Result<Layer, ConfigError> {
+    if flags.get(OptionId::Check, values::parse_bool)? == Some(true) {
+        return Ok(credentials::read_unseen(variables));
+    }
+    credentials::check_passed(variables).map(|()| Layer::default())
+}
+
+/// Validates the layers. `complete` adds the settings of etcd 3, whose options have set the `derived` ones of ours.
+fn to_action(
+    layers: [Layer; 2],
+    derived: &[OptionId],
+    variables: &env::Variables,
+    default_name: Option<&str>,
+    complete: impl Fn(&mut MemberConfig) -> Result<Vec<String>, ConfigError>,
+) -> Result<Action, ConfigError> {
+    let own_address = own_address::derive(&Merged::new(&[], layers.clone()), default_name);
+    let mut merged = Merged::new(ETCD_OPTIONS, layers.into_iter().chain([own_address]));
+    let mut notes = merged.notes();
+    let mut config = merged.validate(default_name)?;
+    notes.extend(complete(&mut config)?);
+    let v3_default = v3::read_default(variables, &config);
+    config.is_v3_default = v3_default.is_some();
+    merged.extend_below(v3_default.unwrap_or_default());
+    config.values = merged.values();
+    config.v3 = merged.v3(&config)?;
     notes.extend(config.client_address_warning());
     if merged.require(OptionId::PrintConfig, values::parse_bool)? {
-        let text = print::print(&merged, &config);
+        let text = print::print_with_etcd3(merged, derived, &config);
         return Ok(Action::PrintConfig { text, notes });
     }
-    let location = locate_data(&config.data_dir, None);
-    config.data_dir = location.own;
-    config.etcd_files = location.etcd_files;
-    config.is_etcd3 = location.is_nested;
     let mut config = Box::new(config);
     if merged.require(OptionId::Check, values::parse_bool)? {
         // The member checks these itself when it reloads.

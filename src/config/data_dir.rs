@@ -1,5 +1,6 @@
 //! The place of a member's files in a data directory that etcd 3 may have used.
 
+use std::fs::{self, DirEntry};
 use std::path::{Path, PathBuf};
 
 /// The data directory that `etcd.service` sets.
@@ -13,6 +14,9 @@ const ETCD_FOLDER: &str = "member";
 
 /// The directory of our files within a data directory of etcd.
 const OWN_FOLDER: &str = "oxetcd";
+
+/// The file by which a directory of ours permits the variables of etcd 3.
+pub(crate) const ETCD3_MARKER: &str = "etcd3-options";
 
 /// The files of etcd, which are only read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +49,24 @@ pub(crate) fn is_claimed(directory: &Path) -> bool {
     names.iter().any(|name| directory.join(name).is_file())
 }
 
+/// Tells whether a release that ignored the variables of etcd 3 has left data here, and the operator has not opted in.
+pub(crate) fn is_of_earlier_release(directory: &Path) -> bool {
+    let files = ["member", "member.copy", "members", "standby"];
+    let is_aside = |entry: DirEntry| entry.file_name().to_string_lossy().starts_with("aside-");
+    let has_data =
+        files.iter().any(|name| directory.join(name).is_file()) || list(directory).any(is_aside);
+    has_data && !directory.join(ETCD3_MARKER).exists()
+}
+
+/// Tells whether our directory has a snapshot, as that of every member does.
+pub(crate) fn has_snapshot(directory: &Path) -> bool {
+    list(&directory.join("snap")).any(|entry| entry.path().extension() == Some("snap".as_ref()))
+}
+
+fn list(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten()
+}
+
 fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLocation {
     let nested = |directory: &Path| {
         let (member, own) = (directory.join(ETCD_FOLDER), directory.join(OWN_FOLDER));
@@ -74,8 +96,6 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     /// Returns our directory and etcd's, relative to a directory with these entries; a final `/` makes a directory.

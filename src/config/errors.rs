@@ -26,7 +26,7 @@ pub(crate) enum ConfigError {
         placeholder: &'static str,
     },
     /// An argument that is neither a flag nor the value of one.
-    #[error("unexpected argument {}{}", quote(.argument), suggest(.switch.as_ref().map(|switch| format!("{switch}={argument}"))))]
+    #[error("unexpected argument {}{}", quote(.argument), advise_argument(.argument, .switch.as_deref()))]
     UnexpectedArgument {
         /// The argument.
         argument: String,
@@ -113,6 +113,15 @@ fn advise_flag(given: &str, nearest: Option<&str>) -> String {
     }
 }
 
+fn advise_argument(argument: &str, switch: Option<&str>) -> String {
+    if matches!(argument, "gateway" | "grpc-proxy") {
+        return String::from(
+            ", a command of etcd 3; run a worker instead, with -proxy on and -peers",
+        );
+    }
+    suggest(switch.map(|switch| format!("{switch}={argument}")))
+}
+
 fn suggest(meant: Option<String>) -> String {
     match meant {
         Some(meant) => format!("; did you mean {meant}?"),
@@ -124,7 +133,7 @@ fn advise_file(kind: io::ErrorKind) -> &'static str {
     if kind == io::ErrorKind::PermissionDenied {
         " (must be readable by the user etcd runs as)"
     } else if kind == io::ErrorKind::NotFound {
-        " (check -config or ETCD_CONFIG)"
+        " (check -config or ETCD_CONFIG; for etcd's YAML, -config-file or ETCD_CONFIG_FILE)"
     } else {
         ""
     }

@@ -3,14 +3,16 @@
 //! 1. Parsed: `sources/` reads each source into a layer of text values, by the options of `table/`.
 //! 2. Merged: each option has the value of the highest layer that sets it, else its default.
 //! 3. Validated: `validate/` makes the typed configuration, with the parsers of `values/`.
+//!
+//! The options of etcd 3 have a table of their own, `table/etcd3.rs`, and are translated by `validate/etcd3/`.
 
 mod action;
 pub mod argv;
 mod data_dir;
 pub(crate) mod errors;
-pub mod nearest;
 pub(crate) mod origin;
 pub(crate) mod sources;
+mod stale;
 pub(crate) mod table;
 pub(crate) mod validate;
 pub(crate) mod values;
@@ -18,8 +20,15 @@ pub(crate) mod values;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use action::{Action, read_action};
-pub(crate) use data_dir::{EtcdFiles, UNIT_DATA_DIR, is_claimed, locate_data};
+/// Suggestions for misspelled names.
+pub mod nearest {
+    pub use crate::nearest::nearest;
+}
+
+pub(crate) use action::{Action, read_action, read_released_action};
+pub(crate) use data_dir::{
+    EtcdFiles, UNIT_DATA_DIR, is_claimed, is_of_earlier_release, locate_data,
+};
 pub(crate) use errors::ConfigError;
 pub(crate) use sources::env::hostname;
 pub use sources::unknown::Unknown;
@@ -36,6 +45,8 @@ pub(crate) use validate::service::{DiscoveryConfig, TokenStorage};
 pub(crate) use validate::v3::V3_DEFAULT_VARIABLE;
 pub use values::address::{Listen, PortAddress};
 pub use values::discovery::DiscoveryUrl;
+pub(crate) use values::etcd3::{AutoCompaction, V3Limits};
+pub(crate) use values::tls_policy::{TlsPolicy, TlsVersion};
 pub use values::{Console, InvalidValue, Ready, TlsFiles, address, discovery, placeholder};
 
 pub use crate::compat::config::error::Error;

@@ -30,11 +30,12 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Returns the length of the longest request: etcd's limit, and as much in base64.
-    pub(crate) fn request_bytes_max(self) -> usize {
+    /// Returns the length of the longest message, given that of a request on keys: etcd's limit, and as much in base64.
+    pub(crate) fn request_bytes_max(self, of_keys: usize) -> usize {
+        let encoded = of_keys + (512 << 10);
         match self {
-            Self::Protobuf => 2 << 20,
-            Self::Json => 3 << 20,
+            Self::Protobuf => encoded,
+            Self::Json => encoded / 2 * 3,
         }
     }
 

@@ -17,9 +17,6 @@ use crate::store::mvcc::{
     SortOrder, SortTarget, Txn,
 };
 
-/// Maximum length of a request on keys, and of a fragment of a watch's response, in bytes.
-pub(super) const REQUEST_BYTES_MAX: usize = 3 << 19;
-
 /// Maximum memory of the keys in one response, in bytes. A transaction can read the whole keyspace many times.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
@@ -64,7 +61,7 @@ pub(super) async fn compact(
 }
 
 async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header), Status> {
-    if request.encoded_len() > REQUEST_BYTES_MAX {
+    if request.encoded_len() > call.service.limits.request_bytes {
         return Err(Status::invalid_argument("etcdserver: request is too large"));
     }
     let (result, header) = call.service.execute(&call.caller, to_op(request)?).await?;

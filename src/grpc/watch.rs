@@ -1,7 +1,6 @@
 //! The Watch service.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Fuse};
@@ -10,7 +9,7 @@ use prost::Message;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
-use super::kv::{REQUEST_BYTES_MAX, to_message};
+use super::kv::to_message;
 use super::{Call, Messages};
 use crate::limits::{Resource, Share};
 use crate::proto::{
@@ -21,9 +20,6 @@ use crate::store::mvcc::{KeyRange, WatchEvent, WatchId, WatchSpec};
 
 /// The id in a response that is about no watch, or about all.
 const NO_WATCH: WatchId = -1;
-
-/// The interval of `progress_notify`, as in etcd.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The bytes of a range that count as one more watch, which bounds the memory of long keys.
 const BYTES_PER_WATCH: usize = 4096;
@@ -44,7 +40,8 @@ pub(super) async fn watch(
     call: Call,
     requests: Messages<WatchRequest>,
 ) -> Result<Messages<WatchResponse>, Status> {
-    let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+    let interval = call.service.limits.progress_interval;
+    let mut progress = interval_at(Instant::now() + interval, interval);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let session = Session {
         watches: call.service.open_stream(call.caller.clone()),
@@ -141,7 +138,7 @@ impl Session {
         for event in events.iter().map(to_event) {
             // With its tag and its length.
             let length = event.encoded_len() + 4;
-            if may_split && bytes > 0 && bytes + length > REQUEST_BYTES_MAX {
+            if may_split && bytes > 0 && bytes + length > self.call.service.limits.request_bytes {
                 response.fragment = true;
                 let next = self.about(id, header);
                 (self.fragments).push_back(std::mem::replace(&mut response, next));

@@ -76,8 +76,17 @@ impl Logging {
 
     /// Change the lowest level that is logged.
     pub fn set_verbosity(&self, verbosity: Verbosity) {
+        self.set_level(verbosity, Level::INFO);
+    }
+
+    /// Logs from `lowest` on, unless `verbosity` asks for more.
+    pub(crate) fn set_level(&self, verbosity: Verbosity, lowest: Level) {
+        let filter = match verbosity {
+            Verbosity::Normal => lowest.into(),
+            Verbosity::Verbose | Verbosity::VeryVerbose => level(verbosity),
+        };
         // This fails only without a subscriber.
-        let _ = self.level.reload(level(verbosity));
+        let _ = self.level.reload(filter);
     }
 
     /// While `starting`, the last event is also the status of the service.

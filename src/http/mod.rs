@@ -54,12 +54,13 @@ pub use route::clean;
 pub use standby::StandbyPages;
 pub use starting::starting;
 
+pub(crate) use conn::listener::ListenerOptions;
 pub(crate) use conn::serve::serve_listeners;
 pub(crate) use conn::unix::serve_unix_with;
-pub(crate) use v3::V3Options;
 
 use crate::access::{Caller, Need};
 use crate::cluster::{ClusterId, MemberId};
+use crate::config::V3Limits;
 use crate::consensus::Handle;
 use crate::membership::admin::Administration;
 use crate::net::tls::Connector;
@@ -136,9 +137,24 @@ impl ApiState {
         administration: Administration,
         policy: ConnectionPolicy,
     ) -> Arc<Self> {
+        Self::with_service(
+            Service::new(handle, V3Limits::default()),
+            member,
+            administration,
+            policy,
+        )
+    }
+
+    /// Creates the state as [`ApiState::new`] does, with a service that has other limits.
+    pub(crate) fn with_service(
+        service: Arc<Service>,
+        member: MemberDescription,
+        administration: Administration,
+        policy: ConnectionPolicy,
+    ) -> Arc<Self> {
         Arc::new(Self {
             administration,
-            service: Service::new(handle),
+            service,
             member,
             policy,
             last_event: v2::nodes::LastEvent::default(),

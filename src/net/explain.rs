@@ -126,6 +126,11 @@ fn describe_certificate(error: &CertificateError) -> String {
         ),
         E::UnsupportedSignatureAlgorithmContext { .. }
         | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => with_remedy(SIGNATURE),
+        E::Revoked => "it is revoked".to_owned(),
+        E::UnknownRevocationStatus => "the revocation list cannot be read".to_owned(),
+        E::ApplicationVerificationFailure => {
+            "it has none of the allowed common names or host names".to_owned()
+        }
         E::Other(other) => with_remedy(describe_verifier_error(&other.to_string())),
         _ => with_remedy("it is malformed"),
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{CACHE_CONTROL, HOST, HeaderValue, PROXY_AUTHORIZATION};
+use hyper::header::{CACHE_CONTROL, HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinHandle;
@@ -15,6 +15,9 @@ use super::connect::{ConnectError, ConnectOptions, connect, start_tls};
 use super::proxy::ProxyRule;
 use super::tls::Connector;
 use crate::cluster::Address;
+
+/// The `User-Agent` of our requests for administration. A member whose v2 API is off still serves them.
+pub(crate) const OWN_AGENT: HeaderValue = HeaderValue::from_static("oxetcd");
 
 /// A connection to one server. It closes once it and the body of its last response are dropped.
 pub(crate) struct Connection {
@@ -98,6 +101,10 @@ impl Connection {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendError> {
         request.headers_mut().extend(self.headers.clone());
+        let path = request.uri().path();
+        if path.starts_with("/v2/") && !path.starts_with("/v2/keys") {
+            request.headers_mut().entry(USER_AGENT).or_insert(OWN_AGENT);
+        }
         if let Some(origin) = &self.origin
             && let Ok(url) = format!("{origin}{}", request.uri()).parse()
         {

@@ -15,24 +15,20 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 pub use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{
-    self, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
-    SupportedProtocolVersion,
-};
+use tokio_rustls::rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector, TlsStream};
 
+use super::generated;
 use super::guarded::Guarded;
 use super::tls::{Error, Prepared, Trust, client_config, server_config, with_timeout};
-use crate::config::TlsFiles;
+use crate::config::{TlsFiles, TlsPolicy};
 
 /// The application protocol of a link, in every version of the peer protocol.
 pub const PROTOCOL: &[u8] = b"oxetcd-peer";
@@ -45,9 +41,6 @@ const VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13];
 
 /// The label of the channel binding, from RFC 9266.
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
-
-/// The name in certificates made here. Nobody verifies it.
-const OWN_NAME: &str = "oxetcd";
 
 /// The size of the read buffer: the TLS library would read a large message in many small pieces.
 const READ_BYTES: usize = 64 << 10;
@@ -69,6 +62,7 @@ pub type Binding = [u8; 32];
 #[derive(Clone)]
 pub struct LinkTls {
     files: Option<Arc<TlsFiles>>,
+    policy: Arc<TlsPolicy>,
     current: Arc<RwLock<Configs>>,
     reloads: watch::Sender<u64>,
 }
@@ -90,8 +84,14 @@ impl LinkTls {
     ///
     /// The [`Error`] of the first file that cannot be used; [`Error::Library`]: no certificate can be made.
     pub fn open(files: Option<TlsFiles>) -> Result<Self, Error> {
-        let current = configs(files.as_ref())?;
+        Self::with_policy(files, TlsPolicy::default())
+    }
+
+    /// Opens it as [`LinkTls::open`] does, with the policy's rules for certificates.
+    pub(crate) fn with_policy(files: Option<TlsFiles>, policy: TlsPolicy) -> Result<Self, Error> {
+        let current = configs(files.as_ref(), &policy)?;
         Ok(Self {
+            policy: Arc::new(policy),
             files: files.map(Arc::new),
             current: Arc::new(RwLock::new(current)),
             reloads: watch::Sender::default(),
@@ -104,7 +104,10 @@ impl LinkTls {
     ///
     /// The [`Error`] of the first file that cannot be used.
     pub fn prepare(&self) -> Result<Prepared, Error> {
-        let new = self.files.as_deref().map(|files| configs(Some(files)));
+        let new = self
+            .files
+            .as_deref()
+            .map(|files| configs(Some(files), &self.policy));
         let (new, tls) = (new.transpose()?, self.clone());
         Ok(Prepared::new(move || {
             if let Some(new) = new {
@@ -134,7 +137,7 @@ impl LinkTls {
         let host = match self.files {
             Some(_) => host,
             // The certificate is not verified, so any name will do.
-            None => OWN_NAME,
+            None => generated::NAME,
         };
         let name = super::certificate::server_name(host)?;
         let connector = TlsConnector::from(self.configs().client);
@@ -249,15 +252,26 @@ fn provider() -> Arc<CryptoProvider> {
     })
 }
 
-fn configs(files: Option<&TlsFiles>) -> Result<Configs, Error> {
+fn configs(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Configs, Error> {
     let (mut server, mut client, callers, listeners) = match files {
         Some(files) => {
             let trust = files.ca.clone().map_or_else(Trust::default, Trust::Only);
-            let (server, callers) = server_config(files, provider(), VERSIONS)?;
-            let (client, listeners) = client_config(&trust, Some(files), provider(), VERSIONS)?;
+            let (server, callers) = server_config(files, policy, provider(), VERSIONS)?;
+            let (client, listeners) =
+                client_config(&trust, Some(files), policy, provider(), VERSIONS)?;
             (server, client, callers, Some(listeners))
         }
-        None => (own_server_config()?, own_client_config()?, None, None),
+        None => {
+            // The members' keys say who the server is.
+            let (client, _) =
+                generated::client_config(provider(), VERSIONS).map_err(Error::library)?;
+            (
+                generated::server_config(provider(), VERSIONS).map_err(Error::library)?,
+                client,
+                None,
+                None,
+            )
+        }
     };
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
     // Each connection proves again who is there: nothing is resumed.
@@ -271,73 +285,6 @@ fn configs(files: Option<&TlsFiles>) -> Result<Configs, Error> {
         callers,
         listeners,
     })
-}
-
-/// A server with a certificate that is made here.
-fn own_server_config() -> Result<ServerConfig, Error> {
-    let library = |error: &dyn std::fmt::Display| Error::Library(error.to_string());
-    let made = rcgen::generate_simple_self_signed(vec![OWN_NAME.to_owned()]);
-    let made = made.map_err(|error| library(&error))?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(VERSIONS)
-        .map_err(|error| library(&error))?
-        .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], PrivateKeyDer::Pkcs8(key))
-        .map_err(|error| library(&error))
-}
-
-/// A client that accepts any certificate.
-fn own_client_config() -> Result<ClientConfig, Error> {
-    let provider = provider();
-    let config = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(VERSIONS)
-        .map_err(|error| Error::Library(error.to_string()))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
-        .with_no_client_auth();
-    Ok(config)
-}
-
-/// Accepts any certificate whose key the server holds: the members' keys say who the server is.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let what = "links use TLS 1.3 only".to_owned();
-        Err(rustls::Error::General(what))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::user_file::{self, BOM};
 
 /// The size limit of a file, in bytes; the bundle of all public CAs has about 200 KiB.
-const SIZE_MAX: u64 = 4 * user_file::MIB;
+pub(super) const SIZE_MAX: u64 = 4 * user_file::MIB;
 
 /// Reads a file without byte order marks, indentation and comments. The parser would skip a certificate whose first line
 /// has one of them.

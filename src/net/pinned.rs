@@ -60,21 +60,22 @@ fn check<'a>(
 
 /// Delegates the methods that both verifier traits have.
 macro_rules! delegate_signatures {
-    ($($method:ident),*) => {
+    ($inner:ident: $($method:ident),*) => {
         $(fn $method(
             &self,
             message: &[u8],
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.library.$method(message, leaf, signed)
+            self.$inner.$method(message, leaf, signed)
         })*
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.library.supported_verify_schemes()
+            self.$inner.supported_verify_schemes()
         }
     };
 }
+pub(super) use delegate_signatures;
 
 impl<V: ServerCertVerifier> ServerCertVerifier for Pinned<V> {
     fn verify_server_cert(
@@ -95,7 +96,7 @@ impl<V: ServerCertVerifier> ServerCertVerifier for Pinned<V> {
         Ok(ServerCertVerified::assertion())
     }
 
-    delegate_signatures!(verify_tls12_signature, verify_tls13_signature);
+    delegate_signatures!(library: verify_tls12_signature, verify_tls13_signature);
 }
 
 impl ClientCertVerifier for Pinned<dyn ClientCertVerifier> {
@@ -116,7 +117,7 @@ impl ClientCertVerifier for Pinned<dyn ClientCertVerifier> {
         check(leaf, Usage::Client, now).map(|_| ClientCertVerified::assertion())
     }
 
-    delegate_signatures!(verify_tls12_signature, verify_tls13_signature);
+    delegate_signatures!(library: verify_tls12_signature, verify_tls13_signature);
 }
 
 /// Reports a self-signed CA certificate as unknown, since adding it to the CA file is all it needs.

@@ -7,7 +7,7 @@ use tokio_rustls::rustls::{self, ALL_VERSIONS};
 use super::certificate::{self, Usage};
 use super::tls::{Error, Trust, certificates, client_config, provider, server_config};
 use super::{explain, validity};
-use crate::config::TlsFiles;
+use crate::config::{TlsFiles, TlsPolicy};
 
 /// Checks the certificate of the client port, whose issuer need not be known here. Returns a warning if it is not for
 /// `host`: clients may use another name.
@@ -29,18 +29,24 @@ pub(crate) fn check_server(files: &TlsFiles, host: &str) -> Result<Option<String
 
 /// Checks the certificate of the peer port at `host` as other members with the same CA file will. Returns a warning for
 /// what may work with their files.
-pub(crate) fn check_peer(files: &TlsFiles, host: &str) -> Result<Option<String>, Error> {
+pub(crate) fn check_peer(
+    files: &TlsFiles,
+    policy: &TlsPolicy,
+    host: &str,
+) -> Result<Option<String>, Error> {
     let warning = check_server(files, host)?;
     let unusable = |why| Error::Unusable(files.cert.clone(), why);
     let (chain, now) = (certificates(&files.cert)?, UnixTime::now());
     let (leaf, intermediates) = (&chain[0], &chain[1..]);
-    if !certificate::allows(leaf, Usage::Client) {
+    let caller = policy.client_identity.as_ref().unwrap_or(files);
+    let caller_chain = certificates(&caller.cert)?;
+    if !certificate::allows(&caller_chain[0], Usage::Client) {
         let why = explain::with_remedy(
             "its extended key usage lacks clientAuth, which members with a peer CA require",
         );
         return match files.ca {
-            Some(_) => Err(unusable(why)),
-            None => Ok(Some(format!("{}: {why}", files.cert.display()))),
+            Some(_) => Err(Error::Unusable(caller.cert.clone(), why)),
+            None => Ok(Some(format!("{}: {why}", caller.cert.display()))),
         };
     }
     // The dates have a check of their own.
@@ -52,10 +58,24 @@ pub(crate) fn check_peer(files: &TlsFiles, host: &str) -> Result<Option<String>,
         return Ok(warning);
     };
     let name = certificate::server_name(host).map_err(|error| unusable(error.to_string()))?;
-    let (_, clients) = server_config(files, provider(), ALL_VERSIONS)?;
-    let (_, servers) = client_config(&Trust::Only(ca.clone()), None, provider(), ALL_VERSIONS)?;
-    let as_client =
-        clients.and_then(|verifier| verifier.verify_client_cert(leaf, intermediates, now).err());
+    // Other members may allow other names.
+    let chains_only = &TlsPolicy {
+        accepts_version_1: policy.accepts_version_1,
+        ..TlsPolicy::default()
+    };
+    let (_, clients) = server_config(files, chains_only, provider(), ALL_VERSIONS)?;
+    let (_, servers) = client_config(
+        &Trust::Only(ca.clone()),
+        None,
+        chains_only,
+        provider(),
+        ALL_VERSIONS,
+    )?;
+    let as_client = clients.and_then(|verifier| {
+        verifier
+            .verify_client_cert(&caller_chain[0], &caller_chain[1..], now)
+            .err()
+    });
     let as_server = servers
         .verify_server_cert(leaf, intermediates, &name, &[], now)
         .err();

@@ -18,8 +18,9 @@ use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
     self, ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion,
 };
@@ -27,19 +28,21 @@ use tokio_rustls::{StartHandshake, TlsAcceptor, TlsConnector, client, server};
 
 use super::guarded::Guarded;
 use super::pinned::Pinned;
+use super::restricted::{Restricted, read_revoked};
 use super::tls_failures::TlsFailures;
-use super::{certificate, explain, pem, validity};
-use crate::config::TlsFiles;
+use super::version1::Version1;
+use super::{certificate, explain, generated, pem, validity};
+use crate::config::{TlsFiles, TlsPolicy, TlsVersion};
 
 /// The timeout for a TLS handshake; then the connection is closed.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const VERSIONS: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13, &rustls::version::TLS12];
-
 /// Performs the handshake of accepted connections.
 #[derive(Clone)]
 pub struct Acceptor {
-    files: Arc<TlsFiles>,
+    /// None for a generated certificate.
+    files: Option<Arc<TlsFiles>>,
+    policy: Arc<TlsPolicy>,
     current: Arc<RwLock<Accepting>>,
     reloads: watch::Sender<u64>,
 }
@@ -61,6 +64,7 @@ struct Accepting {
 pub struct Connector {
     trust: Arc<Trust>,
     identity: Option<Arc<TlsFiles>>,
+    policy: Arc<TlsPolicy>,
     /// None until it is first needed: most clients do not use TLS.
     current: Arc<RwLock<Option<Connecting>>>,
     reloads: watch::Sender<u64>,
@@ -129,6 +133,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(super) fn library(error: impl fmt::Display) -> Self {
+        Self::Library(error.to_string())
+    }
+
     /// The file that cannot be used.
     pub fn path(&self) -> Option<&Path> {
         match self {
@@ -156,9 +164,15 @@ impl Acceptor {
     ///
     /// The [`Error`] of the first file that cannot be used.
     pub fn open(files: TlsFiles) -> Result<Self, Error> {
-        let current = acceptor(&files)?;
+        Self::with_policy(Some(files), TlsPolicy::default())
+    }
+
+    /// Opens it as [`Acceptor::open`] does, with a policy. Without `files` it generates a certificate.
+    pub(crate) fn with_policy(files: Option<TlsFiles>, policy: TlsPolicy) -> Result<Self, Error> {
+        let current = acceptor(files.as_ref(), &policy)?;
         Ok(Self {
-            files: Arc::new(files),
+            files: files.map(Arc::new),
+            policy: Arc::new(policy),
             current: Arc::new(RwLock::new(current)),
             reloads: watch::Sender::default(),
         })
@@ -179,8 +193,11 @@ impl Acceptor {
     ///
     /// The [`Error`] of the first file that cannot be used; [`Error::Outdated`] for an expired certificate.
     pub fn prepare(&self) -> Result<Prepared, Error> {
-        let new = acceptor(&self.files)?;
-        check_validity(&self.files)?;
+        let Some(files) = &self.files else {
+            return Ok(Prepared::new(|| {}));
+        };
+        let new = acceptor(Some(files), &self.policy)?;
+        check_validity(files)?;
         let acceptor = self.clone();
         Ok(Prepared(Box::new(move || {
             *acceptor
@@ -228,7 +245,8 @@ impl Acceptor {
 
     /// A warning if the certificate has expired or expires within a month; none otherwise.
     pub fn expiry_warning(&self) -> Option<String> {
-        validity::describe_expiry(&self.files.cert, &certificates(&self.files.cert).ok()?)
+        let path = &self.files.as_ref()?.cert;
+        validity::describe_expiry(path, &certificates(path).ok()?)
     }
 
     /// When the certificate in use expires, in seconds since 1970; 0 if it does not say.
@@ -301,8 +319,23 @@ impl Connector {
     ///
     /// The [`Error`] of the first file that cannot be used.
     pub fn of_member(files: TlsFiles) -> Result<Self, Error> {
-        let trust = files.ca.clone().map_or_else(Trust::default, Trust::Only);
-        Self::open(trust, Some(files))
+        Self::with_policy(Some(files), TlsPolicy::default())
+    }
+
+    /// Opens the connector of a member as [`Connector::of_member`] does, with the policy of its peer port. If that has a
+    /// generated certificate, so have the other members, and any is accepted.
+    pub(crate) fn with_policy(files: Option<TlsFiles>, policy: TlsPolicy) -> Result<Self, Error> {
+        let ca = files.as_ref().and_then(|files| files.ca.clone());
+        let connector = Self {
+            trust: Arc::new(ca.map_or_else(Trust::default, Trust::Only)),
+            identity: files.map(Arc::new),
+            policy: Arc::new(policy),
+            ..Self::default()
+        };
+        if connector.identity.is_some() {
+            connector.load()?;
+        }
+        Ok(connector)
     }
 
     /// The connector of a client with an optional CA file and client certificate. Without both it reads no file
@@ -336,7 +369,7 @@ impl Connector {
         if self.current().is_none() {
             return Ok(Prepared(Box::new(|| {})));
         }
-        let new = connector(&self.trust, self.identity.as_deref())?;
+        let new = connector(&self.trust, self.identity.as_deref(), &self.policy)?;
         if let Some(files) = &self.identity {
             check_validity(files)?;
         }
@@ -384,7 +417,7 @@ impl Connector {
     }
 
     fn load(&self) -> Result<TlsConnector, Error> {
-        let new = connector(&self.trust, self.identity.as_deref())?;
+        let new = connector(&self.trust, self.identity.as_deref(), &self.policy)?;
         let connector = new.connector.clone();
         self.replace(new);
         Ok(connector)
@@ -413,9 +446,55 @@ pub(super) async fn with_timeout<T>(
         .map_err(explain::io_error)
 }
 
-fn acceptor(files: &TlsFiles) -> Result<Accepting, Error> {
-    let (config, clients) = server_config(files, provider(), VERSIONS)?;
-    let chain = certificates(&files.cert)?;
+/// Returns the cipher suites and the versions that a policy permits for HTTP.
+fn protocols(
+    policy: &TlsPolicy,
+) -> (
+    Arc<CryptoProvider>,
+    &'static [&'static SupportedProtocolVersion],
+) {
+    static VERSIONS: [&SupportedProtocolVersion; 2] =
+        [&rustls::version::TLS13, &rustls::version::TLS12];
+    let (mut provider, listed) = (ring::default_provider(), &policy.cipher_suites);
+    provider.cipher_suites.retain(|suite| {
+        let is_listed = listed
+            .iter()
+            .any(|name| suite.suite().as_str() == Some(name));
+        is_listed || listed.is_empty() || suite.tls13().is_some()
+    });
+    let versions = match policy.only_version {
+        None => &VERSIONS[..],
+        Some(TlsVersion::V13) => &VERSIONS[..1],
+        Some(TlsVersion::V12) => &VERSIONS[1..],
+    };
+    (Arc::new(provider), versions)
+}
+
+fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, Error> {
+    let (provider, versions) = protocols(policy);
+    let ((mut config, clients), expiry) = match files {
+        Some(files) => {
+            let expiry = certificates(&files.cert)?
+                .first()
+                .and_then(certificate::expiry);
+            (
+                server_config(files, policy, provider, versions)?,
+                expiry.unwrap_or(0),
+            )
+        }
+        None => (
+            (
+                generated::server_config(provider, versions).map_err(Error::library)?,
+                None,
+            ),
+            generated::EXPIRY,
+        ),
+    };
+    if policy.crl_file.is_some() {
+        // A resumed session would not be checked against the current list.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     let mut with_h2 = config.clone();
     // In this order, only clients without HTTP/1 get HTTP/2, on which the v2 API is not served.
     with_h2.alpn_protocols = ["http/1.1", "http/1.0", "h2"].map(Vec::from).into();
@@ -423,13 +502,14 @@ fn acceptor(files: &TlsFiles) -> Result<Accepting, Error> {
         with_h2: TlsAcceptor::from(Arc::new(with_h2)),
         acceptor: TlsAcceptor::from(Arc::new(config)),
         clients,
-        expiry: chain.first().and_then(certificate::expiry).unwrap_or(0),
+        expiry,
     })
 }
 
 /// The settings of a server with the certificate of `files`, and what verifies its clients if there is a CA file.
 pub(super) fn server_config(
     files: &TlsFiles,
+    policy: &TlsPolicy,
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<(ServerConfig, Option<Arc<dyn ClientCertVerifier>>), Error> {
@@ -438,6 +518,9 @@ pub(super) fn server_config(
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)
         .map_err(|error| unusable(&files.cert, &error))?;
+    if let Some(path) = &policy.crl_file {
+        read_revoked(path).map_err(|error| Error::Unreadable(path.clone(), error.to_string()))?;
+    }
     let mut clients: Option<Arc<dyn ClientCertVerifier>> = None;
     let builder = match &files.ca {
         None => builder.with_no_client_auth(),
@@ -446,7 +529,8 @@ pub(super) fn server_config(
             let listed = add_ca_certificates(&mut roots, ca)?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = verifier.build().map_err(|error| unusable(ca, &error))?;
-            let verifier = Pinned::new(verifier, listed);
+            let verifier: Arc<dyn ClientCertVerifier> = Pinned::new(verifier, listed.clone());
+            let verifier = Restricted::new(verifier, policy, listed);
             clients = Some(verifier.clone());
             builder.with_client_cert_verifier(verifier)
         }
@@ -458,8 +542,17 @@ pub(super) fn server_config(
         .map_err(|error| mismatch(files, &error))
 }
 
-fn connector(trust: &Trust, own: Option<&TlsFiles>) -> Result<Connecting, Error> {
-    let (config, servers) = client_config(trust, own, provider(), VERSIONS)?;
+fn connector(
+    trust: &Trust,
+    own: Option<&TlsFiles>,
+    policy: &TlsPolicy,
+) -> Result<Connecting, Error> {
+    let (provider, versions) = protocols(policy);
+    let (config, servers) = if policy.is_generated {
+        generated::client_config(provider, versions).map_err(Error::library)?
+    } else {
+        client_config(trust, own, policy, provider, versions)?
+    };
     let connector = TlsConnector::from(Arc::new(config));
     Ok(Connecting { connector, servers })
 }
@@ -468,6 +561,7 @@ fn connector(trust: &Trust, own: Option<&TlsFiles>) -> Result<Connecting, Error>
 pub(super) fn client_config(
     trust: &Trust,
     own: Option<&TlsFiles>,
+    policy: &TlsPolicy,
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<(ClientConfig, Arc<dyn ServerCertVerifier>), Error> {
@@ -490,19 +584,25 @@ pub(super) fn client_config(
     let servers = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
         .map_err(|_| Error::NoCaCertificates)?;
-    let servers = Pinned::new(servers, listed);
+    let servers: Arc<dyn ServerCertVerifier> = Pinned::new(servers, listed);
+    let servers = Restricted::new(servers, policy, Vec::new());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
-        .map_err(|error| Error::Library(error.to_string()))?
+        .map_err(Error::library)?
         .dangerous()
         .with_custom_certificate_verifier(servers.clone());
-    let config = match own {
+    let config = match policy.client_identity.as_ref().or(own) {
         None => builder.with_no_client_auth(),
         Some(files) => {
             let (chain, key) = identity(files)?;
-            builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|error| mismatch(files, &error))?
+            let certified = match Version1::parse(&chain[0]) {
+                Some(old) => old
+                    .certify(&key)
+                    .map(|key| CertifiedKey::new(chain.clone(), key)),
+                None => CertifiedKey::from_der(chain.clone(), key, builder.crypto_provider()),
+            };
+            let certified = certified.map_err(|error| mismatch(files, &error))?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
         }
     };
     Ok((config, servers))

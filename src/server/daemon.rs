@@ -15,6 +15,7 @@ use crate::host::systemd::{self, FOLLOWER, LEADER, Sockets};
 use crate::host::{Failure, signals};
 use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
+use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::wal::DataDir;
 
@@ -83,7 +84,7 @@ async fn serve(
     let shutdown = signals::shutdown().map_err(no_signals)?;
     let hangups = signals::hangups().map_err(no_signals)?;
     tokio::pin!(shutdown);
-    let current = config.clone();
+    let (current, certificates) = (config.clone(), fingerprint(&config));
     logging.set_starting(true);
     let extending = tokio::spawn(extend_start());
     let server = tokio::select! {
@@ -104,6 +105,7 @@ async fn serve(
     warn_of_expiry(&tls);
     let reload = Reload {
         current,
+        certificates,
         logging,
         tls,
         read,
@@ -185,6 +187,7 @@ async fn supervise(
     }
     let mut reported = condition.status().text;
     let mut expiry_checked = Instant::now();
+    let mut certificates = reload.certificates.clone();
     systemd::ready(&reported);
     let watchdog = systemd::watchdog();
     // Three keep-alives in each period, so that one may be late.
@@ -199,6 +202,13 @@ async fn supervise(
         if expiry_checked.elapsed() >= EXPIRY_INTERVAL {
             warn_of_expiry(&reload.tls);
             expiry_checked = Instant::now();
+        }
+        // etcd reads its certificates at each handshake, so their renewals come without a reload.
+        if reload.current.is_etcd3 {
+            let previous = std::mem::replace(&mut certificates, fingerprint(&reload.current));
+            if previous != certificates {
+                reload.reload_files();
+            }
         }
         let current = condition.status().text;
         if current != reported {
@@ -332,14 +342,16 @@ fn describe_member(view: &AppliedState) -> String {
 /// The current configuration, and how to reload it.
 struct Reload<Read> {
     current: MemberConfig,
+    /// The state of the certificate files at the start.
+    certificates: Fingerprint,
     logging: Logging,
     tls: Tls,
     read: Read,
 }
 
 impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
-    /// Reload the certificates and the configuration, as far as possible without a restart.
-    fn run(&self) {
+    /// Reloads the certificates and the secrets. Returns whether that succeeded.
+    fn reload_files(&self) -> bool {
         let reloaded = self.tls.reload();
         match &reloaded {
             Ok(true) => {
@@ -353,13 +365,20 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
                 )
             }
         }
+        reloaded.is_ok()
+    }
+
+    /// Reload the certificates and the configuration, as far as possible without a restart.
+    fn run(&self) {
+        let has_files = self.reload_files();
         match (self.read)() {
             Ok(Action::Run { config, notes }) => {
                 for note in notes {
                     warn!("{note}");
                 }
-                self.logging.set_verbosity(config.verbosity);
-                self.report_changes(&config, reloaded.is_ok());
+                self.logging
+                    .set_level(config.verbosity, config.etcd3.log_level);
+                self.report_changes(&config, has_files);
             }
             // Only flags request these, and the flags have not changed.
             Ok(
@@ -384,6 +403,10 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
             ] {
                 config.values.remove(&key);
             }
+            config
+                .etcd3
+                .values
+                .retain(|name, _| !matches!(*name, "log-level" | "debug"));
             config
         };
         let (old, new) = (without_verbosity(&self.current), without_verbosity(config));

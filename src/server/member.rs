@@ -15,7 +15,7 @@ use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
 use crate::bootstrap::PreparedMember;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
-use crate::config::{Console, MemberConfig};
+use crate::config::{Console, MemberConfig, V3Limits};
 use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::{DriverInput, End, Handle, InputSender, Running, Settings, Start};
@@ -151,8 +151,12 @@ impl Member {
         let (stop, stopped) = watch::channel(false);
         let policy = super::connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
+        let service = Service::new(handle.clone(), config.etcd3.limits);
+        if let Some(rule) = config.etcd3.auto_compaction {
+            tasks.spawn(service.clone().compact_automatically(rule));
+        }
         Ok(Self {
-            pages: Pages::new(handle.clone(), description, administration, policy),
+            pages: Pages::with_service(service, description, administration, policy),
             running,
             handle,
             listener,
@@ -171,7 +175,7 @@ impl Member {
 
     /// Has the cluster record this URL of `-v3-addr`, or that there is none.
     pub(super) fn announce_v3_url(&mut self, url: Option<String>) {
-        let service = Service::new(self.handle());
+        let service = Service::new(self.handle(), V3Limits::default());
         self.tasks
             .spawn(service.announce_v3_url(self.identity.id, url));
     }

@@ -121,7 +121,7 @@ impl Server {
         // Its connections end when there is a member or a standby to ask.
         let (_starting, stopped) = watch::channel(false);
         let policy = connection_policy(&config, &metrics, stopped);
-        let monitoring = monitoring::open_port(&config, http::starting(policy)).await?;
+        let monitoring = monitoring::open_port(&config, &tls, http::starting(policy)).await?;
         let tokens = tls::token_directory(&config)?;
         let (stop, stopped) = watch::channel(false);
         let started = {
@@ -430,7 +430,10 @@ async fn reserve_ports(
         lanes: None,
     };
     let peer = Port::reserve(inherited, listen, "-peer-addr", there, spoken, budget).await?;
-    Ok((client, peer))
+    Ok((
+        client.for_clients(config),
+        peer.without_tls_at(listen, &config.etcd3.plain_peers),
+    ))
 }
 
 /// The policy for connections, which ends them on `stop`.

@@ -1,4 +1,4 @@
-//! The port of `-metrics-addr`, and what a server measures.
+//! The port of `-metrics-addr` or `listen-metrics-urls`, and what a server measures.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 use tracing::info;
 
 use super::{Port, Tls};
+use crate::cluster::Address;
 use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::http::{Endpoint, Protocols, ServerMetrics};
@@ -19,16 +20,29 @@ use crate::limits;
 /// [`Failure::Other`]: it cannot be bound or opened.
 pub(super) async fn open_port(
     config: &MemberConfig,
+    tls: &Tls,
     endpoint: Endpoint,
 ) -> Result<Option<Port>, Failure> {
     let Some(listen) = &config.metrics else {
         return Ok(None);
     };
     let (here, budget) = (Handle::current(), limits::monitoring_port());
-    let plain = Protocols::default();
-    let mut port = Port::reserve(None, listen, "-metrics-addr", here, plain, budget).await?;
+    let protocols = Protocols {
+        tls: tls.client.clone(),
+        ..Protocols::default()
+    };
+    let plain: Vec<Address> = listen
+        .addresses()
+        .iter()
+        .filter(|one| !one.tls)
+        .cloned()
+        .collect();
+    let port = Port::reserve(None, listen, "-metrics-addr", here, protocols, budget).await?;
+    let mut port = port.without_tls_at(listen, &plain);
     port.show(endpoint)?;
-    info!("metrics at http://{listen}/metrics");
+    for address in listen.addresses() {
+        info!("metrics at {}/metrics", address.url());
+    }
     Ok(Some(port))
 }
 

@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
+use crate::cluster::Address;
 use crate::config::{Listen, MemberConfig, PortAddress};
 use crate::host::Failure;
-use crate::http::proxy::ProxyApi;
-use crate::http::{self, Endpoint, Protocols, V3Options};
+use crate::http::{self, Endpoint, ListenerOptions, Protocols};
 use crate::limits::Budget;
 
 /// The length of a port's accept queue.
@@ -31,8 +31,10 @@ pub(crate) struct Port {
     v3_sockets: Vec<TcpSocket>,
     /// The addresses of the listeners whose `/version` is that of the v3 API.
     v3_listeners: Vec<SocketAddr>,
-    /// Forwards the v3 calls, if it is the client port of a proxy.
-    pub(super) proxy: Option<Arc<ProxyApi>>,
+    /// The addresses of the listeners without TLS.
+    plain_listeners: Vec<SocketAddr>,
+    /// The options that all TCP listeners have.
+    pub(super) options: ListenerOptions,
     budget: Arc<Budget>,
     state: State,
 }
@@ -135,10 +137,48 @@ impl Port {
             socket: None,
             v3_sockets: Vec::new(),
             v3_listeners: Vec::new(),
-            proxy: None,
+            plain_listeners: Vec::new(),
+            options: ListenerOptions::default(),
             budget,
             state,
         })
+    }
+
+    /// Turns TLS off at those of its `listen` addresses that are among `plain`.
+    pub(super) fn without_tls_at(mut self, listen: &Listen, plain: &[Address]) -> Self {
+        if let State::Reserved(sockets) = &self.state {
+            let pairs = listen.addresses().iter().zip(sockets);
+            let chosen = pairs.filter(|(address, _)| plain.contains(address));
+            self.plain_listeners = chosen.flat_map(|(_, socket)| socket.local_addr()).collect();
+        }
+        self
+    }
+
+    /// Applies the options of etcd 3 to the client port.
+    pub(super) fn for_clients(mut self, config: &MemberConfig) -> Self {
+        let etcd3 = &config.etcd3;
+        let hosts = &etcd3.host_whitelist;
+        self.options = ListenerOptions {
+            has_v3_version: config.is_etcd3,
+            hides_v2: !etcd3.has_v2,
+            hides_gateway: !etcd3.has_gateway,
+            ignores_common_names: !etcd3.has_certificate_users,
+            hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
+            ..ListenerOptions::default()
+        };
+        self.without_tls_at(&config.client.listen, &etcd3.plain_clients)
+    }
+
+    /// Returns the options of the listener at this address.
+    fn options_at(&self, address: io::Result<SocketAddr>) -> ListenerOptions {
+        let is_among =
+            |listeners: &[SocketAddr]| address.as_ref().is_ok_and(|own| listeners.contains(own));
+        let mut options = self.options.clone();
+        options.has_v3_version |= is_among(&self.v3_listeners);
+        options.is_plain = self.protocols.tls.is_none() || is_among(&self.plain_listeners);
+        // With TLS, the certificate has the names.
+        options.hosts = options.hosts.filter(|_| options.is_plain);
+        options
     }
 
     /// Adds the listeners of `-v3-addr` to a port that is not open yet, and returns the advertised URL. An address that
@@ -266,15 +306,15 @@ impl Port {
             error,
         })?;
         let (protocols, budget) = (self.protocols.clone(), self.budget.clone());
-        let v3 = |address: Option<SocketAddr>| V3Options {
-            has_v3_version: address.is_some_and(|address| self.v3_listeners.contains(&address)),
-            proxy: self.proxy.clone(),
+        let socket_options = ListenerOptions {
+            proxy: self.options.proxy.clone(),
+            ..ListenerOptions::default()
         };
         let listeners = listeners.into_iter().map(|listener| {
-            let options = v3(listener.local_addr().ok());
+            let options = self.options_at(listener.local_addr());
             (listener, options)
         });
-        let (listeners, socket_options) = (listeners.collect(), v3(None));
+        let listeners = listeners.collect();
         let serving = self.runtime.spawn(async move {
             let at_socket = async {
                 if let Some(socket) = socket {
@@ -362,7 +402,9 @@ async fn bind(listen: &Listen, flag: &'static str) -> Result<Vec<TcpSocket>, Por
         let has_ipv4 = addresses
             .iter()
             .any(|other| other.port == address.port && other.host.parse::<Ipv4Addr>().is_ok());
-        let socket = bind_first(resolved, has_ipv4);
+        let without_ipv6 =
+            (address.host == "::" && !has_ipv4).then_some(SocketAddr::from(([0_u8; 4], port)));
+        let socket = bind_first(resolved.chain(without_ipv6), has_ipv4);
         let listen = || Listen::At(vec![address.clone()]);
         sockets.push(socket.map_err(|error| failed(&listen(), error))?);
     }

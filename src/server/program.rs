@@ -37,6 +37,7 @@ pub fn main() -> ExitCode {
         },
         Ok(Action::Run { config, notes }) => {
             let logging = Logging::start(config.verbosity);
+            logging.set_level(config.verbosity, config.etcd3.log_level);
             memory::spawn_purge_thread();
             for note in notes {
                 tracing::warn!("{note}");

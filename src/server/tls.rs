@@ -1,10 +1,12 @@
 //! The TLS of a server: at its two ports, and to other servers.
 
+use std::os::unix::fs::MetadataExt;
+
 use tracing::warn;
 
 use crate::bootstrap::TokenDirectory;
 use crate::config::sources::credentials::PEER_SECRET;
-use crate::config::{DiscoveryUrl, MemberConfig, TlsFiles};
+use crate::config::{DiscoveryUrl, MemberConfig, TlsFiles, TlsPolicy};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::{PeerAccess, Secrets};
@@ -56,20 +58,24 @@ impl Tls {
                 Failure::Options(format!("TLS {what}: {error}{hint}"))
             }
         };
-        let acceptor = |files: &Option<TlsFiles>| files.clone().map(Acceptor::open).transpose();
-        let to_peers = match &config.peer_tls {
-            Some(files) => Connector::of_member(files.clone()),
-            None => Ok(Connector::default()),
+        let acceptor = |files: &Option<TlsFiles>, policy: &TlsPolicy| {
+            let has_tls = files.is_some() || policy.is_generated;
+            has_tls
+                .then(|| Acceptor::with_policy(files.clone(), policy.clone()))
+                .transpose()
         };
-        let pages = to_peers.map_err(invalid("to peers"))?;
-        let links = LinkTls::open(config.peer_tls.clone()).map_err(invalid("between members"))?;
+        let (for_clients, for_peers) = (&config.etcd3.client_tls, &config.etcd3.peer_tls);
+        let pages = Connector::with_policy(config.peer_tls.clone(), for_peers.clone());
+        let pages = pages.map_err(invalid("to peers"))?;
+        let links = LinkTls::with_policy(config.peer_tls.clone(), for_peers.clone());
+        let links = links.map_err(invalid("between members"))?;
         let file = config.peer_secret_file.clone();
         let file = file.or_else(|| systemd::credential(PEER_SECRET));
         let secrets = Secrets::open(file)
             .map_err(|error| Failure::Options(format!("-peer-secret-file: {error}")))?;
         Ok(Self {
-            client: acceptor(&config.client_tls).map_err(invalid("for clients"))?,
-            peer: acceptor(&config.peer_tls).map_err(invalid("for peers"))?,
+            client: acceptor(&config.client_tls, for_clients).map_err(invalid("for clients"))?,
+            peer: acceptor(&config.peer_tls, for_peers).map_err(invalid("for peers"))?,
             access: PeerAccess {
                 port: PeerPort::new(links),
                 pages,
@@ -133,6 +139,26 @@ impl Tls {
     }
 }
 
+/// The inode and the time of the last change of each certificate and key.
+pub(super) type Fingerprint = Vec<Option<(u64, i64, i64)>>;
+
+/// Returns a value that changes when a certificate or a key of the options is replaced.
+pub(super) fn fingerprint(config: &MemberConfig) -> Fingerprint {
+    let all = [
+        &config.client_tls,
+        &config.peer_tls,
+        &config.etcd3.peer_tls.client_identity,
+    ];
+    let paths = all
+        .into_iter()
+        .flatten()
+        .flat_map(|files| [&files.cert, &files.key]);
+    let found = paths.map(|path| path.metadata().ok());
+    found
+        .map(|file| file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec())))
+        .collect()
+}
+
 /// Tries the certificates of the client port and of the peer port. A success may carry a warning.
 fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
     let client = config.client_tls.as_ref().map(|files| {
@@ -151,7 +177,9 @@ fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
         .as_ref()
         // A proxy has no peer port; its certificate is only that of a client.
         .filter(|_| config.proxy.is_none())
-        .map(|files| roles::check_peer(files, &config.peer.advertised.host));
+        .map(|files| {
+            roles::check_peer(files, &config.etcd3.peer_tls, &config.peer.advertised.host)
+        });
     [("clients", client), ("peers", peer)].map(|(port, outcome)| {
         match outcome.unwrap_or(Ok(None)) {
             Ok(warning) => Ok(warning.map(|warning| format!("TLS for {port}: {warning}"))),

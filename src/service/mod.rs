@@ -21,6 +21,7 @@ pub(crate) use rights::Scope;
 pub(crate) use watch::{Watch, WatchRequest, WatchStart};
 
 use crate::access::{self, Rules};
+use crate::config::V3Limits;
 use crate::consensus::Handle;
 use crate::consensus::input::DriverHealth;
 pub(crate) use crate::consensus::{AppliedState, Position, Refused};
@@ -29,6 +30,7 @@ use crate::store::{self, ClusterTime, WallTime};
 /// The client operations of one member.
 pub(crate) struct Service {
     handle: Handle,
+    pub(crate) limits: V3Limits,
     watches: AtomicU64,
     tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
@@ -83,11 +85,12 @@ impl Clock {
 
 impl Service {
     /// Creates the service of the member behind `handle`.
-    pub(crate) fn new(handle: Handle) -> Arc<Self> {
+    pub(crate) fn new(handle: Handle, limits: V3Limits) -> Arc<Self> {
         Arc::new(Self {
             handle,
+            limits,
             watches: AtomicU64::new(0),
-            tokens: v3::Tokens::default(),
+            tokens: v3::Tokens::new(limits.token_ttl),
             passwords: passwords::Passwords::default(),
         })
     }

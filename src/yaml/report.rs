@@ -219,7 +219,7 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str
     if word.len() > 64 {
         return String::new();
     }
-    match crate::config::nearest::nearest(word, known) {
+    match crate::nearest::nearest(word, known) {
         Some(one) => format!("; did you mean {one}?"),
         None => String::new(),
     }

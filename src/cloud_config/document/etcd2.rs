@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::variables::{Kind, Variables, refuse_unknown, value};
 use crate::cloud_config::node::Entry;
 use crate::cloud_config::report::{Position, Report, quoted};
-use crate::cluster::Settings;
 use crate::config::etcd2::HONOURED;
+use crate::config::values::initial_cluster::{InitialCluster, split_members};
 
 /// Options with the same meaning: (name, variable, type).
 const SAME: &[(&str, &str, Kind)] = &[
@@ -281,61 +281,40 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     if variables.values.contains_key("ETCD_DISCOVERY") || text.trim().is_empty() {
         return;
     }
-    let mut members: BTreeMap<&str, String> = BTreeMap::new();
-    for item in text
-        .split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
-    {
-        let Some((name, url)) = item.split_once('=') else {
+    let members = match split_members(text) {
+        Ok(members) => members.into_iter(),
+        Err(item) => {
             let message = format!("initial-cluster has {}, expected NAME=URL", quoted(item));
             return report.error(*position, message);
-        };
-        // Of several URLs, the one that the member advertises.
-        let address = members
-            .entry(name.trim())
-            .or_insert_with(|| to_address(url));
-        *address = choose(&format!("{address},{url}"), PEER_PORT);
-    }
+        }
+    };
+    // Of several URLs, the one that the member advertises.
+    let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
+    let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {
-        let peers: Vec<String> = members.into_values().collect();
-        return variables.set("ETCD_PEERS", Some(peers.join(",")), *position);
+        return variables.set(
+            "ETCD_PEERS",
+            Some(members.list_peers(None, String::clone)),
+            *position,
+        );
     }
     let value = |name: &str| variables.values.get(name).map(|one| one.value.as_str());
-    let by_address = || {
-        let own = value("ETCD_PEER_ADDR")?;
-        let mut members = members.iter();
-        members
-            .find(|(_, address)| *address == own)
-            .map(|(name, _)| *name)
-    };
-    let own = value("ETCD_NAME").filter(|name| members.contains_key(name));
-    let Some(own) = own.or_else(by_address).map(String::from) else {
+    let is_own = |address: &String| Some(address.as_str()) == value("ETCD_PEER_ADDR");
+    let Some((own, address)) = members.find_own(value("ETCD_NAME"), is_own) else {
         let message = "initial-cluster has neither the name nor the peer address of this member; add it, or correct name";
         return report.error(*position, message);
     };
     let joins = values
         .get("initial_cluster_state")
         .is_some_and(|(state, _)| state == "existing");
-    if members.len() == 1 {
+    let Some(list) = members.to_static_list(own, joins, String::clone) else {
         return;
-    }
+    };
     if value("ETCD_PEER_ADDR").is_none() {
-        variables.set(
-            "ETCD_PEER_ADDR",
-            members.get(own.as_str()).cloned(),
-            *position,
-        );
+        variables.set("ETCD_PEER_ADDR", Some(address.clone()), *position);
     }
-    // It becomes `activeSize`, and a cluster of etcd 2 may grow beyond its initial list.
-    let size = Settings::default().active_size().max(members.len() as u64);
-    variables.set("ETCD_CLUSTER_SIZE", Some(size.to_string()), *position);
-    if joins {
-        // A host that is not in its own list never founds.
-        members.remove(own.as_str());
-    }
-    let peers: Vec<String> = members.into_values().collect();
-    variables.set("ETCD_PEERS", Some(peers.join(",")), *position);
+    variables.set("ETCD_CLUSTER_SIZE", Some(list.size.to_string()), *position);
+    variables.set("ETCD_PEERS", Some(list.peers), *position);
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::config::table::ETCD_OPTIONS;
 use crate::config::validate::{Merged, proxy};
 use crate::config::{
     Action, ClientLimits, Console, DiscoveryUrl, Listen, MemberConfig, OptionId, PortAddress,
-    Ready, TlsFiles, UnixSocket, Verbosity, read_action,
+    Ready, TlsFiles, UnixSocket, Verbosity, read_released_action,
 };
 
 /// The key that [`Config::values`] has if `-v3-addr` is only the default of the installation.
@@ -120,10 +120,6 @@ impl TryFrom<MemberConfig> for Config {
         {
             values.insert(IS_V3_DEFAULT, address.clone());
         }
-        if let Some(files) = config.etcd_files.take() {
-            // The library takes nothing over, so that it refuses this directory.
-            config.data_dir = files.data_dir;
-        }
         if config.is_declared_existing {
             config.misspelled.push(EXISTING.to_owned());
         }
@@ -221,7 +217,7 @@ pub fn read_with(
     variables: &Variables,
 ) -> Result<Invocation, Error> {
     let convert = |config: Box<MemberConfig>| Config::try_from(*config).map(Box::new);
-    Ok(match read_action(arguments, variables)? {
+    Ok(match read_released_action(arguments, variables)? {
         Action::Run { config, notes } => Invocation::Run {
             config: convert(config)?,
             notes,

@@ -39,17 +39,17 @@ pub mod env {
 /// The configuration file.
 pub mod file {
     use super::{error::Error, layer::Layer};
-    use crate::config::sources::file;
     pub use crate::config::sources::file::SYSTEM_PATH;
+    use crate::config::sources::{Dialect, file};
 
     /// Reads the file at `path`.
     pub fn read(path: &str) -> Result<Layer, Error> {
-        Ok(file::read(path)?.into())
+        Ok(file::read(path, Dialect::Released)?.into())
     }
 
     /// Reads the file at [`SYSTEM_PATH`]; an empty layer if it does not exist.
     pub fn read_system() -> Result<Layer, Error> {
-        Ok(file::read_system()?.into())
+        Ok(file::read_system(Dialect::Released)?.into())
     }
 
     /// Parses `text`, the content of the file at `path`.

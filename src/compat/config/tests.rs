@@ -7,7 +7,7 @@ use super::merged::Merged;
 use super::options::{DISCOVERY_OPTIONS, Key, OPTIONS};
 use super::source::Source;
 use super::{flags, print, service};
-use crate::config::{Action, V3_DEFAULT_VARIABLE, read_action};
+use crate::config::{Action, V3_DEFAULT_VARIABLE, read_released_action};
 
 fn flag_layer(arguments: &[&str]) -> Layer {
     flags::read(arguments.iter().map(OsString::from)).expect("known flags")
@@ -40,7 +40,10 @@ fn a_released_configuration_loses_no_option() {
                 config: converted, ..
             },
             Ok(Action::Run { mut config, .. }),
-        ) = (released.into(), read_action(arguments(), &variables))
+        ) = (
+            released.into(),
+            read_released_action(arguments(), &variables),
+        )
         else {
             panic!("not a start");
         };

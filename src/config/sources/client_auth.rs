@@ -7,27 +7,27 @@ use crate::config::values::{self, InvalidValue};
 
 /// The CA option of each port, with etcd 2's names for the CA file and for the switch.
 const PORTS: [(OptionId, &str, &str); 2] = [
-    (OptionId::CaFile, "trusted_ca_file", "client_cert_auth"),
+    (OptionId::CaFile, "trusted-ca-file", "client-cert-auth"),
     (
         OptionId::PeerCaFile,
-        "peer_trusted_ca_file",
-        "peer_client_cert_auth",
+        "peer-trusted-ca-file",
+        "peer-client-cert-auth",
     ),
 ];
 
 /// Makes each trusted CA file the CA of its port in the merged layers.
 pub(crate) fn resolve(merged: &mut Layer) {
     for (ca, trusted, switch) in PORTS {
-        let Some((source, path)) = merged.find_etcd2(trusted).cloned() else {
+        let Some((source, path)) = merged.find_etcd(trusted).cloned() else {
             continue;
         };
         let off = merged
-            .find_etcd2(switch)
+            .find_etcd(switch)
             .filter(|(_, text)| values::parse_bool(text) == Ok(false));
         // The peer CA also verifies the members that this one connects to, so it is never unused.
         if let Some((off, _)) = off.filter(|_| ca == OptionId::CaFile) {
             merged.note(format!("{source} has no effect, because {off} is false"));
-            merged.remove_etcd2(&source);
+            merged.remove_etcd(&source);
         } else if !merged.has_value(ca) {
             merged.set(ca, source, path);
         }
@@ -37,7 +37,7 @@ pub(crate) fn resolve(merged: &mut Layer) {
 /// Checks that the merged layers verify certificates wherever these options ask for it.
 pub(crate) fn check(merged: &Layer) -> Result<(), ConfigError> {
     for (ca, trusted, switch) in PORTS {
-        if let Some((source, path)) = merged.find_etcd2(trusted)
+        if let Some((source, path)) = merged.find_etcd(trusted)
             && let Some((other, _)) = merged.find(ca).filter(|(_, used)| used != path)
         {
             let problem = InvalidValue {
@@ -46,15 +46,11 @@ pub(crate) fn check(merged: &Layer) -> Result<(), ConfigError> {
             };
             return Err(ConfigError::invalid(source.clone(), path.clone(), problem));
         }
-        if let Some((source, text)) = merged.find_etcd2(switch) {
+        if let Some((source, text)) = merged.find_etcd(switch) {
             let invalid = |problem| ConfigError::invalid(source.clone(), text.clone(), problem);
             if values::parse_bool(text).map_err(invalid)? && !merged.has_value(ca) {
                 return Err(invalid(InvalidValue {
-                    what: format!(
-                        "requires {} or -{}",
-                        ca.spec().flag(),
-                        trusted.replace('_', "-")
-                    ),
+                    what: format!("requires {} or -{}", ca.spec().flag(), trusted),
                     expected: "the CA that signs the certificates to accept",
                 }));
             }
@@ -71,8 +67,8 @@ pub(crate) fn retain(replaced: &Layer) -> Layer {
             kept.set(ca, source.clone(), path.to_owned());
         }
         for name in [trusted, switch] {
-            if let Some((source, text)) = replaced.find_etcd2(name) {
-                kept.set_etcd2(name, source.clone(), text);
+            if let Some((source, text)) = replaced.find_etcd(name) {
+                kept.set_etcd(name, source.clone(), text);
             }
         }
     }

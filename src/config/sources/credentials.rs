@@ -99,7 +99,7 @@ pub(crate) fn read_between(directory: &Path, above: &Layer, file: &mut Layer) ->
     let has_peer_ca = file.has_value(OptionId::PeerCaFile)
         || [above, &*file]
             .iter()
-            .any(|layer| layer.find_etcd2("peer_trusted_ca_file").is_some());
+            .any(|layer| layer.find_etcd("peer-trusted-ca-file").is_some());
     // The client port's credentials are only a default for the peer port.
     let unused = [
         (OptionId::CaFile, is_off(OptionId::CertFile)),

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use super::Dialect;
+use super::dialect::find_similar;
 use super::layer::Layer;
 use super::protection;
 use super::unknown::Unknown;
 use crate::config::errors::ConfigError;
-use crate::config::nearest::nearest;
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
-use crate::config::table::etcd2;
 use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, OptionSpec};
+use crate::nearest::nearest;
 
 /// An environment, by name.
 pub type Variables = BTreeMap<String, OsString>;
@@ -39,6 +40,14 @@ pub const CHANGE_VARIABLES: [&str; 9] = [
 ///
 /// [`ConfigError::NotUtf8`]: a value is not UTF-8.
 pub(crate) fn read(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Layer, ConfigError> {
+    read_as(Dialect::Released, lookup)
+}
+
+/// Reads the variables as [`read`] does, with the options of etcd that `dialect` has.
+pub(super) fn read_as(
+    dialect: Dialect,
+    lookup: impl Fn(&str) -> Option<OsString>,
+) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
     for (variable, current) in deprecated::VARIABLES {
         if let Some(option) = find_option(current)
@@ -48,10 +57,14 @@ pub(crate) fn read(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Layer, C
         }
     }
     read_variables(&mut layer, ETCD_OPTIONS, &lookup)?;
-    for name in etcd2::HONOURED {
-        let variable = format!("{PREFIX}{}", name.to_ascii_uppercase());
+    for option in dialect.options() {
+        let variable = option.variable();
         if let Some(text) = lookup(&variable) {
-            layer.set_etcd2(name, Source::Variable(variable), &text.to_string_lossy());
+            layer.set_etcd(
+                option.name,
+                Source::Variable(variable),
+                &text.to_string_lossy(),
+            );
         }
     }
     Ok(layer)
@@ -64,11 +77,12 @@ pub fn current() -> Variables {
 }
 
 /// Reads the variables of `etcd` from a whole environment, with warnings about unknown ones.
-pub(crate) fn read_all(variables: &Variables) -> Result<Layer, ConfigError> {
-    let mut layer = read(|name| variables.get(name).cloned())?;
+pub(crate) fn read_all(variables: &Variables, dialect: Dialect) -> Result<Layer, ConfigError> {
+    let mut layer = read_as(dialect, |name| variables.get(name).cloned())?;
     for (name, value) in variables {
         report_unknown(
             &mut layer,
+            dialect,
             &Source::Variable(name.clone()),
             name,
             &value.to_string_lossy(),
@@ -80,12 +94,30 @@ pub(crate) fn read_all(variables: &Variables) -> Result<Layer, ConfigError> {
 /// Adds a warning if a variable is unknown, or fails if it also asks for protection.
 pub(crate) fn report_unknown(
     layer: &mut Layer,
+    dialect: Dialect,
     source: &Source,
     name: &str,
     value: &str,
 ) -> Result<(), ConfigError> {
+    let Some(short) = name
+        .get(PREFIX.len()..)
+        .filter(|_| dialect.find_variable(name).is_none())
+    else {
+        return Ok(());
+    };
     check_protection(PREFIX, source, name, value)?;
     for mut unknown in find_unknown([name.to_owned()]) {
+        if let Some((similar, is_decisive)) =
+            find_similar(short).filter(|_| dialect == Dialect::Etcd3)
+        {
+            unknown = Unknown {
+                message: format!(
+                    "{name}: unknown option, ignored; did you mean {}?",
+                    similar.variable()
+                ),
+                is_misspelled: is_decisive || unknown.is_misspelled,
+            };
+        }
         unknown.message = unknown.message.replacen(name, &source.to_string(), 1);
         layer.add_unknown(unknown, name, value);
     }
@@ -101,7 +133,8 @@ pub(crate) fn check_protection(
 ) -> Result<(), ConfigError> {
     let is_known = || {
         let mut options = ETCD_OPTIONS.iter().chain(DISCOVERY_OPTIONS);
-        options.any(|option| option.variables.contains(&name)) || find_honoured(name).is_some()
+        options.any(|option| option.variables.contains(&name))
+            || Dialect::Released.find_variable(name).is_some()
     };
     match name.split_at_checked(prefix.len()) {
         Some((start, short)) if start.eq_ignore_ascii_case(prefix) && !is_known() => {
@@ -109,14 +142,6 @@ pub(crate) fn check_protection(
         }
         _ => Ok(()),
     }
-}
-
-/// Returns the option of etcd 2 that a variable sets.
-pub(crate) fn find_honoured(variable: &str) -> Option<&'static str> {
-    let short = variable.strip_prefix(PREFIX)?;
-    etcd2::HONOURED
-        .into_iter()
-        .find(|name| name.to_ascii_uppercase() == short)
 }
 
 /// Read the variables of a table of options.
@@ -178,7 +203,7 @@ pub fn find_unknown(names: impl IntoIterator<Item = String>) -> Vec<Unknown> {
     let mut unknown: Vec<Unknown> = names
         .into_iter()
         .filter(|name| name.starts_with(PREFIX) && !CHANGE_VARIABLES.contains(&name.as_str()))
-        .filter(|name| find_honoured(name).is_none())
+        .filter(|name| Dialect::Released.find_variable(name).is_none())
         .filter(|name| {
             known()
                 .chain(deprecated::VARIABLES.iter().map(|(old, _)| *old))

@@ -7,17 +7,17 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+use super::Dialect;
 use super::env;
 use super::layer::Layer;
 use super::protection;
 use super::unknown::Unknown;
 use super::variable_line;
 use crate::config::errors::{ConfigError, FileError};
-use crate::config::nearest::nearest;
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
-use crate::config::table::etcd2;
-use crate::config::table::{ETCD_OPTIONS, FileKey, Kind, OptionId, OptionSpec};
+use crate::config::table::{ETCD_OPTIONS, FileKey, Kind, OptionId, OptionSpec, etcd3};
+use crate::nearest::nearest;
 use crate::user_file::{self, SIZE_MAX, excerpt};
 
 /// The configuration file that is read by default, if it exists.
@@ -32,16 +32,20 @@ const WARNINGS_MAX: usize = 100;
 ///
 /// - [`ConfigError::File`]: the file cannot be read, is too long, or is not UTF-8.
 /// - Those of [`parse`].
-pub(crate) fn read(path: &str) -> Result<Layer, ConfigError> {
-    let text = user_file::read(Path::new(path), SIZE_MAX).map_err(|error| ConfigError::File {
+pub(crate) fn read(path: &str, dialect: Dialect) -> Result<Layer, ConfigError> {
+    parse_as(dialect, path, &read_text(path)?)
+}
+
+/// Reads the text of a configuration file.
+pub(super) fn read_text(path: &str) -> Result<String, ConfigError> {
+    user_file::read(Path::new(path), SIZE_MAX).map_err(|error| ConfigError::File {
         path: String::from(path),
         why: if error.kind() == ErrorKind::FileTooLarge {
             FileError::TooLong(SIZE_MAX)
         } else {
             error.into()
         },
-    })?;
-    parse(path, &text)
+    })
 }
 
 /// Read the file at [`SYSTEM_PATH`]; an empty layer if it does not exist.
@@ -49,11 +53,11 @@ pub(crate) fn read(path: &str) -> Result<Layer, ConfigError> {
 /// # Errors
 ///
 /// The same as for [`read`].
-pub(crate) fn read_system() -> Result<Layer, ConfigError> {
+pub(crate) fn read_system(dialect: Dialect) -> Result<Layer, ConfigError> {
     // A broken link or a closed directory is an error: the file may ask for protection.
     match Path::new(SYSTEM_PATH).symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Layer::default()),
-        _ => read(SYSTEM_PATH),
+        _ => read(SYSTEM_PATH, dialect),
     }
 }
 
@@ -64,15 +68,26 @@ pub(crate) fn read_system() -> Result<Layer, ConfigError> {
 /// - [`ConfigError::Syntax`]: the text is not valid TOML.
 /// - [`ConfigError::Invalid`]: a value has the wrong type.
 pub(crate) fn parse(path: &str, text: &str) -> Result<Layer, ConfigError> {
+    parse_as(Dialect::Released, path, text)
+}
+
+fn parse_as(dialect: Dialect, path: &str, text: &str) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
-    let text = &read_variables(path, text, &mut layer)?;
+    let text = &read_variables(dialect, path, text, &mut layer)?;
     let table = DeTable::parse(text).map_err(|error| {
         let (line, column) = find_position(text, error.span().map_or(0, |span| span.start));
+        let is_yaml = |line: &str| {
+            line.split_once(':')
+                .is_some_and(|(key, _)| etcd3::find(key).is_some())
+        };
         ConfigError::Syntax {
             path: String::from(path),
             line,
             column,
             message: match find_unquoted(text, line) {
+                _ if text.lines().any(is_yaml) => {
+                    String::from("this is etcd's YAML, not TOML: name it with -config-file")
+                }
                 Some(value) => format!("text must be in quotes: \"{}\"", excerpt(value)),
                 // The message of the parser can have several lines.
                 None => error
@@ -100,7 +115,12 @@ pub(crate) fn parse(path: &str, text: &str) -> Result<Layer, ConfigError> {
 
 /// Set the options of lines such as `ETCD_ADDR="10.0.0.1:4001"`, as in the file of that name in Fedora, and return the
 /// text with empty lines in their place.
-fn read_variables(path: &str, text: &str, layer: &mut Layer) -> Result<String, ConfigError> {
+fn read_variables(
+    dialect: Dialect,
+    path: &str,
+    text: &str,
+    layer: &mut Layer,
+) -> Result<String, ConfigError> {
     let mut rest = String::with_capacity(text.len());
     for (index, line) in text.split_inclusive('\n').enumerate() {
         let assignment = variable_line::parse(line).filter(|(name, _)| name.starts_with("ETCD_"));
@@ -126,16 +146,16 @@ fn read_variables(path: &str, text: &str, layer: &mut Layer) -> Result<String, C
         for key in &keys {
             layer.set(*key, source.clone(), String::from(value.trim()));
         }
-        if let Some(honoured) = env::find_honoured(name) {
-            layer.set_etcd2(honoured, source, value);
+        if let Some(honoured) = dialect.find_variable(name) {
+            layer.set_etcd(honoured.name, source, value);
         } else if keys.is_empty() && !value.trim().is_empty() {
-            env::report_unknown(layer, &source, name, value)?;
+            env::report_unknown(layer, dialect, &source, name, value)?;
         }
     }
     Ok(rest)
 }
 
-fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(), ConfigError> {
+pub(super) fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(), ConfigError> {
     if layer.notes().len() <= WARNINGS_MAX {
         return Ok(());
     }
@@ -143,7 +163,7 @@ fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(), ConfigEr
     Err(line_error(path, line, message))
 }
 
-fn line_error(path: &str, line: usize, message: String) -> ConfigError {
+pub(super) fn line_error(path: &str, line: usize, message: String) -> ConfigError {
     ConfigError::Syntax {
         path: String::from(path),
         line,
@@ -216,8 +236,8 @@ impl Parser<'_> {
             Some(section) => format!("{section}_{}", key.key),
             None => key.key.clone(),
         };
-        if let Some(honoured) = etcd2::find_honoured(&name) {
-            self.layer.set_etcd2(honoured, source, &show(value));
+        if let Some(honoured) = Dialect::Released.find_flag(&name) {
+            self.layer.set_etcd(honoured.name, source, &show(value));
             return Ok(());
         }
         check_protection(&source, &name, value)?;

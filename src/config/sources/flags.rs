@@ -5,12 +5,13 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
 
+use super::Dialect;
+use super::dialect::find_similar;
 use super::layer::Layer;
 use crate::config::argv;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
-use crate::config::table::etcd2;
 use crate::config::table::{ETCD_OPTIONS, Form, OptionId, OptionSpec};
 
 /// Read the arguments of `etcd`, without the name of the program. Values are not validated.
@@ -22,7 +23,7 @@ use crate::config::table::{ETCD_OPTIONS, Form, OptionId, OptionSpec};
 /// - [`ConfigError::UnexpectedArgument`]: an argument is neither a flag nor a value.
 /// - [`ConfigError::NotUtf8`]: an argument is not UTF-8.
 pub(crate) fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Layer, ConfigError> {
-    read_table(ETCD_OPTIONS, arguments)
+    read_table(ETCD_OPTIONS, arguments, Dialect::Released)
 }
 
 /// Read the arguments of a program with this table of options.
@@ -33,8 +34,9 @@ pub(crate) fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Laye
 pub(crate) fn read_table(
     options: &'static [OptionSpec],
     arguments: impl IntoIterator<Item = OsString>,
+    dialect: Dialect,
 ) -> Result<Layer, ConfigError> {
-    let (normal, mut layer) = normalise(options, arguments)?;
+    let (normal, mut layer) = normalise(options, arguments, dialect)?;
     let matches = command(options)
         .try_get_matches_from(normal)
         .map_err(|error| explain(&error))?;
@@ -63,11 +65,12 @@ fn command(options: &'static [OptionSpec]) -> Command {
         .args(options)
 }
 
-/// Normalise every flag to `--name=value`. Also returns a layer with the options of etcd 2 and the warnings about
+/// Normalise every flag to `--name=value`. Also returns a layer with the options of etcd and the warnings about
 /// deprecated spellings.
 fn normalise(
     options: &'static [OptionSpec],
     arguments: impl IntoIterator<Item = OsString>,
+    dialect: Dialect,
 ) -> Result<(Vec<String>, Layer), ConfigError> {
     let mut arguments = arguments.into_iter();
     let (mut normal, mut layer) = (Vec::new(), Layer::default());
@@ -87,17 +90,21 @@ fn normalise(
                 &format!("-{current}"),
             ));
         }
-        let honoured = etcd2::find_honoured(name).filter(|_| verifies_clients);
-        let (flag, form) = match (
-            find(options, current.map_or(name, |(_, current)| current)),
-            honoured,
-        ) {
+        let own = find(options, current.map_or(name, |(_, current)| current));
+        let honoured = dialect
+            .find_flag(name)
+            .filter(|_| verifies_clients && own.is_none());
+        let (flag, form) = match (own, honoured) {
             (Some(option), _) => (option.flag(), option.form),
-            (None, Some(known)) if known.ends_with("_file") => {
-                (format!("-{name}"), Form::Value("FILE"))
-            }
-            (None, Some(_)) => (format!("-{name}"), Form::Switch),
+            (None, Some(known)) => (format!("-{name}"), known.form),
             (None, None) => {
+                if let Some((similar, _)) = find_similar(name).filter(|_| dialect == Dialect::Etcd3)
+                {
+                    return Err(ConfigError::UnknownFlag {
+                        given: format!("-{name}"),
+                        nearest: Some(format!("-{}", similar.name)),
+                    });
+                }
                 // The parser reports it, with a suggestion. The next argument may be its value.
                 normal.push(format!("--{name}"));
                 break;
@@ -115,7 +122,7 @@ fn normalise(
             },
         };
         match honoured {
-            Some(known) => layer.set_etcd2(known, Source::Flag(flag), &value),
+            Some(known) => layer.set_etcd(known.name, Source::Flag(flag), &value),
             None => normal.push(format!("-{flag}={value}")),
         }
     }

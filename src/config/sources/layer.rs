@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::unknown::Unknown;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
+use crate::config::table::etcd3::{self, Etcd3Option};
 use crate::config::table::{OptionId, OptionSpec};
 use crate::config::values::InvalidValue;
 
@@ -12,8 +13,8 @@ use crate::config::values::InvalidValue;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layer {
     values: BTreeMap<OptionId, (Source, String)>,
-    /// The options of etcd 2 that are read, by name.
-    etcd2: BTreeMap<&'static str, (Source, String)>,
+    /// The options of etcd that are not ours too, by flag.
+    etcd: BTreeMap<&'static str, (Source, String)>,
     notes: Vec<String>,
     misspelled: Vec<String>,
     is_declared_existing: bool,
@@ -37,23 +38,70 @@ impl Layer {
         self.values.insert(key, (source, text));
     }
 
-    /// Sets an option of etcd 2, unless the value is blank.
-    pub(crate) fn set_etcd2(&mut self, name: &'static str, source: Source, text: &str) {
+    /// Sets an option of etcd, unless the value is blank.
+    pub(crate) fn set_etcd(&mut self, name: &'static str, source: Source, text: &str) {
         if !text.trim().is_empty() {
-            self.etcd2.insert(name, (source, text.trim().to_owned()));
+            self.etcd.insert(name, (source, text.trim().to_owned()));
         }
     }
 
-    /// Returns the source and the value of an option of etcd 2.
-    pub(crate) fn find_etcd2(&self, name: &str) -> Option<&(Source, String)> {
-        self.etcd2.get(name)
+    /// Returns the source and the value of an option of etcd.
+    pub(crate) fn find_etcd(&self, name: &str) -> Option<&(Source, String)> {
+        debug_assert!(etcd3::find(name).is_some(), "{name} is not in the table");
+        self.etcd.get(name)
     }
 
-    /// Unsets the option of etcd 2 that came from `source`. Returns whether there was one.
-    pub(crate) fn remove_etcd2(&mut self, source: &Source) -> bool {
-        let count = self.etcd2.len();
-        self.etcd2.retain(|_, (origin, _)| origin != source);
-        self.etcd2.len() < count
+    /// Returns the value of an option of etcd, converted by `parse`.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError::Invalid`], with the source, if `parse` fails.
+    pub(crate) fn get_etcd<T>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some((source, text)) = self.find_etcd(name) else {
+            return Ok(None);
+        };
+        let invalid = |error| ConfigError::invalid(source.clone(), text.clone(), error);
+        parse(text).map(Some).map_err(invalid)
+    }
+
+    /// Returns the names, sources and values of the options of etcd.
+    pub(crate) fn etcd_values(&self) -> impl Iterator<Item = (&'static str, &Source, &str)> {
+        self.etcd
+            .iter()
+            .map(|(name, (source, text))| (*name, source, text.as_str()))
+    }
+
+    /// Tells whether an option of etcd is set, also if it is ours too.
+    pub(crate) fn has(&self, option: &Etcd3Option) -> bool {
+        option
+            .shared()
+            .map_or(self.etcd.contains_key(option.name), |id| self.has_value(id))
+    }
+
+    /// Unsets an option of etcd, also if it is ours too, and returns its value.
+    pub(crate) fn take(&mut self, option: &Etcd3Option) -> Option<(Source, String)> {
+        match option.shared() {
+            Some(id) => self.values.remove(&id),
+            None => self.etcd.remove(option.name),
+        }
+    }
+
+    /// Replaces the source of each value.
+    pub(crate) fn relabel(&mut self, label: impl Fn(&Source) -> Source) {
+        for (source, _) in self.values.values_mut().chain(self.etcd.values_mut()) {
+            *source = label(source);
+        }
+    }
+
+    /// Unsets the option of etcd that came from `source`. Returns whether there was one.
+    pub(crate) fn remove_etcd(&mut self, source: &Source) -> bool {
+        let count = self.etcd.len();
+        self.etcd.retain(|_, (origin, _)| origin != source);
+        self.etcd.len() < count
     }
 
     /// Tells whether an option is set and not empty.
@@ -87,7 +135,18 @@ impl Layer {
         self.notes.push(unknown.message);
     }
 
-    /// Returns whether etcd 2's `initial-cluster-state` is `existing`.
+    /// Adds a warning that keeps a member without data from starting.
+    pub(crate) fn add_misspelled(&mut self, message: String) {
+        self.misspelled.push(message.clone());
+        self.notes.push(message);
+    }
+
+    /// Forbids founding a cluster.
+    pub(crate) fn declare_existing(&mut self) {
+        self.is_declared_existing = true;
+    }
+
+    /// Returns whether etcd's `initial-cluster-state` is `existing`.
     pub(crate) fn is_declared_existing(&self) -> bool {
         self.is_declared_existing
     }
@@ -113,8 +172,8 @@ impl Layer {
         self.notes.extend(below.notes);
         self.misspelled.extend(below.misspelled);
         self.is_declared_existing |= below.is_declared_existing;
-        for (name, value) in below.etcd2 {
-            self.etcd2.entry(name).or_insert(value);
+        for (name, value) in below.etcd {
+            self.etcd.entry(name).or_insert(value);
         }
         for (key, value) in below.values {
             self.values.entry(key).or_insert(value);

@@ -1,7 +1,9 @@
-//! The sources of values: flags, variables, credentials and the configuration file. Each is read into a [`Layer`].
+//! The sources of values: flags, variables, credentials and the configuration files. Each is read into a [`Layer`].
 
 pub(super) mod client_auth;
 pub(crate) mod credentials;
+pub(crate) mod daemon_args;
+mod dialect;
 pub(crate) mod env;
 pub(crate) mod file;
 pub(crate) mod flags;
@@ -9,37 +11,74 @@ pub(crate) mod layer;
 pub(crate) mod protection;
 pub(super) mod unknown;
 pub(crate) mod variable_line;
+mod yaml;
+
+use std::path::Path;
 
 use super::errors::ConfigError;
 use super::table::OptionId;
+pub(crate) use dialect::Dialect;
 use layer::Layer;
 
-/// Returns the layers, the highest first: flags with variables, credentials, the configuration file.
+/// Merges the flags with, from the highest precedence down: `DAEMON_ARGS`, the variables, the credentials, etcd's YAML
+/// file and our configuration file.
 pub(crate) fn read_layers(
     mut given: Layer,
     variables: &env::Variables,
-) -> Result<[Layer; 3], ConfigError> {
-    given.extend_below(env::read_all(variables)?);
-    let directory = credentials::directory(variables);
-    let credential = directory
-        .as_ref()
-        .map(|path| path.join(credentials::CONFIG));
-    let mut file = match (
+    dialect: Dialect,
+) -> Result<Layer, ConfigError> {
+    if dialect == Dialect::Etcd3 {
+        given.extend_below(daemon_args::read(variables)?);
+    }
+    given.extend_below(env::read_all(variables, dialect)?);
+    let mut file = read_file(&given, variables, dialect)?;
+    let yaml_file = given
+        .find_etcd("config-file")
+        .or(file.find_etcd("config-file"));
+    if let Some((_, path)) = yaml_file.cloned() {
+        let mut both = yaml::read(&path, [&mut given, &mut file])?;
+        both.extend_below(file);
+        file = both;
+    }
+    if let Some(directory) = credentials::directory(variables) {
+        let credentials = credentials::read_between(&directory, &given, &mut file);
+        given.extend_below(credentials);
+    }
+    given.extend_below(file);
+    Ok(given)
+}
+
+/// Merges what can be read of the sources that 0.1.0 has, with the options of etcd 3 in them.
+pub(crate) fn preview_layers(mut given: Layer, variables: &env::Variables) -> Layer {
+    let lookup = |name: &str| variables.get(name).cloned();
+    given.extend_below(env::read_as(Dialect::Etcd3, lookup).unwrap_or_default());
+    let file = read_file(&given, variables, Dialect::Etcd3);
+    given.extend_below(file.unwrap_or_default());
+    given
+}
+
+/// Reads our configuration file.
+fn read_file(
+    given: &Layer,
+    variables: &env::Variables,
+    dialect: Dialect,
+) -> Result<Layer, ConfigError> {
+    let read_system = || match given.find_etcd("config-file") {
+        Some((_, path)) if Path::new(path) == Path::new(file::SYSTEM_PATH) => Ok(Layer::default()),
+        Some(_) | None => file::read_system(dialect),
+    };
+    let credential = credentials::directory(variables).map(|path| path.join(credentials::CONFIG));
+    match (
         given.find(OptionId::Config),
         credential.filter(|path| path.exists()),
     ) {
-        (Some((_, "")), _) => Layer::default(),
-        (Some((_, path)), _) => file::read(path)?,
-        (None, None) => file::read_system()?,
+        (Some((_, "")), _) => Ok(Layer::default()),
+        (Some((_, path)), _) => file::read(path, dialect),
+        (None, None) => read_system(),
         (None, Some(path)) => {
-            let mut file = file::read(&path.to_string_lossy())?;
-            file.extend_below(client_auth::retain(
-                &file::read_system().unwrap_or_default(),
-            ));
-            file
+            let mut file = file::read(&path.to_string_lossy(), dialect)?;
+            file.extend_below(client_auth::retain(&read_system().unwrap_or_default()));
+            Ok(file)
         }
-    };
-    let credentials =
-        directory.map(|directory| credentials::read_between(&directory, &given, &mut file));
-    Ok([given, credentials.unwrap_or_default(), file])
+    }
 }

@@ -1,9 +1,9 @@
 //! Recognizes unknown names that ask for protection. Ignoring one could leave a port open, so it stops the start.
 
 use crate::config::errors::ConfigError;
-use crate::config::nearest::nearest;
 use crate::config::origin::Source;
 use crate::config::values::parse_bool;
+use crate::nearest::nearest;
 use crate::user_file::excerpt;
 
 /// The options that restrict access; any name that resembles one counts.

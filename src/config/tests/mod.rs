@@ -1,2 +1,3 @@
+mod etcd3;
 mod flags;
 mod sources;

@@ -31,7 +31,7 @@ pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(S
     // Validation stops at the first error: remove its cause and validate the rest.
     while let Err(error) = validate(&layer) {
         if let ConfigError::Invalid { source, .. } = &error
-            && layer.remove_etcd2(source)
+            && layer.remove_etcd(source)
         {
             found.push((source.to_string(), error.to_string()));
             continue;

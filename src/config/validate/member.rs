@@ -14,6 +14,7 @@ use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
 use crate::config::values::address::{Listen, PortAddress, parse_listen};
 use crate::config::values::discovery::{self, DiscoveryUrl};
+use crate::config::values::etcd3::Etcd3Settings;
 use crate::config::values::{self, Console, InvalidValue, Ready, invalid};
 
 /// The configuration of a member, validated.
@@ -30,6 +31,8 @@ pub(crate) struct MemberConfig {
     pub(crate) etcd_files: Option<EtcdFiles>,
     /// Whether the member is configured with etcd 3's URL options, or runs in a data directory of etcd.
     pub(crate) is_etcd3: bool,
+    /// The settings that only etcd 3 has options for.
+    pub(crate) etcd3: Etcd3Settings,
     /// The client port.
     pub(crate) client: PortAddress,
     /// The address for v3 clients; none if it is off.
@@ -125,15 +128,28 @@ impl MemberConfig {
             }
             (old != new).then(|| format!("{flag} ({} to {})", show(old), show(new)))
         });
-        changed.collect()
+        let (old, new) = (&self.etcd3.values, &new.etcd3.values);
+        let names: BTreeSet<&&str> = old.keys().chain(new.keys()).collect();
+        let of_etcd = names
+            .into_iter()
+            .filter(|name| old.get(*name) != new.get(*name));
+        let of_etcd = of_etcd.map(|name| {
+            format!(
+                "-{name} ({} to {})",
+                show(old.get(name)),
+                show(new.get(name))
+            )
+        });
+        changed.chain(of_etcd).collect()
     }
 
     /// A warning if members of other hosts are to connect to this one, and clients of other hosts cannot.
     pub(crate) fn client_address_warning(&self) -> Option<String> {
         let (client, peer) = (&self.client.advertised, &self.peer.advertised);
         (client.is_loopback() && !peer.is_loopback() && self.proxy.is_none()).then(|| {
+            let flag = if self.is_etcd3 { "-advertise-client-urls" } else { "-addr" };
             format!(
-                "the address advertised to clients is {client}, which other hosts cannot use: set -addr to an address of \
+                "the address advertised to clients is {client}, which other hosts cannot use: set {flag} to an address of \
                  this host"
             )
         })
@@ -197,9 +213,10 @@ impl Merged {
             name,
             name_chosen,
             data_dir,
-            // Depend on the content of the data directory.
+            // `Translation::complete` sets these three.
             etcd_files: None,
             is_etcd3: false,
+            etcd3: Etcd3Settings::default(),
             is_peer_address_chosen: self.is_given(OptionId::PeerAddr),
             client: self.port_address(OptionId::Addr, OptionId::BindAddr, client_tls.is_some())?,
             peer: self.port_address(

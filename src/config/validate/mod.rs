@@ -1,5 +1,6 @@
 //! From the merged layers to a typed configuration.
 
+pub(super) mod etcd3;
 pub mod invalid_variables;
 pub(super) mod limits;
 pub(super) mod member;

@@ -8,8 +8,37 @@ use toml::Value;
 use super::Merged;
 use super::member::MemberConfig;
 use crate::config::origin::Source;
-use crate::config::table::{ETCD_OPTIONS, Kind, OptionId, OptionSpec, Section};
+use crate::config::table::{ETCD_OPTIONS, Kind, OptionId, OptionSpec, Section, etcd2, etcd3};
 use crate::config::values;
+
+/// Returns the output with the options of etcd 3, as variables, in place of the `derived` ones of ours.
+pub(crate) fn print_with_etcd3(
+    mut merged: Merged,
+    derived: &[OptionId],
+    config: &MemberConfig,
+) -> String {
+    let mut text = String::new();
+    // The values of etcd's file are printed themselves.
+    for (name, source, value) in merged
+        .0
+        .etcd_values()
+        .filter(|(name, ..)| *name != "config-file")
+    {
+        let is_printed_as_ours = !config.is_etcd3 && etcd2::find_honoured(name).is_some();
+        if let Some(option) = etcd3::find(name).filter(|_| !is_printed_as_ours) {
+            let quote = if value.contains('\'') { '"' } else { '\'' };
+            let _ = writeln!(
+                text,
+                "{}={quote}{value}{quote}  # {source}",
+                option.variable()
+            );
+        }
+    }
+    for id in derived {
+        merged.0.remove(*id);
+    }
+    text + &print(&merged, config)
+}
 
 /// The output, for the merged values and the configuration made from them.
 pub(crate) fn print(merged: &Merged, config: &MemberConfig) -> String {
@@ -56,7 +85,14 @@ fn format_line(option: &OptionSpec, key: &str, merged: &Merged, config: &MemberC
                 format_value(option.form.kind(), text)
             )
         }
-        None if option.id == OptionId::Name => derived(config.name.clone(), "host name"),
+        None if option.id == OptionId::Name => {
+            let from = if config.is_etcd3 {
+                "default"
+            } else {
+                "host name"
+            };
+            derived(config.name.clone(), from)
+        }
         None if option.id == OptionId::DataDir => {
             derived(config.data_dir.display().to_string(), "from the name")
         }

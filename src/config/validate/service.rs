@@ -9,6 +9,7 @@ use super::member::{MemberConfig, Verbosity};
 use crate::cluster::Address;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
+use crate::config::sources::Dialect;
 use crate::config::sources::credentials;
 use crate::config::sources::env;
 use crate::config::sources::flags;
@@ -87,7 +88,7 @@ pub(crate) enum DiscoveryAction {
 pub(crate) fn read(
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<DiscoveryAction, ConfigError> {
-    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments)?;
+    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Released)?;
     if flags.get(OptionId::ServiceHelp, values::parse_bool)? == Some(true) {
         return Ok(DiscoveryAction::Help);
     }
@@ -211,7 +212,11 @@ mod tests {
 
     fn with(arguments: &[&str]) -> Result<DiscoveryConfig, ConfigError> {
         let arguments = arguments.iter().map(OsString::from);
-        validate([flags::read_table(DISCOVERY_OPTIONS, arguments)?])
+        validate([flags::read_table(
+            DISCOVERY_OPTIONS,
+            arguments,
+            Dialect::Released,
+        )?])
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub(crate) fn read_default(variables: &Variables, config: &MemberConfig) -> Opti
         let port = v3.advertised.port;
         config.client.listen.has_port(port) || config.has_other_listener(port)
     });
-    if is_taken || config.values.contains_key(&OptionId::V3Addr) {
+    if is_taken || config.is_etcd3 || config.values.contains_key(&OptionId::V3Addr) {
         return None;
     }
     let mut layer = Layer::default();

@@ -40,6 +40,14 @@ impl fmt::Display for Listen {
 }
 
 impl Listen {
+    /// Returns the addresses that it lists.
+    pub(crate) fn addresses(&self) -> &[Address] {
+        match self {
+            Self::Everywhere { .. } => &[],
+            Self::At(addresses) => addresses,
+        }
+    }
+
     /// Returns whether one of its addresses has this port. Port 0 equals no other.
     pub(crate) fn has_port(&self, wanted: u16) -> bool {
         wanted != 0

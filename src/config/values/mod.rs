@@ -2,7 +2,11 @@
 
 pub mod address;
 pub mod discovery;
+pub(crate) mod etcd3;
+pub(crate) mod initial_cluster;
 pub mod placeholder;
+pub(crate) mod tls_policy;
+pub(crate) mod urls;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -313,7 +317,7 @@ pub(crate) fn parse_names(text: &str) -> Result<Vec<String>, InvalidValue> {
 }
 
 /// Split at commas, trim the items, and leave out empty ones.
-fn split_list(text: &str) -> Result<Vec<&str>, InvalidValue> {
+pub(crate) fn split_list(text: &str) -> Result<Vec<&str>, InvalidValue> {
     let items: Vec<&str> = text
         .split(',')
         .map(str::trim)

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::{drop_ins, environment};
+use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::config::sources::env::Variables;
 use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
 
@@ -55,8 +56,9 @@ fn service_environment() -> Option<(Variables, String)> {
             Err(error) => is_partial |= is_closed(&error),
         }
     }
-    unit.variables
-        .retain(|name, _| name.starts_with("ETCD_") || name == V3_DEFAULT_VARIABLE);
+    unit.variables.retain(|name, _| {
+        name.starts_with("ETCD_") || [V3_DEFAULT_VARIABLE, DAEMON_ARGS].contains(&name.as_str())
+    });
     unit.variables.insert(
         "CREDENTIALS_DIRECTORY".to_owned(),
         CREDENTIAL_STORE.to_owned(),

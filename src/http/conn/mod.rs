@@ -6,6 +6,7 @@ mod authority;
 pub(super) mod balance;
 mod http2;
 pub(super) mod interrupts;
+pub(super) mod listener;
 pub(super) mod policy;
 pub(super) mod protocols;
 pub(super) mod serve;

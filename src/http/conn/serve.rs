@@ -38,8 +38,8 @@ use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
 use crate::http::http1::socket::Socket;
 use crate::http::ops::observed::Observed;
 use crate::http::reply::Reply;
-use crate::http::v3::{self, Session, V3Options};
-use crate::http::{Endpoint, Source, reply};
+use crate::http::v3::{self, Session};
+use crate::http::{Endpoint, ListenerOptions, Source, reply};
 use crate::limits::{Budget, Client, Resource};
 use crate::transport::{Ticket, UnauthenticatedConnections};
 
@@ -62,13 +62,13 @@ pub async fn serve(
 ) {
     let listeners = listeners
         .into_iter()
-        .map(|listener| (listener, V3Options::default()));
+        .map(|listener| (listener, ListenerOptions::default()));
     serve_listeners(listeners.collect(), endpoints, protocols, budget).await;
 }
 
-/// Serves listeners as [`serve`] does, each with its options for the v3 API.
+/// Serves listeners as [`serve`] does, each with its options.
 pub(crate) async fn serve_listeners(
-    listeners: Vec<(TcpListener, V3Options)>,
+    listeners: Vec<(TcpListener, ListenerOptions)>,
     endpoints: watch::Receiver<Endpoint>,
     protocols: Protocols,
     budget: Arc<Budget>,
@@ -86,10 +86,10 @@ pub(crate) async fn serve_listeners(
         let (before, after) = listeners.split_at(first);
         poll_fn(|context| {
             let polled = after.iter().chain(before);
-            let mut polled = polled.map(|(listener, v3)| {
+            let mut polled = polled.map(|(listener, options)| {
                 listener
                     .poll_accept(context)
-                    .map_ok(|accepted| (accepted, v3.clone()))
+                    .map_ok(|accepted| (accepted, options.clone()))
             });
             polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
         })
@@ -100,7 +100,7 @@ pub(crate) async fn serve_listeners(
         endpoints,
         accept,
         |accepted, endpoint, permit| {
-            let ((stream, address), v3) = accepted;
+            let ((stream, address), options) = accepted;
             let client = Client::new(budget.clone(), address.ip());
             // A connection that is refused is closed; the budget logs it.
             let Ok(share) = client.take(Resource::Connections, 1) else {
@@ -109,9 +109,10 @@ pub(crate) async fn serve_listeners(
             let ticket = unproved
                 .as_ref()
                 .map(|unproved| unproved.enter(client.address()));
-            let spoken = protocols.clone();
+            let mut spoken = protocols.clone();
+            spoken.tls.take_if(|_| options.is_plain);
             let serve = move |stream| async move {
-                serve_stream(stream, endpoint, &spoken, client, ticket, v3).await;
+                serve_stream(stream, endpoint, &spoken, client, ticket, options).await;
                 drop((share, permit));
             };
             match &protocols.lanes {
@@ -129,7 +130,7 @@ async fn serve_stream(
     protocols: &Protocols,
     client: Client,
     ticket: Option<Ticket>,
-    v3: V3Options,
+    options: ListenerOptions,
 ) {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
@@ -148,7 +149,7 @@ async fn serve_stream(
     };
     let address = stream.peer_addr();
     let mut stop = endpoint.policy().stop.clone();
-    let has_grpc = endpoint.is_client_port() || v3.proxy.is_some();
+    let has_grpc = endpoint.is_client_port() || options.proxy.is_some();
     let opened = tokio::select! {
         biased;
         _ = stop.wait_for(|&stop| stop) => return,
@@ -157,7 +158,7 @@ async fn serve_stream(
     };
     match opened {
         Ok(Opened::Http(stream)) => {
-            let serving = serve_http(stream, source, endpoint, client, v3);
+            let serving = serve_http(stream, source, endpoint, client, options);
             match &ticket {
                 Some(ticket) => tokio::select! {
                     () = ticket.closed() => {}
@@ -188,15 +189,32 @@ async fn serve_http(
     source: Source,
     endpoint: Endpoint,
     client: Client,
-    v3: V3Options,
+    options: ListenerOptions,
 ) {
     match stream {
-        HttpStream::Plain(stream) => serve_protocols(stream, source, endpoint, client, v3).await,
+        HttpStream::Plain(stream) => {
+            serve_protocols(stream, source, endpoint, client, options).await
+        }
         HttpStream::Tls(stream, names) => {
-            serve_protocols(stream, source.with_certificate(names), endpoint, client, v3).await;
+            let names = names.filter(|_| !options.ignores_common_names);
+            serve_protocols(
+                stream,
+                source.with_certificate(names),
+                endpoint,
+                client,
+                options,
+            )
+            .await;
         }
         HttpStream::Peer(stream, names) => {
-            serve_protocols(stream, source.with_certificate(names), endpoint, client, v3).await;
+            serve_protocols(
+                stream,
+                source.with_certificate(names),
+                endpoint,
+                client,
+                options,
+            )
+            .await;
         }
     }
 }
@@ -223,7 +241,7 @@ struct Connection {
     /// The host that the first valid request was for.
     host: OnceLock<HeaderValue>,
     handover: Handover,
-    v3: V3Options,
+    options: ListenerOptions,
 }
 
 impl Connection {
@@ -269,11 +287,8 @@ impl Connection {
             reply::empty()
         } else if let Some(refusal) = self.refuse(request) {
             refusal
-        } else if self.v3.has_v3_version
-            && request.uri().path() == "/version"
-            && request.method().is_safe()
-        {
-            v3::version()
+        } else if let Some(reply) = self.options.intercept(request, endpoint) {
+            reply
         } else {
             endpoint.answer(&self.source, request).await
         };
@@ -305,10 +320,16 @@ impl Connection {
         if matches!(self.endpoint, Endpoint::Standby(..))
             || *request.method() == Method::OPTIONS
             || body::has_unknown_coding(request)
+            || !self.options.serves_gateway(request)
         {
             return None;
         }
-        let session = Session::open(&self.endpoint, &self.v3, &self.source, activity.client())?;
+        let session = Session::open(
+            &self.endpoint,
+            self.options.proxy.as_ref(),
+            &self.source,
+            activity.client(),
+        )?;
         Some((method, Box::new(session)))
     }
 
@@ -346,7 +367,7 @@ pub async fn serve_connection<S>(stream: S, source: Source, endpoint: Endpoint, 
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    serve_protocols(stream, source, endpoint, client, V3Options::default()).await;
+    serve_protocols(stream, source, endpoint, client, ListenerOptions::default()).await;
 }
 
 /// Serves a connection in the version of HTTP that it begins with.
@@ -355,7 +376,7 @@ pub(super) async fn serve_protocols<S>(
     source: Source,
     endpoint: Endpoint,
     client: Client,
-    v3: V3Options,
+    options: ListenerOptions,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -368,7 +389,12 @@ pub(super) async fn serve_protocols<S>(
         return;
     }
     if socket.has_http2_preface()
-        && let Some(session) = Session::open(&endpoint, &v3, &source, activity.client())
+        && let Some(session) = Session::open(
+            &endpoint,
+            options.proxy.as_ref(),
+            &source,
+            activity.client(),
+        )
     {
         let (stream, early) = socket.into_parts();
         return Box::pin(http2::serve(
@@ -387,7 +413,7 @@ pub(super) async fn serve_protocols<S>(
         source,
         host: OnceLock::new(),
         handover: Handover::new(stop),
-        v3,
+        options,
     });
     let shared = connection.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {

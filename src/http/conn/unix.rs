@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::accept::accept_all;
 use super::serve::serve_protocols;
-use crate::http::{Endpoint, Source, V3Options};
+use crate::http::{Endpoint, ListenerOptions, Source};
 use crate::limits::{Budget, Client};
 
 /// The largest number of open connections; further ones wait to be accepted.
@@ -20,7 +20,7 @@ pub async fn serve_unix(
     endpoints: watch::Receiver<Endpoint>,
     budget: Arc<Budget>,
 ) {
-    serve_unix_with(listener, endpoints, budget, V3Options::default()).await;
+    serve_unix_with(listener, endpoints, budget, ListenerOptions::default()).await;
 }
 
 /// Serves a unix socket as [`serve_unix`] does, with options for the v3 API.
@@ -28,7 +28,7 @@ pub(crate) async fn serve_unix_with(
     listener: UnixListener,
     endpoints: watch::Receiver<Endpoint>,
     budget: Arc<Budget>,
-    v3: V3Options,
+    options: ListenerOptions,
 ) {
     // Clients of the port cannot use up the share of this address.
     let client = Client::new(budget, Ipv4Addr::UNSPECIFIED.into());
@@ -42,9 +42,9 @@ pub(crate) async fn serve_unix_with(
         endpoints,
         accept,
         |accepted, endpoint, permit| {
-            let ((stream, source), client, v3) = (accepted, client.clone(), v3.clone());
+            let ((stream, source), client, options) = (accepted, client.clone(), options.clone());
             tokio::spawn(async move {
-                serve_protocols(stream, source, endpoint, client, v3).await;
+                serve_protocols(stream, source, endpoint, client, options).await;
                 drop(permit);
             });
         },

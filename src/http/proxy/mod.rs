@@ -29,6 +29,8 @@ pub(crate) struct ProxyApi {
     /// The advertised URL.
     pub(crate) url: String,
     pub(crate) is_read_only: bool,
+    /// Maximum length of a v3 request on keys, in bytes.
+    pub(crate) request_bytes: usize,
     pub(crate) policy: ConnectionPolicy,
     pub(crate) upstream: Arc<Upstream>,
 }

@@ -187,6 +187,22 @@ pub(super) fn not_found() -> Reply {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
+/// Reports that the v2 API is off. A worker reads the index from it.
+pub(super) fn v2_disabled(index: u64) -> Reply {
+    let text = "404 page not found: the v2 API is off at this address (see enable-v2)\n";
+    let mut reply = plain(StatusCode::NOT_FOUND, text);
+    reply.headers_mut().insert(ETCD_INDEX, number(index));
+    reply
+}
+
+/// Reports that the host of a request is not in etcd's `host-whitelist`.
+pub(super) fn misdirected() -> Reply {
+    plain(
+        StatusCode::MISDIRECTED_REQUEST,
+        "421 the host of this request is not in host-whitelist\n",
+    )
+}
+
 /// Reports that the endpoint does not support this method; `allow` are those it supports.
 pub(super) fn not_allowed(allow: &'static str) -> Reply {
     let mut reply = plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed\n");

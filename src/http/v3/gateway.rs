@@ -99,7 +99,7 @@ async fn read(
     let reader = |framing, client| {
         Reader::of_request(
             body,
-            Splitter::new(framing, Format::Json.request_bytes_max(), client),
+            Splitter::new(framing, session.request_bytes_max(Format::Json), client),
         )
     };
     // The connection counts the bytes of a request until it becomes a watch.

@@ -96,7 +96,7 @@ async fn call(
         }
         let splitter = Splitter::new(
             Framing::Prefixed,
-            format.request_bytes_max(),
+            session.request_bytes_max(format),
             Some(session.client.clone()),
         );
         let reader = Reader::of_request(body, splitter);

@@ -23,6 +23,7 @@ use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
 use crate::access::Caller;
+use crate::config::V3Limits;
 use crate::grpc::{
     Call, Format, Handler, Messages, Method, Started, UnsentBytes, count_response, hold,
 };
@@ -34,15 +35,6 @@ const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// The shortest time between two checks for a leader.
 const LEADER_CHECK_MIN: Duration = Duration::from_millis(100);
-
-/// The v3 properties of a listener that its endpoint does not have.
-#[derive(Clone, Default)]
-pub(crate) struct V3Options {
-    /// Whether `/version` is that of etcd 3.
-    pub(crate) has_v3_version: bool,
-    /// The proxy that forwards the calls, if the endpoint is its client port.
-    pub(crate) proxy: Option<Arc<ProxyApi>>,
-}
 
 /// The state that the calls of a connection share.
 pub(super) struct Session {
@@ -105,14 +97,14 @@ impl Session {
     /// Returns the session of a client; none at a port without the v3 API.
     pub(super) fn open(
         endpoint: &Endpoint,
-        options: &V3Options,
+        proxy: Option<&Arc<ProxyApi>>,
         source: &Source,
         client: &Client,
     ) -> Option<Self> {
         let backend = match endpoint {
             Endpoint::Member(Port::Client, api) => Backend::Member(api.clone()),
             Endpoint::Standby(Port::Client, standby) => Backend::Standby(standby.clone()),
-            Endpoint::Service(..) => Backend::Proxy(options.proxy.clone()?),
+            Endpoint::Service(..) => Backend::Proxy(proxy?.clone()),
             Endpoint::Member(..) | Endpoint::Standby(..) => return None,
         };
         Some(Self {
@@ -129,6 +121,15 @@ impl Session {
             Backend::Standby(standby) => standby.policy(),
             Backend::Proxy(proxy) => &proxy.policy,
         }
+    }
+
+    /// Returns the length of the longest request in this format.
+    fn request_bytes_max(&self, format: Format) -> usize {
+        format.request_bytes_max(match &self.backend {
+            Backend::Member(api) => api.service.limits.request_bytes,
+            Backend::Standby(_) => V3Limits::default().request_bytes,
+            Backend::Proxy(proxy) => proxy.request_bytes,
+        })
     }
 
     /// Runs a call once `requests` has arrived, and counts it.

@@ -54,7 +54,7 @@ impl Proxy {
             budget,
         )
         .await?;
-        let mut client = client.with_socket(
+        let mut client = client.for_clients(&config).with_socket(
             config
                 .unix_socket
                 .as_ref()
@@ -73,6 +73,7 @@ impl Proxy {
             name: config.name.clone(),
             url: client.url(&config.client)?,
             is_read_only: config.proxy == Some(ProxyMode::ReadOnly),
+            request_bytes: config.etcd3.limits.request_bytes,
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),
         });
@@ -83,10 +84,10 @@ impl Proxy {
             api.url
         );
         warn_if_exposed(&config);
-        client.proxy = Some(api.clone());
+        client.options.proxy = Some(api.clone());
         client.show(api.endpoint(&http::Port::Client))?;
         let monitoring =
-            monitoring::open_port(&config, api.endpoint(&http::Port::Monitoring)).await?;
+            monitoring::open_port(&config, &tls, api.endpoint(&http::Port::Monitoring)).await?;
         let tracker = JoinSet::from_iter([tracker.run()]);
         let mut route = api.upstream.route.subscribe();
         let has_members = |route: &Route| {

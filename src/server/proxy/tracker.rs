@@ -84,7 +84,7 @@ impl Tracker {
             directory,
             peers: config.peers.clone(),
             tokens: crate::server::tls::token_directory(config)?,
-            has_tls: config.peer_tls.is_some(),
+            has_tls: config.peer_tls.is_some() || config.etcd3.peer_tls.is_generated,
             sources,
             recorded,
             is_pinned: false,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::token::{self, NO_PASSWORD};
+use super::token::NO_PASSWORD;
 use super::{AdminError, Header};
 use crate::access::{Caller, Change, Permissions, ROOT, Refusal};
 use crate::service::{Service, ServiceError};
@@ -56,7 +56,7 @@ impl Service {
         let is_valid = self.passwords.verify(name, user, password, address).await?;
         let token = user
             .filter(|_| is_valid)
-            .and_then(|user| token::issue(name, user, now()));
+            .and_then(|user| self.tokens.issue(name, user, now()));
         token.ok_or(AdminError::AuthFailed)
     }
 

@@ -116,7 +116,7 @@ impl Claim {
 
     /// Commits a transaction that ends with [`Claim::with_reads`]. If this is dropped or times out, the write stays pending.
     async fn write(&mut self, caller: &Caller, op: Op) -> Result<Option<Written>, V3Error> {
-        op.validate()?;
+        op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);
         let check = (self.queue.service).check(|store| store.authorize(caller, &operation));
         check.await?;

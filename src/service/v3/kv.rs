@@ -19,7 +19,7 @@ impl Service {
         caller: &Caller,
         op: Op,
     ) -> Result<(OpResult, Header), V3Error> {
-        op.validate()?;
+        op.validate(self.limits.txn_ops)?;
         if op.is_read_only() {
             if !op.is_serializable() {
                 self.barrier().await?;

@@ -9,6 +9,7 @@ mod admin_error;
 mod auth;
 mod claim;
 mod cluster;
+mod compactor;
 mod concurrency;
 mod error;
 mod kv;

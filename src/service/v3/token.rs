@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -25,9 +26,13 @@ const IN_USE_MAX: usize = 65_536;
 /// The password hash of a user who was created without a password. It is no secret, so it signs no token.
 pub(super) const NO_PASSWORD: &str = "!";
 
-/// Verifies tokens.
-#[derive(Default)]
-pub(crate) struct Tokens(Mutex<InUse>);
+/// The issuer and verifier of tokens.
+pub(crate) struct Tokens {
+    /// [`LIFETIME`] and [`IDLE_MAX`], unless an option sets both.
+    lifetime: u64,
+    idle_max: u64,
+    in_use: Mutex<InUse>,
+}
 
 /// The tokens near or beyond their expiry.
 #[derive(Default)]
@@ -35,13 +40,6 @@ struct InUse {
     /// The time of the last use, by signature.
     last_use: HashMap<Vec<u8>, u64>,
     pruned_at: u64,
-}
-
-/// Returns a new token. `now` is in seconds since 1970.
-pub(super) fn issue(name: &str, user: &User, now: u64) -> Option<String> {
-    let claims = format!("{}.{}", URL_SAFE_NO_PAD.encode(name), now + LIFETIME);
-    let signature = hmac::sign(&derive_key(user)?, claims.as_bytes());
-    Some(format!("{claims}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
 fn derive_key(user: &User) -> Option<hmac::Key> {
@@ -52,6 +50,23 @@ fn derive_key(user: &User) -> Option<hmac::Key> {
 }
 
 impl Tokens {
+    /// Creates it. With `ttl`, a token ends once it was unused for that time, as in etcd.
+    pub(crate) fn new(ttl: Option<Duration>) -> Self {
+        let seconds = ttl.map(|ttl| ttl.as_secs().max(1));
+        Self {
+            lifetime: seconds.unwrap_or(LIFETIME),
+            idle_max: seconds.unwrap_or(IDLE_MAX),
+            in_use: Mutex::default(),
+        }
+    }
+
+    /// Returns a new token. `now` is in seconds since 1970.
+    pub(super) fn issue(&self, name: &str, user: &User, now: u64) -> Option<String> {
+        let claims = format!("{}.{}", URL_SAFE_NO_PAD.encode(name), now + self.lifetime);
+        let signature = hmac::sign(&derive_key(user)?, claims.as_bytes());
+        Some(format!("{claims}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    }
+
     /// Returns the user of a valid token.
     pub(super) fn verify(&self, token: &str, rules: &Rules, now: u64) -> Option<Caller> {
         let (claims, signature) = token.rsplit_once('.')?;
@@ -63,15 +78,16 @@ impl Tokens {
         );
         hmac::verify(&derive_key(user)?, claims.as_bytes(), &signature).ok()?;
         let expiry: u64 = expiry.parse().ok()?;
-        let is_valid = now + IDLE_MAX < expiry || self.record_use(signature, now < expiry, now);
+        let is_valid =
+            now + self.idle_max < expiry || self.record_use(signature, now < expiry, now);
         let password = user.password_number;
         is_valid.then_some(Caller::User { name, password })
     }
 
     /// Records the use of a token, unless it has expired and was idle. Returns whether it is valid.
     fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
-        let mut in_use = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |used: u64| now.abs_diff(used) <= IDLE_MAX;
+        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = |used: u64| now.abs_diff(used) <= self.idle_max;
         if !is_recent(in_use.pruned_at) {
             in_use.last_use.retain(|_, used| is_recent(*used));
             in_use.pruned_at = now;
@@ -107,8 +123,10 @@ mod tests {
 
     #[test]
     fn a_token_outlives_its_expiry_only_while_it_is_used() {
-        let (rules, here, elsewhere) = (rules("hash"), Tokens::default(), Tokens::default());
-        let token = issue("alice", &rules.users["alice"], 0).expect("a token");
+        let (rules, here, elsewhere) = (rules("hash"), Tokens::new(None), Tokens::new(None));
+        let token = Tokens::new(None)
+            .issue("alice", &rules.users["alice"], 0)
+            .expect("a token");
         let is_valid = |tokens: &Tokens, now| tokens.verify(&token, &rules, now).is_some();
         for now in (0..=2 * LIFETIME).step_by(299) {
             assert!(is_valid(&here, now), "{now}");
@@ -119,8 +137,10 @@ mod tests {
 
     #[test]
     fn a_changed_token_and_one_without_a_secret_are_invalid() {
-        let (tokens, old) = (Tokens::default(), rules("hash"));
-        let token = issue("alice", &old.users["alice"], 0).expect("a token");
+        let (tokens, old) = (Tokens::new(None), rules("hash"));
+        let token = Tokens::new(None)
+            .issue("alice", &old.users["alice"], 0)
+            .expect("a token");
         assert_eq!(tokens.verify(&token, &rules("new hash"), 0), None);
         for changed in [
             token.replace("YWxpY2U", "cm9vdA"),

@@ -433,15 +433,15 @@ fn an_idle_watch_outlives_compactions() {
 #[test]
 fn nesting_and_the_number_of_operations_are_bounded() {
     let nested = |depth| (0..depth).fold(put_op("a", "", 0), |op, _| txn(vec![op]));
-    assert_eq!(nested(128).validate(), Ok(()));
-    assert_eq!(nested(129).validate(), Err(Error::TooManyOps));
+    assert_eq!(nested(128).validate(128), Ok(()));
+    assert_eq!(nested(129).validate(128), Err(Error::TooManyOps));
     let decodes = |depth| {
         let body = encode(&Caller::Root, &Operation::Kv(nested(depth)));
         store::codec::is_forwardable(&body)
     };
     assert!(decodes(128) && !decodes(200));
     let wide = (0..3).fold(delete("a", ""), |op, _| txn(vec![op; 20]));
-    assert_eq!(wide.validate(), Err(Error::TooManyOps));
+    assert_eq!(wide.validate(128), Err(Error::TooManyOps));
     for (end, expected) in [("", Ok(())), ("z", Err(Error::TooManyOps))] {
         let compare = Compare {
             range: span("a", end),
@@ -452,7 +452,7 @@ fn nesting_and_the_number_of_operations_are_bounded() {
             compare: vec![compare; 65],
             ..Txn::default()
         });
-        assert_eq!(txn(vec![inner; 2]).validate(), expected);
+        assert_eq!(txn(vec![inner; 2]).validate(128), expected);
     }
 }
 

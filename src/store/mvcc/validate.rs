@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 
 use super::{Error, KeyRange, Op, Put, Txn};
 
-/// Maximum number of comparisons, and of operations in a branch. A nested transaction has what its parent leaves.
-const OPS_MAX: usize = 128;
-
 /// Maximum number of comparisons and operations at all levels together, since finding duplicates takes quadratic time.
+/// It is higher if one level may have more.
 const TOTAL_OPS_MAX: usize = 4096;
 
-/// The counts of a transaction at all levels together.
-#[derive(Default)]
+/// The counts that a transaction has left, at all levels together.
 struct Total {
     ops: usize,
     /// The comparisons of more than one key. Each may pass over all keys while the store is locked.
@@ -26,9 +23,14 @@ struct Writes<'a> {
 }
 
 impl Op {
-    /// Checks it as etcd does, in the same order.
-    pub(crate) fn validate(&self) -> Result<(), Error> {
-        check(self, OPS_MAX, &mut Total::default())?;
+    /// Checks it as etcd does, in the same order. `ops_max` limits the comparisons, and the operations in a branch; a nested
+    /// transaction has what its parent leaves.
+    pub(crate) fn validate(&self, ops_max: usize) -> Result<(), Error> {
+        let mut total = Total {
+            ops: TOTAL_OPS_MAX.max(ops_max.saturating_mul(3)),
+            compared_ranges: ops_max,
+        };
+        check(self, ops_max, &mut total)?;
         if let Self::Txn(txn) = self {
             writes_of(&txn.success)?;
             writes_of(&txn.failure)?;
@@ -63,12 +65,11 @@ fn check_put(put: &Put) -> Result<(), Error> {
 
 fn check_txn(txn: &Txn, ops_max: usize, total: &mut Total) -> Result<(), Error> {
     let counts = [txn.compare.len(), txn.success.len(), txn.failure.len()];
-    total.ops += counts.iter().sum::<usize>();
-    let compared = txn.compare.iter();
-    total.compared_ranges += compared.filter(|one| !one.range.end.is_empty()).count();
-    let left = ops_max.checked_sub(counts.into_iter().max().unwrap_or(0));
-    let left = left.filter(|_| total.ops <= TOTAL_OPS_MAX && total.compared_ranges <= OPS_MAX);
-    let left = left.ok_or(Error::TooManyOps)?;
+    let subtract = |limit: usize, count| limit.checked_sub(count).ok_or(Error::TooManyOps);
+    total.ops = subtract(total.ops, counts.iter().sum())?;
+    let ranges = txn.compare.iter().filter(|one| !one.range.end.is_empty());
+    total.compared_ranges = subtract(total.compared_ranges, ranges.count())?;
+    let left = subtract(ops_max, counts.into_iter().max().unwrap_or(0))?;
     for compare in &txn.compare {
         check_key(&compare.range.key)?;
     }

@@ -9,6 +9,7 @@
 //! standby   the same, while this host is a standby
 //! successor the new identity of a member whose data is damaged
 //! forced    -force-new-cluster has acted here
+//! etcd3-options  the variables of etcd 3 are read
 //! wal/      the log
 //! snap/     the snapshots
 //! aside-N/  a former member that was set aside, with its log and snapshots
@@ -51,6 +52,9 @@ pub(crate) const MIGRATION_FOLDER: &str = "upgrade.partial";
 
 /// The folder with the original data after a migration.
 pub(crate) const ORIGINAL_FOLDER: &str = "before-upgrade";
+
+/// The empty file by which the configuration permits the variables of etcd 3.
+const ETCD3_MARKER: &str = "etcd3-options";
 
 /// The number of consecutive zeros after which the random source counts as broken.
 const ZEROS_MAX: u32 = 4;
@@ -124,6 +128,20 @@ impl DataDir {
         foreign::check(path, &list(path)?)?;
         check_access(path)?;
         lock(path)
+    }
+
+    /// Records that the variables of etcd 3 apply to this directory.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`]: the disk failed.
+    pub(crate) fn permit_etcd3_options(&self) -> Result<(), StorageError> {
+        let marker = self.path().join(ETCD3_MARKER);
+        if marker.exists() {
+            return Ok(());
+        }
+        let created = File::create(&marker).and_then(|_| File::open(self.path())?.sync_all());
+        created.map_err(|error| StorageError::system(self.path(), &marker, "create", error))
     }
 
     /// The path of the directory.

@@ -1,0 +1,278 @@
+//! The YAML file of etcd 3 (`--config-file`).
+
+use super::dialect::find_similar;
+use super::layer::Layer;
+use super::unknown::Unknown;
+use super::{file, protection};
+use crate::config::UNIT_DATA_DIR;
+use crate::config::errors::ConfigError;
+use crate::config::origin::Source;
+use crate::config::table::OptionId;
+use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
+use crate::config::values::InvalidValue;
+use crate::user_file::excerpt;
+use crate::yaml::node::{Node, Value};
+use crate::yaml::read::read_first;
+
+/// The two sections, in the order of the columns of [`SECTION_KEYS`].
+const SECTIONS: [&str; 2] = ["client-transport-security", "peer-transport-security"];
+
+/// The keys of the sections, each with its option for clients and for peers.
+#[rustfmt::skip]
+const SECTION_KEYS: &[(&str, [&str; 2])] = &[
+    ("cert-file", ["cert-file", "peer-cert-file"]),
+    ("key-file", ["key-file", "peer-key-file"]),
+    ("client-cert-file", ["client-cert-file", "peer-client-cert-file"]),
+    ("client-key-file", ["client-key-file", "peer-client-key-file"]),
+    ("client-cert-auth", ["client-cert-auth", "peer-client-cert-auth"]),
+    ("trusted-ca-file", ["trusted-ca-file", "peer-trusted-ca-file"]),
+    ("auto-tls", ["auto-tls", "peer-auto-tls"]),
+    ("allowed-hostname", ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
+    ("allowed-cn", ["", "peer-cert-allowed-cn"]),
+];
+
+/// Reads the file, and removes from `others` the options of etcd, which it replaces.
+///
+/// # Errors
+///
+/// The file cannot be read or is not valid, or it lacks protection that `others` ask for.
+pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigError> {
+    let mut parser = Parser {
+        path,
+        layer: Layer::default(),
+        ignored: Vec::new(),
+    };
+    parser.parse(&file::read_text(path)?)?;
+    let Parser {
+        mut layer,
+        mut ignored,
+        ..
+    } = parser;
+    for other in others {
+        let replaced = etcd3::OPTIONS
+            .iter()
+            .filter(|one| one.name != "config-file");
+        ignored.extend(replaced.filter_map(|option| Some((option, other.take(option)?))));
+    }
+    let mut names = Vec::new();
+    for (option, (source, text)) in ignored {
+        if option.shared() == Some(OptionId::DataDir) && text == UNIT_DATA_DIR {
+            // The service has no working directory in which it could create `NAME.etcd`.
+            if !layer.has(option) {
+                layer.set(OptionId::DataDir, source, text);
+            }
+        } else if !layer.has(option) && asks_for_protection(option, &text) {
+            let problem = InvalidValue {
+                what: format!(
+                    "asks for protection that {path} does not set, and etcd would ignore it"
+                ),
+                expected: "it in that file, for most options below client-transport-security or peer-transport-security; \
+                           or remove it",
+            };
+            return Err(ConfigError::invalid(source, text, problem));
+        } else {
+            names.push(source.to_string());
+        }
+    }
+    if !names.is_empty() {
+        layer.note(format!(
+            "ignored, as by etcd with {path}: {}",
+            names.join(", ")
+        ));
+    }
+    Ok(layer)
+}
+
+fn asks_for_protection(option: &Etcd3Option, text: &str) -> bool {
+    !matches!(option.outcome, Outcome::NoEffect(_))
+        && protection::describe(option.name, text).is_some()
+}
+
+struct Parser<'a> {
+    path: &'a str,
+    layer: Layer,
+    /// The options that are not where etcd reads them, with their values.
+    ignored: Vec<(&'static Etcd3Option, (Source, String))>,
+}
+
+impl Parser<'_> {
+    fn parse(&mut self, text: &str) -> Result<(), ConfigError> {
+        let (root, has_more) = read_first(text).map_err(|error| ConfigError::Syntax {
+            path: self.path.to_owned(),
+            line: error.position.line.max(1),
+            column: error.position.column.max(1),
+            message: error
+                .cause
+                .escape_debug()
+                .to_string()
+                .replace("\\\"", "\"")
+                .replace("\\'", "'"),
+        })?;
+        if has_more {
+            return Err(self.error(
+                &root,
+                "more than one YAML document; etcd reads only the first",
+            ));
+        }
+        if !root.is_map() && root.value != Value::Null {
+            return Err(self.error(
+                &root,
+                "expected YAML with the options of etcd, such as \"name: n1\"",
+            ));
+        }
+        self.read_mapping(&root, None)
+    }
+
+    /// Reads the top level, or the section with this index.
+    fn read_mapping(&mut self, mapping: &Node, section: Option<usize>) -> Result<(), ConfigError> {
+        // Merged keys come first, since the others override them.
+        let (merged, own): (Vec<_>, Vec<_>) =
+            (mapping.pairs().iter()).partition(|(key, _)| key.plain() == Some("<<"));
+        for (key, value) in merged {
+            if !value.is_map() {
+                return Err(self.error(key, "<< must refer to one mapping"));
+            }
+            self.read_mapping(value, section)?;
+        }
+        for (key, value) in own {
+            let name = key
+                .scalar()
+                .ok_or_else(|| self.error(key, "a key is not text"))?;
+            let name = excerpt(name).to_ascii_lowercase();
+            let inner = SECTIONS
+                .iter()
+                .position(|one| *one == name && section.is_none());
+            match (inner, &value.value) {
+                (Some(_), Value::Null | Value::Map(_)) => self.read_mapping(value, inner)?,
+                (Some(_), _) => return Err(self.error(key, &format!("{name} is not a mapping"))),
+                (None, _) => self.set(key, &name, section, value)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn set(
+        &mut self,
+        key: &Node,
+        name: &str,
+        section: Option<usize>,
+        value: &Node,
+    ) -> Result<(), ConfigError> {
+        file::check_warnings(&self.layer, self.path, key.position.line)?;
+        let source = Source::File {
+            path: self.path.to_owned(),
+            line: key.position.line,
+            key: section.map_or_else(
+                || name.to_owned(),
+                |index| format!("{}: {name}", SECTIONS[index]),
+            ),
+        };
+        let mut of_sections = SECTION_KEYS.iter();
+        let (option, is_misplaced) = match section {
+            Some(index) => match of_sections.find(|(key, _)| *key == name) {
+                Some((_, options)) => (etcd3::find(options[index]), false),
+                None => (etcd3::find(name), true),
+            },
+            None => (
+                etcd3::find(name),
+                of_sections.any(|(_, options)| options.contains(&name)),
+            ),
+        };
+        let Some(option) = option.filter(|option| option.name != "config-file") else {
+            return self.add_unknown(&source, name, value);
+        };
+        let text = match (to_text(value), option.outcome) {
+            (Some(text), _) => text,
+            (None, Outcome::NoEffect(_)) => String::from("{...}"),
+            (None, Outcome::Same(_) | Outcome::Honoured(_) | Outcome::Refused(_)) => {
+                return Err(self.error(
+                    key,
+                    &format!("{name} is neither one value nor a list of values"),
+                ));
+            }
+        };
+        if text.is_empty() {
+            // As in etcd's sample file.
+            self.layer.take(option);
+        } else if !is_misplaced {
+            match option.shared() {
+                Some(id) => self.layer.set(id, source, text),
+                None => self.layer.set_etcd(option.name, source, &text),
+            }
+        } else if protection::describe(option.name, "on").is_some() {
+            self.ignored.push((option, (source, text)));
+        } else {
+            // It is indented by mistake.
+            return self.add_unknown(&source, name, value);
+        }
+        Ok(())
+    }
+
+    fn add_unknown(
+        &mut self,
+        source: &Source,
+        name: &str,
+        value: &Node,
+    ) -> Result<(), ConfigError> {
+        check_protection(source, name, value)?;
+        let similar = find_similar(name);
+        let hint = match similar {
+            Some((option, _)) if option.name == name => {
+                String::from("; it belongs at the top level")
+            }
+            Some((option, _)) => format!("; did you mean {}?", option.name),
+            None => String::new(),
+        };
+        // `name:n1` and `name=n1` are keys, and an unknown section may hold the options.
+        let is_garbled = name.contains([':', '=', ' '])
+            || value.pairs().iter().any(|(key, _)| {
+                key.scalar()
+                    .and_then(find_similar)
+                    .is_some_and(|(_, is_decisive)| is_decisive)
+            });
+        let unknown = Unknown {
+            message: format!("{source}: unknown option, ignored{hint}"),
+            is_misspelled: is_garbled || similar.is_some_and(|(_, is_decisive)| is_decisive),
+        };
+        self.layer
+            .add_unknown(unknown, name, &to_text(value).unwrap_or_default());
+        Ok(())
+    }
+
+    fn error(&self, node: &Node, message: &str) -> ConfigError {
+        file::line_error(self.path, node.position.line.max(1), message.to_owned())
+    }
+}
+
+/// Fails if an unknown key, or one below it, asks for protection.
+fn check_protection(source: &Source, name: &str, value: &Node) -> Result<(), ConfigError> {
+    if value.pairs().is_empty() {
+        return protection::check(
+            source,
+            name,
+            &to_text(value).unwrap_or_else(|| "{...}".to_owned()),
+        );
+    }
+    let mut below = value.pairs().iter();
+    below.try_for_each(|(key, value)| {
+        check_protection(source, key.scalar().unwrap_or_default(), value)
+    })
+}
+
+/// Returns a value as the text of a flag; `None` for a mapping or a nested list.
+fn to_text(node: &Node) -> Option<String> {
+    match &node.value {
+        Value::Null => Some(String::new()),
+        Value::Scalar { text, .. } => Some(text.trim().to_owned()),
+        Value::List(items) => {
+            let items = items.iter().filter(|item| item.value != Value::Null);
+            Some(
+                items
+                    .map(Node::scalar)
+                    .collect::<Option<Vec<_>>>()?
+                    .join(","),
+            )
+        }
+        Value::Bytes(_) | Value::Invalid(_) | Value::Map(_) => None,
+    }
+}

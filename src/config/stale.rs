@@ -1,0 +1,70 @@
+//! Keeps the variables of etcd 3 from taking effect in a data directory of a release that ignored them: one that was left
+//! over might open a port, or force a new cluster.
+
+use std::path::PathBuf;
+
+use super::data_dir::{ETCD3_MARKER, is_of_earlier_release};
+use super::errors::ConfigError;
+use super::origin::Source;
+use super::sources::daemon_args::DAEMON_ARGS;
+use super::sources::env::Variables;
+use super::sources::layer::Layer;
+use super::sources::{self, Dialect, preview_layers};
+use super::table::{OptionId, etcd2};
+
+/// Merges the flags with the other sources, in the dialect that the data directory permits.
+///
+/// # Errors
+///
+/// Those of [`sources::read_layers`].
+pub(super) fn read_layers(
+    flags: Layer,
+    variables: &Variables,
+    hostname: Option<&str>,
+) -> Result<Layer, ConfigError> {
+    let preview = preview_layers(flags.clone(), variables);
+    let text = |id| preview.find(id).map(|(_, text)| text);
+    let by_name = || {
+        format!(
+            "{}.etcd",
+            text(OptionId::Name).or(hostname).unwrap_or_default()
+        )
+        .into()
+    };
+    let directory = text(OptionId::DataDir).map_or_else(by_name, PathBuf::from);
+    if !is_of_earlier_release(&directory) {
+        return sources::read_layers(flags, variables, Dialect::Etcd3);
+    }
+    let (marker, directory) = (directory.join(ETCD3_MARKER), directory.display());
+    let advice = format!(
+        "{directory} is from a release that ignored the variables of etcd 3; to use all of them, create the file {}",
+        marker.display()
+    );
+    let mut unread = preview.etcd_values().filter(|(name, source, _)| {
+        etcd2::find_honoured(name).is_none() && !matches!(source, Source::Flag(_))
+    });
+    let unread: Vec<&Source> = unread.by_ref().map(|(_, source, _)| source).collect();
+    let has_arguments = variables
+        .get(DAEMON_ARGS)
+        .is_some_and(|text| !text.is_empty());
+    match sources::read_layers(flags, variables, Dialect::Released) {
+        Ok(mut layer) => {
+            if has_arguments {
+                layer.note(format!("{DAEMON_ARGS} is ignored"));
+            }
+            if has_arguments || !unread.is_empty() {
+                layer.note(advice);
+            }
+            Ok(layer)
+        }
+        Err(ConfigError::Invalid { source, value, .. }) if unread.contains(&&source) => {
+            Err(ConfigError::Invalid {
+                source,
+                value,
+                what: format!("is a security option, which is never ignored, but {advice}"),
+                expected: "that file, or the option to be removed",
+            })
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,119 @@
+//! The settings that only etcd 3 has options for, and its durations.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tracing::Level;
+
+use super::tls_policy::TlsPolicy;
+use super::{DURATION_MAX, InvalidValue, invalid, parse_count};
+use crate::cluster::Address;
+
+/// The settings that only etcd 3 has options for. The default is that of a member without those options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Etcd3Settings {
+    pub(crate) client_tls: TlsPolicy,
+    pub(crate) peer_tls: TlsPolicy,
+    /// The listen addresses of the client port that have no TLS, even if the port has a certificate.
+    pub(crate) plain_clients: Vec<Address>,
+    /// The same for the peer port.
+    pub(crate) plain_peers: Vec<Address>,
+    /// Whether the common name of a client's certificate is its user.
+    pub(crate) has_certificate_users: bool,
+    /// Whether the client port serves the v2 API.
+    pub(crate) has_v2: bool,
+    /// Whether the client port serves the v3 API as JSON.
+    pub(crate) has_gateway: bool,
+    /// The hosts that HTTP requests without TLS may be for; empty for any.
+    pub(crate) host_whitelist: Vec<String>,
+    pub(crate) limits: V3Limits,
+    pub(crate) auto_compaction: Option<AutoCompaction>,
+    /// The lowest level that is logged, unless `-v` asks for more.
+    pub(crate) log_level: Level,
+    /// The values as text, to describe changes.
+    pub(crate) values: BTreeMap<&'static str, String>,
+}
+
+impl Default for Etcd3Settings {
+    fn default() -> Self {
+        Self {
+            client_tls: TlsPolicy::default(),
+            peer_tls: TlsPolicy::default(),
+            plain_clients: Vec::new(),
+            plain_peers: Vec::new(),
+            has_certificate_users: true,
+            has_v2: true,
+            has_gateway: true,
+            host_whitelist: Vec::new(),
+            limits: V3Limits::default(),
+            auto_compaction: None,
+            log_level: Level::INFO,
+            values: BTreeMap::new(),
+        }
+    }
+}
+
+/// The limits of v3 calls. A member applies them to its own clients, before anything enters the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct V3Limits {
+    /// Maximum length of a request on keys, and of a fragment of a watch's response, in bytes.
+    pub(crate) request_bytes: usize,
+    /// Maximum number of comparisons in a transaction, and of operations in a branch.
+    pub(crate) txn_ops: usize,
+    /// The interval of `progress_notify`.
+    pub(crate) progress_interval: Duration,
+    /// The time for which an unused token lasts; none for the default.
+    pub(crate) token_ttl: Option<Duration>,
+}
+
+impl Default for V3Limits {
+    fn default() -> Self {
+        Self {
+            request_bytes: 3 << 19,
+            txn_ops: 128,
+            progress_interval: Duration::from_secs(600),
+            token_ttl: None,
+        }
+    }
+}
+
+/// The history that the leader keeps when it compacts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AutoCompaction {
+    Periodic(Duration),
+    Revisions(i64),
+}
+
+/// Parses a duration of Go, such as `1h30m`, or a number of nanoseconds, as in etcd's YAML file. A year is the most.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
+    let parse = || {
+        if let Ok(nanoseconds) = parse_count(text) {
+            return Some(Duration::from_nanos(nanoseconds));
+        }
+        let is_digit = |character: char| character.is_ascii_digit() || character == '.';
+        let (mut rest, mut seconds) = (text, 0.0);
+        loop {
+            let (number, after) = rest.split_at(rest.find(|character| !is_digit(character))?);
+            let (unit, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
+            let units = [
+                ("ns", 1e-9),
+                ("us", 1e-6),
+                ("µs", 1e-6),
+                ("ms", 1e-3),
+                ("s", 1.0),
+                ("m", 60.0),
+                ("h", 3600.0),
+            ];
+            seconds +=
+                number.parse::<f64>().ok()? * units.iter().find(|(name, _)| *name == unit)?.1;
+            if after.is_empty() {
+                return Duration::try_from_secs_f64(seconds).ok();
+            }
+            rest = after;
+        }
+    };
+    parse().map_or_else(
+        || invalid("is not a duration", "one such as 30s, 5m or 1h30m"),
+        |duration| Ok(duration.min(DURATION_MAX)),
+    )
+}

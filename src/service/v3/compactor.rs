@@ -1,0 +1,122 @@
+//! etcd's `auto-compaction-*`. The leader proposes ordinary compactions, so members with other settings apply the same.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::access::Caller;
+use crate::config::AutoCompaction;
+use crate::consensus::Role;
+use crate::service::Service;
+use crate::store::mvcc::Revision;
+
+/// The longest time between two periodic compactions. As in etcd, the revision is sampled ten times as often.
+const PERIOD_MAX: Duration = Duration::from_secs(3600);
+
+/// The shortest time between two samples.
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The time between two compactions by revision. etcd waits five minutes; here old versions are in memory.
+const REVISIONS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The schedule of compactions. Pure.
+struct Schedule {
+    rule: AutoCompaction,
+    /// The revisions of late, the oldest first.
+    samples: VecDeque<(Duration, Revision)>,
+    /// The time before which no periodic compaction is due.
+    next: Duration,
+}
+
+impl Schedule {
+    fn interval(&self) -> Duration {
+        match self.rule {
+            AutoCompaction::Periodic(period) => {
+                (period.min(PERIOD_MAX) / 10).max(SAMPLE_INTERVAL_MIN)
+            }
+            AutoCompaction::Revisions(_) => REVISIONS_INTERVAL,
+        }
+    }
+
+    /// Records the current revision, and returns the one to compact at if a compaction is due.
+    fn sample(&mut self, now: Duration, current: Revision) -> Option<Revision> {
+        let period = match self.rule {
+            AutoCompaction::Periodic(period) => period,
+            AutoCompaction::Revisions(count) => return current.checked_sub(count),
+        };
+        self.samples.push_back((now, current));
+        let mut aged = None;
+        while let Some((_, revision)) = self.samples.pop_front_if(|(time, _)| *time + period <= now)
+        {
+            aged = Some(revision);
+        }
+        let due = aged.filter(|_| now >= self.next)?;
+        self.next = now + period.min(PERIOD_MAX);
+        Some(due)
+    }
+}
+
+impl Service {
+    /// Compacts by this rule whenever this member leads. It never ends.
+    pub(crate) async fn compact_automatically(self: Arc<Self>, rule: AutoCompaction) {
+        let started = Instant::now();
+        let mut schedule = Schedule {
+            rule,
+            samples: VecDeque::new(),
+            next: Duration::ZERO,
+        };
+        loop {
+            let due = {
+                let applied = self.applied();
+                let keyspace = applied.store.keyspace();
+                let due = schedule.sample(started.elapsed(), keyspace.revision());
+                let is_leader = applied.raft_status.role == Role::Leader && applied.store.has_v3();
+                due.filter(|revision| is_leader && *revision > keyspace.compacted().max(1))
+            };
+            if let Some(revision) = due {
+                match self.compact(&Caller::Root, revision, false).await {
+                    Ok(_) => info!(revision, "compacted automatically"),
+                    Err(error) => warn!(revision, %error, "automatic compaction failed"),
+                }
+            }
+            sleep(schedule.interval()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the minutes and the revisions of the compactions in five hours with one revision a minute.
+    fn compactions(rule: AutoCompaction) -> Vec<(u64, Revision)> {
+        let (samples, next) = (VecDeque::new(), Duration::ZERO);
+        let mut schedule = Schedule {
+            rule,
+            samples,
+            next,
+        };
+        let minutes = (0..=300).step_by(6);
+        let sample = |minute: u64| {
+            Some((
+                minute,
+                schedule.sample(Duration::from_secs(minute * 60), minute.try_into().ok()?)?,
+            ))
+        };
+        minutes.filter_map(sample).collect()
+    }
+
+    #[test]
+    fn the_retention_is_kept_and_a_long_one_is_applied_hourly() {
+        let hours = |count: u64| AutoCompaction::Periodic(Duration::from_secs(count * 3600));
+        assert_eq!(compactions(hours(3)), [(180, 0), (240, 60), (300, 120)]);
+        assert_eq!(compactions(hours(6)), []);
+        assert_eq!(
+            compactions(AutoCompaction::Revisions(100)).last(),
+            Some(&(300, 200))
+        );
+    }
+}

@@ -52,7 +52,7 @@ pub(super) fn client_config(
 
 /// A verifier that accepts any certificate whose key the server holds.
 #[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
+pub(super) struct AnyCertificate(pub(super) Arc<CryptoProvider>);
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(

@@ -107,9 +107,8 @@ pub(crate) fn report_unknown(
     };
     check_protection(PREFIX, source, name, value)?;
     for mut unknown in find_unknown([name.to_owned()]) {
-        if let Some((similar, is_decisive)) =
-            find_similar(short).filter(|_| dialect == Dialect::Etcd3)
-        {
+        let similar = find_similar(short).filter(|_| dialect == Dialect::Etcd3);
+        if let Some((similar, is_decisive)) = similar {
             unknown = Unknown {
                 message: format!(
                     "{name}: unknown option, ignored; did you mean {}?",
@@ -119,6 +118,9 @@ pub(crate) fn report_unknown(
             };
         }
         unknown.message = unknown.message.replacen(name, &source.to_string(), 1);
+        if similar.is_some_and(|(_, is_decisive)| !is_decisive) {
+            layer.add_harmless(unknown.message.clone());
+        }
         layer.add_unknown(unknown, name, value);
     }
     Ok(())

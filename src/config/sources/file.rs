@@ -123,6 +123,10 @@ fn read_variables(
 ) -> Result<String, ConfigError> {
     let mut rest = String::with_capacity(text.len());
     for (index, line) in text.split_inclusive('\n').enumerate() {
+        if dialect == Dialect::Etcd3 && is_left_by_etcd(line) {
+            rest.push('\n');
+            continue;
+        }
         let assignment = variable_line::parse(line).filter(|(name, _)| name.starts_with("ETCD_"));
         let Some((name, value)) = assignment else {
             rest.push_str(line);
@@ -153,6 +157,13 @@ fn read_variables(
         }
     }
     Ok(rest)
+}
+
+/// Tells whether a line is one that environment files of etcd have besides its options: the heading `[proxy]`, which is not
+/// our option of that name, or a variable of `etcdctl` or of Go.
+fn is_left_by_etcd(line: &str) -> bool {
+    let is_foreign = |name: &str| name.starts_with("ETCDCTL_") || name.starts_with("GO");
+    line.trim() == "[proxy]" || variable_line::parse(line).is_some_and(|(name, _)| is_foreign(name))
 }
 
 pub(super) fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(), ConfigError> {

@@ -17,6 +17,8 @@ pub(crate) struct Layer {
     etcd: BTreeMap<&'static str, (Source, String)>,
     notes: Vec<String>,
     misspelled: Vec<String>,
+    /// Those of `misspelled` that resemble an option of etcd which decides nothing about the cluster.
+    harmless: Vec<String>,
     is_declared_existing: bool,
 }
 
@@ -141,6 +143,17 @@ impl Layer {
         self.notes.push(message);
     }
 
+    /// Records that this warning is about a name that etcd ignores without harm.
+    pub(crate) fn add_harmless(&mut self, message: String) {
+        self.harmless.push(message);
+    }
+
+    /// Lets a member without data start despite the names that etcd ignores without harm.
+    pub(crate) fn forgive_harmless(&mut self) {
+        self.misspelled
+            .retain(|message| !self.harmless.contains(message));
+    }
+
     /// Forbids founding a cluster.
     pub(crate) fn declare_existing(&mut self) {
         self.is_declared_existing = true;
@@ -171,6 +184,7 @@ impl Layer {
     pub(crate) fn extend_below(&mut self, below: Self) {
         self.notes.extend(below.notes);
         self.misspelled.extend(below.misspelled);
+        self.harmless.extend(below.harmless);
         self.is_declared_existing |= below.is_declared_existing;
         for (name, value) in below.etcd {
             self.etcd.entry(name).or_insert(value);

@@ -15,8 +15,11 @@ mod yaml;
 
 use std::path::Path;
 
+use super::data_dir::{UNIT_DATA_DIR, is_claimed};
 use super::errors::ConfigError;
+use super::origin::Source;
 use super::table::OptionId;
+use super::table::etcd3::DEFINING;
 pub(crate) use dialect::Dialect;
 use layer::Layer;
 
@@ -32,6 +35,7 @@ pub(crate) fn read_layers(
     }
     given.extend_below(env::read_all(variables, dialect)?);
     let mut file = read_file(&given, variables, dialect)?;
+    prefer_data_dir_of_file(&mut given, &file);
     let yaml_file = given
         .find_etcd("config-file")
         .or(file.find_etcd("config-file"));
@@ -46,6 +50,23 @@ pub(crate) fn read_layers(
     }
     given.extend_below(file);
     Ok(given)
+}
+
+/// Unsets the data directory of the unit if the configuration file is etcd's and has its own, as on RHEL, whose unit reads
+/// that file. A directory that is in use stays.
+fn prefer_data_dir_of_file(given: &mut Layer, file: &Layer) {
+    let is_of_unit = matches!(
+        given.find(OptionId::DataDir),
+        Some((Source::Variable(_), UNIT_DATA_DIR))
+    );
+    let is_of_etcd = DEFINING.iter().any(|name| file.find_etcd(name).is_some());
+    if is_of_unit
+        && is_of_etcd
+        && file.has_value(OptionId::DataDir)
+        && !is_claimed(Path::new(UNIT_DATA_DIR))
+    {
+        given.remove(OptionId::DataDir);
+    }
 }
 
 /// Merges what can be read of the sources that 0.1.0 has, with the options of etcd 3 in them.

@@ -17,6 +17,9 @@ use crate::yaml::read::read_first;
 /// The two sections, in the order of the columns of [`SECTION_KEYS`].
 const SECTIONS: [&str; 2] = ["client-transport-security", "peer-transport-security"];
 
+/// The CA option of each section.
+const TRUSTED_CA_FILES: [&str; 2] = ["trusted-ca-file", "peer-trusted-ca-file"];
+
 /// The keys of the sections, each with its option for clients and for peers.
 #[rustfmt::skip]
 const SECTION_KEYS: &[(&str, [&str; 2])] = &[
@@ -61,7 +64,7 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
             if !layer.has(option) {
                 layer.set(OptionId::DataDir, source, text);
             }
-        } else if !layer.has(option) && asks_for_protection(option, &text) {
+        } else if asks_for_protection(option, &text) && !is_covered(option, &layer) {
             let problem = InvalidValue {
                 what: format!(
                     "asks for protection that {path} does not set, and etcd would ignore it"
@@ -84,8 +87,21 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
 }
 
 fn asks_for_protection(option: &Etcd3Option, text: &str) -> bool {
-    !matches!(option.outcome, Outcome::NoEffect(_))
-        && protection::describe(option.name, text).is_some()
+    match (option.name, text) {
+        ("tls-min-version", "TLS1.2") | ("auto-tls" | "peer-auto-tls", _) => false,
+        ("host-whitelist", _) => text != "*",
+        (name, _) => {
+            !matches!(option.outcome, Outcome::NoEffect(_))
+                && protection::describe(name, text).is_some()
+        }
+    }
+}
+
+/// Tells whether the file has an option, or a CA that requires the certificates which the option asks for.
+fn is_covered(option: &Etcd3Option, file: &Layer) -> bool {
+    let switches = ["client-cert-auth", "peer-client-cert-auth"];
+    let port = switches.iter().position(|name| *name == option.name);
+    file.has(option) || port.is_some_and(|port| file.find_etcd(TRUSTED_CA_FILES[port]).is_some())
 }
 
 struct Parser<'a> {
@@ -171,6 +187,8 @@ impl Parser<'_> {
         let (option, is_misplaced) = match section {
             Some(index) => match of_sections.find(|(key, _)| *key == name) {
                 Some((_, options)) => (etcd3::find(options[index]), false),
+                // The name before etcd 3.4, which many guides still have.
+                None if name == "ca-file" => (etcd3::find(TRUSTED_CA_FILES[index]), true),
                 None => (etcd3::find(name), true),
             },
             None => (
@@ -193,7 +211,9 @@ impl Parser<'_> {
         };
         if text.is_empty() {
             // As in etcd's sample file.
-            self.layer.take(option);
+            if !is_misplaced {
+                self.layer.take(option);
+            }
         } else if !is_misplaced {
             match option.shared() {
                 Some(id) => self.layer.set(id, source, text),

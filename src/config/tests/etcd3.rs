@@ -366,6 +366,33 @@ fn the_yaml_file_replaces_the_flags_and_variables_of_etcd() {
 }
 
 #[test]
+fn the_mistakes_of_popular_guides_are_accepted_where_nothing_is_lost() {
+    let section = "peer-transport-security:\n  cert-file: c\n  key-file: k\n  ca-file: ca\n  peer-client-cert-auth: true\n";
+    let read_yaml = |text: &str| read("--config-file=DIR/y", &[("y", text)]);
+    let (config, _) = read_yaml(&format!(
+        "{section}  trusted-ca-file: ca\nauto-tls: true\nhearbeat-interval: 1"
+    ))
+    .expect("valid");
+    assert!(
+        config.peer_tls.is_some_and(|files| files.ca.is_some()) && config.misspelled.is_empty()
+    );
+    assert!(
+        read_yaml(section)
+            .expect_err("no CA")
+            .contains("ca-file: \"ca\" asks for protection")
+    );
+
+    let typo = "ETCD_SNAPSHOT_COUNTER=5";
+    let count = |line: &str| read(line, &[]).expect(line).0.misspelled.len();
+    assert_eq!([count(typo), count(&format!("{typo} {URLS}"))], [1, 0]);
+
+    let of_rhel = "[member]\nETCD_DATA_DIR=/srv/etcd\nETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:1\n[proxy]\nETCDCTL_CACERT=/ca\n";
+    let (config, _) = read("ETCD_DATA_DIR=/var/lib/etcd", &[("conf", of_rhel)]).expect("valid");
+    let is_in_use = crate::config::is_claimed(Path::new("/var/lib/etcd"));
+    assert_eq!(config.data_dir == Path::new("/srv/etcd"), !is_in_use);
+}
+
+#[test]
 fn the_request_limit_has_the_meaning_of_etcd_only_with_its_urls() {
     let limits = |line: &str| {
         let (config, notes) = read(line, &[]).expect(line);

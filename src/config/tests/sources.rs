@@ -388,9 +388,9 @@ proptest! {
         if let Ok(config) = merged.validate(Some("host")) {
             let page = print::print(&merged, &config);
             let again = self::config(&[], &[], &page);
-            // The name, by default the host name, is now configured.
+            // The name and the peer address are now configured.
             let values = again.values.clone();
-            prop_assert_eq!(again, MemberConfig { name_chosen: true, values, ..config }, "{}", page);
+            prop_assert_eq!(again, MemberConfig { name_chosen: true, is_peer_address_chosen: true, values, ..config }, "{}", page);
         }
     }
 

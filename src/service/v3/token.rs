@@ -150,6 +150,9 @@ mod tests {
             assert_eq!(tokens.verify(&changed, &old, 0), None, "{changed}");
         }
         let open = rules(NO_PASSWORD);
-        assert_eq!(issue("root", &open.users["root"], 0), None);
+        assert_eq!(
+            Tokens::new(None).issue("root", &open.users["root"], 0),
+            None
+        );
     }
 }

@@ -71,6 +71,7 @@ impl Translation {
         translation.translate_addresses()?;
         if translation.is_etcd3 {
             remove_unset(&mut translation.layer);
+            translation.layer.forgive_harmless();
             translation.require_trusted_ca()?;
             for (id, text) in DEFAULTS {
                 if translation.layer.find(id).is_none() {
@@ -92,6 +93,10 @@ impl Translation {
         config.data_dir.clone_from(&self.location.own);
         config.etcd_files.clone_from(&self.location.etcd_files);
         config.is_etcd3 = self.is_etcd3;
+        if config.etcd_files.is_some() {
+            // The members are those in etcd's data.
+            config.misspelled.clear();
+        }
         let mut notes = Vec::new();
         self.complete_settings(config, &mut notes)?;
         self.complete_tls(config, &mut notes)?;
@@ -152,12 +157,8 @@ impl Translation {
             return Err(error);
         }
         let message = format!("{error} (it matters only at the first start)");
-        if self.location.is_nested {
-            self.layer.note(message);
-        } else {
-            // The data may be that of an unused cluster, which counts as none.
-            self.layer.add_misspelled(message);
-        }
+        // The data may be that of an unused cluster, which counts as none.
+        self.layer.add_misspelled(message);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
+use hyper::client::conn::http2::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 
 use super::error::{Cause, Failure};
@@ -30,10 +31,19 @@ const IDLE_MAX: usize = 128;
 /// The timeout of a request that precedes the real one.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The HTTP/2 connections of a client, one for each member.
+pub(super) type Channels = Mutex<Vec<(Address, SendRequest<Full<Bytes>>)>>;
+
 impl Client {
     /// Connects through the HTTP proxy that `rule` selects; by default there is none.
     pub(crate) fn with_proxy(mut self, rule: ProxyRule) -> Self {
         self.transport.proxy = rule;
+        self
+    }
+
+    /// Sets the timeout for opening a connection.
+    pub(crate) fn with_connect_timeout(mut self, limit: Duration) -> Self {
+        self.transport.options.timeout = limit;
         self
     }
 }
@@ -43,6 +53,9 @@ pub(super) struct Transport {
     pub(super) pool: Pool,
     pub(super) tls: Mutex<Connector>,
     proxy: ProxyRule,
+    pub(super) options: ConnectOptions,
+    /// The connections for v3 calls; none if those use the gateway.
+    pub(super) channels: Option<Channels>,
     /// The longest body that is read.
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
@@ -61,6 +74,8 @@ impl Transport {
             pool: Pool::new(IDLE_MAX, Duration::MAX),
             tls: Mutex::default(),
             proxy: ProxyRule::Direct,
+            options: OPTIONS,
+            channels: None,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),
             login: v3::Login::default(),
@@ -151,11 +166,11 @@ impl Transport {
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
         let tls = lock(&self.tls).clone();
-        let opened = Box::pin(Connection::open(member, &tls, &self.proxy, OPTIONS)).await;
+        let opened = Box::pin(Connection::open(member, &tls, &self.proxy, self.options)).await;
         opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
     }
 
-    fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
+    pub(super) fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
         // In TLS 1.3 the verdict on the client's certificate follows the handshake.
         lock(&self.tls).failures.record(member, &error.error);
         Failure {

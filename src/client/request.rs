@@ -8,7 +8,7 @@ use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The timeout for a response, except for a watch.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The characters of a path that are percent-encoded.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC

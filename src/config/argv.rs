@@ -103,7 +103,8 @@ fn push_flag(
         (None, short) => OsString::from(format!("-{}", short.unwrap_or_default())),
     };
     if flag.get_action().takes_values() {
-        let value = value.map(OsString::from).or_else(|| arguments.next());
+        let next = || (!flag.is_require_equals_set()).then(|| arguments.next())?;
+        let value = value.map(OsString::from).or_else(next);
         if let Some(value) = value {
             word.push("=");
             word.push(value);

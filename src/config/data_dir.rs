@@ -13,7 +13,7 @@ const DEBIAN_FOLDER: &str = "default";
 const ETCD_FOLDER: &str = "member";
 
 /// The directory of our files within a data directory of etcd.
-const OWN_FOLDER: &str = "oxetcd";
+pub(crate) const OWN_FOLDER: &str = "oxetcd";
 
 /// The file by which a directory of ours permits the variables of etcd 3.
 pub(crate) const ETCD3_MARKER: &str = "etcd3-options";

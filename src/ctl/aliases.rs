@@ -13,7 +13,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("delete", "rm"),
     ("dir", "ls"),
     ("dump", "export"),
-    ("endpoint", "cluster-health"),
+    ("elect", "v3 elect"),
     ("health", "cluster-health"),
     ("lease", "v3 lease"),
     ("list", "ls"),

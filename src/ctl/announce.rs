@@ -176,6 +176,7 @@ async fn run_check(check: &str) -> std::io::Result<std::process::ExitStatus> {
     let mut child = tokio::process::Command::new("/bin/sh")
         .args(["-c", check])
         .env_remove("NOTIFY_SOCKET")
+        .env(crate::hook::DEFAULT_API, "2")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .process_group(0)

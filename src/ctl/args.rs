@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{Read, stdin};
 use std::os::unix::ffi::OsStrExt;
 
-use clap::builder::ValueParser;
+use clap::builder::{BoolishValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 
 use super::{Exit, number};
@@ -26,6 +26,16 @@ pub(crate) fn option(name: &'static str, placeholder: &'static str, help: &'stat
         .overrides_with(name)
         .value_name(placeholder)
         .help(help)
+}
+
+/// A switch that is on by default, and turned off by `=false`.
+pub(crate) fn boolean(name: &'static str, help: &'static str) -> Arg {
+    option(name, "BOOL", help)
+        .value_parser(BoolishValueParser::new())
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_missing_value("true")
+        .default_value("true")
 }
 
 /// A flag with an unsigned number, whose base may be given by a prefix.
@@ -128,6 +138,11 @@ pub(crate) fn read_stdin() -> Result<Vec<u8>, Exit> {
             "Value required; cannot read stdin: {error}"
         ))),
     }
+}
+
+/// Returns a variable of the environment; an empty one counts as unset.
+pub(super) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// The string of an argument.

@@ -3,11 +3,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{
+    BoolishValueParser, OsStringValueParser, PossibleValuesParser, TypedValueParser,
+};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use jiff::SignedDuration;
 
 use super::client_config::{ClientConfig, CredentialFiles};
+use super::mode::Mode;
+use super::terminal::password;
 use super::{Exit, Output, args};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
@@ -15,11 +20,36 @@ use crate::net::tls::Connector;
 /// The longest `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
+/// The flags that have a variable in etcd's program.
+const ETCD_VARIABLES: [(&str, &str); 13] = [
+    ("peers", "ETCDCTL_ENDPOINTS"),
+    ("ca-file", "ETCDCTL_CACERT"),
+    ("cert-file", "ETCDCTL_CERT"),
+    ("key-file", "ETCDCTL_KEY"),
+    ("username", "ETCDCTL_USER"),
+    ("password", "ETCDCTL_PASSWORD"),
+    ("write-out", "ETCDCTL_WRITE_OUT"),
+    ("hex", "ETCDCTL_HEX"),
+    ("debug", "ETCDCTL_DEBUG"),
+    ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),
+    ("total-timeout", "ETCDCTL_COMMAND_TIMEOUT"),
+    ("insecure-transport", "ETCDCTL_INSECURE_TRANSPORT"),
+    (
+        "insecure-skip-tls-verify",
+        "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
+    ),
+];
+
 /// The settings that every command takes, from flags, variables and the client configuration.
 #[derive(Clone)]
 pub(crate) struct GlobalOptions {
     /// The members to try, in this order; never empty when a command runs.
     pub(crate) members: Vec<Address>,
+    /// The endpoints as they were written; of the defaults only the first.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) mode: Mode,
+    /// Whether the command behaves as in etcd's program, and uses gRPC.
+    pub(crate) is_etcd_command: bool,
     pub(crate) output: Output,
     /// Whether each request and failure is printed.
     pub(crate) debug: bool,
@@ -29,6 +59,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) timeout: Option<Duration>,
     /// The timeout for the whole command; none for a command that runs until it is stopped.
     pub(crate) total_timeout: Option<Duration>,
+    /// The timeout for opening a connection; none for the default.
+    pub(crate) dial_timeout: Option<Duration>,
     /// TLS for members whose URL is `https`.
     pub(crate) tls: Connector,
     /// The name and the password of a user.
@@ -38,8 +70,8 @@ pub(crate) struct GlobalOptions {
 }
 
 /// Returns the flags that every command takes.
-pub(super) fn flags() -> [Arg; 15] {
-    [
+pub(super) fn flags(mode: Mode) -> Vec<Arg> {
+    let flags = [
         peers(),
         file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
         args::switch(
@@ -70,7 +102,14 @@ pub(super) fn flags() -> [Arg; 15] {
             "Timeout for the whole command (default: none). Does not apply to watches, locks, hooks, lease renewals, \
              announce and bench.",
         )
+        .visible_alias("command-timeout")
         .value_parser(parse_seconds),
+        args::option("dial-timeout", "SECONDS", "Timeout for opening a connection (default: 2).").value_parser(parse_seconds),
+        // Flags of etcdctl 3. Connections have a keepalive of their own.
+        args::option("keepalive-time", "SECONDS", "").hide(true).value_parser(parse_seconds),
+        args::option("keepalive-timeout", "SECONDS", "").hide(true).value_parser(parse_seconds),
+        args::boolean("insecure-transport", "").hide(true),
+        args::switch("insecure-skip-tls-verify", "Accept any certificate of a server; for tests only.").hide(mode != Mode::Etcd),
         // Flags of etcdctl 2. The first is refused with advice; the second only modifies it.
         args::option("discovery-srv", "DOMAIN", "").short('D').hide(true),
         args::switch("insecure-discovery", "").hide(true),
@@ -80,29 +119,82 @@ pub(super) fn flags() -> [Arg; 15] {
             "CA certificate for verifying the server (PEM; default: the system's CAs).",
         )
         // As in etcdctl 3, like `--user`.
-        .alias("cacert"),
-        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM)."),
-        file("key-file", "ETCDCTL_KEY_FILE", "Private key of the client certificate (PEM, not encrypted)."),
+        .visible_alias("cacert"),
+        file("cert-file", "ETCDCTL_CERT_FILE", "Client certificate, followed by its chain (PEM).").visible_alias("cert"),
+        key_file().visible_alias("key"),
         args::option(
             "username",
             "USER[:PASSWORD]",
             "User to authenticate as; prompts for the password unless it is given here or in --password-file.",
         )
         .short('u')
-        .alias("user")
+        .visible_alias("user")
         .env("ETCDCTL_USERNAME")
         .hide_env_values(true),
+        args::option("password", "PASSWORD", "Password of --username. Other users of this host can see it."),
         file("password-file", "ETCDCTL_PASSWORD_FILE", "File with the password of --username."),
         Arg::new("version")
             .short('v')
             .long("version")
             .action(ArgAction::Version)
             .help("Print the version."),
-    ]
-    .map(|flag| {
+    ];
+    // Without the setting, the commands that take them show them.
+    let output = output_flags().map(|flag| flag.hide(mode != Mode::Etcd));
+    let flags = flags.into_iter().chain(output).map(|flag| {
         let is_global = flag.get_id() != "version";
-        flag.global(is_global).help_heading("Global options")
-    })
+        let flag = flag.global(is_global).help_heading("Global options");
+        match find_variable(mode, flag.get_id().as_str()) {
+            Some(name) if flag.get_action().takes_values() => flag.env(name).hide_env_values(true),
+            Some(name) => flag.env(name).value_parser(BoolishValueParser::new()),
+            None => flag,
+        }
+    });
+    flags.collect()
+}
+
+/// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
+fn find_variable(mode: Mode, id: &str) -> Option<&'static str> {
+    let (_, name) = ETCD_VARIABLES.iter().find(|(flag, _)| *flag == id)?;
+    (mode == Mode::Etcd && args::variable(name).is_some()).then_some(name)
+}
+
+/// Returns a variable of etcd's program whose flag is given too, to a command that connects.
+pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static str> {
+    let mut flags = ETCD_VARIABLES
+        .iter()
+        .filter(|(id, _)| is_given(matches, id));
+    flags
+        .find_map(|(id, _)| find_variable(mode, id))
+        .filter(|_| uses_cluster(matches))
+}
+
+/// Returns whether a global flag is on the command line.
+pub(super) fn is_given(matches: &ArgMatches, id: &str) -> bool {
+    innermost(matches).value_source(id) == Some(ValueSource::CommandLine)
+}
+
+/// Returns `--key-file` without its alias, for a command that has a `--key` of its own.
+pub(super) fn key_file() -> Arg {
+    let help = "Private key of the client certificate (PEM, not encrypted).";
+    file("key-file", "ETCDCTL_KEY_FILE", help).help_heading("Global options")
+}
+
+/// Returns the flags for the format of etcd's commands.
+pub(super) fn output_flags() -> [Arg; 2] {
+    let help = "Output format of etcd's commands (default: follows --output, where extended means fields).";
+    [
+        args::option("write-out", "FORMAT", help)
+            .short('w')
+            .value_parser(PossibleValuesParser::new([
+                "simple", "json", "fields", "table",
+            ])),
+        args::switch(
+            "hex",
+            "Print keys and values as \\xNN in the simple format.",
+        ),
+    ]
+    .map(|flag| flag.global(true).help_heading("Output options"))
 }
 
 fn peers() -> Arg {
@@ -110,7 +202,8 @@ fn peers() -> Arg {
         .short('C')
         .long("peers")
         // As in etcdctl 2.
-        .aliases(["endpoint", "endpoints"])
+        .alias("endpoint")
+        .visible_alias("endpoints")
         .action(ArgAction::Append)
         .value_delimiter(',')
         .value_name("URL,...")
@@ -132,7 +225,11 @@ impl GlobalOptions {
     /// Creates the options of a command line without flags.
     pub(crate) fn new(members: Vec<Address>, tls: Connector) -> Self {
         Self {
+            endpoints: members.iter().map(Address::url).collect(),
             members,
+            mode: Mode::Own,
+            is_etcd_command: false,
+            dial_timeout: None,
             output: Output::Simple,
             debug: false,
             sync: true,
@@ -149,7 +246,24 @@ impl GlobalOptions {
     /// # Errors
     ///
     /// A setting is not valid, or a file that it names cannot be read.
-    pub(super) fn read(matches: &ArgMatches) -> Result<Self, Exit> {
+    pub(super) fn read(mode: Mode, matches: &ArgMatches) -> Result<Self, Exit> {
+        Self::read_for(mode, false, matches)
+    }
+
+    /// Does the same for a command of etcd's program.
+    pub(super) fn read_for_etcd(mode: Mode, matches: &ArgMatches) -> Result<Self, Exit> {
+        if uses_cluster(matches) {
+            return Self::read_for(mode, true, matches);
+        }
+        let local = Self::new(Vec::new(), Connector::default());
+        Ok(Self {
+            mode,
+            is_etcd_command: true,
+            ..local
+        })
+    }
+
+    fn read_for(mode: Mode, is_etcd_command: bool, matches: &ArgMatches) -> Result<Self, Exit> {
         let verb = matches.subcommand_name().unwrap_or_default();
         let uses_cluster = uses_cluster(matches);
         let is_endless = is_endless(matches);
@@ -163,15 +277,38 @@ impl GlobalOptions {
                 credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
         }
+        let (mut endpoints, members): (Vec<_>, _) = config
+            .endpoints(verb, mode, is_etcd_command)?
+            .into_iter()
+            .unzip();
+        if config.has_default_endpoints() {
+            // The others are further ways to the same member.
+            endpoints.truncate(1);
+        }
+        let ask = if is_etcd_command {
+            password::ask_as_etcd
+        } else {
+            password::ask
+        };
+        // etcd's program takes 0 for no limit.
+        let has_dial_timeout = matches.get_one::<f64>("dial-timeout") != Some(&0.0);
         Ok(Self {
-            members: config.endpoints(verb)?,
+            members,
+            endpoints,
+            mode,
+            is_etcd_command,
+            dial_timeout: if has_dial_timeout {
+                timeout(matches, "dial-timeout")?
+            } else {
+                None
+            },
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
             sync: !config.no_sync,
             timeout: timeout(matches, "timeout")?,
             total_timeout: timeout(matches, "total-timeout")?.filter(|_| !is_endless),
             tls: config.connector()?,
-            credentials: config.credentials()?,
+            credentials: config.credentials(ask)?,
             credential_files,
         })
     }
@@ -183,12 +320,6 @@ fn is_endless(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("watch" | "lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
-        Some(("v3", v3)) => match v3.subcommand() {
-            Some(("lease", lease)) if lease.subcommand_name() == Some("keep-alive") => {
-                !inner.get_flag("once")
-            }
-            command => matches!(command, Some(("watch", _))),
-        },
         _ => false,
     }
 }
@@ -197,6 +328,8 @@ fn is_endless(matches: &ArgMatches) -> bool {
 fn uses_cluster(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("completion" | "man" | "secret" | "tls" | "discovery" | "recover", _)) => false,
+        Some(("version", _)) => false,
+        Some(("v3", inner)) => uses_cluster(inner),
         Some(("snapshot", inner)) => inner.subcommand_name() == Some("save"),
         Some(("hook", inner)) => matches!(inner.subcommand_name(), Some("run" | "check")),
         _ => true,

@@ -18,6 +18,7 @@ mod hook;
 mod keys;
 mod lock;
 mod manual;
+mod mode;
 mod number;
 mod security;
 mod session;
@@ -42,6 +43,8 @@ pub use terminal::output::Output;
 
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
+use mode::Mode;
+use v3::etcd;
 
 /// One command: its command line, and the function that executes it.
 struct Verb {
@@ -151,7 +154,7 @@ const GROUPS: &[Group] = &[
 /// Runs `etcdctl` with these arguments, the program's name first.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let Err(exit) = execute(arguments.iter().cloned()) else {
+    let Err(exit) = Mode::read().and_then(|mode| execute(mode, &arguments)) else {
         return ExitCode::SUCCESS;
     };
     if !exit.message.is_empty() {
@@ -168,7 +171,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Returns whether errors are to be printed as JSON. The command line may be the error.
 fn wants_json(arguments: Vec<OsString>) -> bool {
-    let Ok(words) = argv::normalize(&command(), arguments) else {
+    let Ok(words) = argv::normalize(&Parser::new(Mode::Own).sparse(&arguments), arguments) else {
         return false;
     };
     let own = words.iter().take_while(|word| *word != "--");
@@ -176,23 +179,122 @@ fn wants_json(arguments: Vec<OsString>) -> bool {
     formats.last().is_some_and(|last| last == "--output=json")
 }
 
-fn execute(arguments: impl IntoIterator<Item = OsString>) -> Result<(), Exit> {
-    let mut command = command();
-    let words =
-        argv::normalize(&command, arguments).map_err(|error| Exit::usage(error.to_string()))?;
-    let matches = command
-        .try_get_matches_from_mut(&words)
-        .map_err(|error| to_exit(&error, &words))?;
+fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
+    let (matches, is_etcd) = Parser::new(mode).parse(arguments)?;
     let Some((name, inner)) = matches.subcommand() else {
-        terminal::output::print(&command.render_help().to_string())?;
-        return Ok(());
+        return Ok(terminal::output::print(
+            &command(mode).render_help().to_string(),
+        )?);
     };
-    let global = GlobalOptions::read(&matches)?;
-    v3::hints::explain_api_variable(name, global.output);
+    if is_etcd {
+        return etcd::run(mode, &matches);
+    }
+    let is_given = |id: &&str| global::is_given(&matches, id);
+    if let Some(flag) = ["write-out", "hex"]
+        .into_iter()
+        .find(is_given)
+        .filter(|_| name != "v3")
+    {
+        let tip = v3::hints::suggest_setting(mode, name).unwrap_or_default();
+        return Err(Exit::usage(format!(
+            "{name} has no --{flag}; its format is set by --output{tip}"
+        )));
+    }
+    let global = GlobalOptions::read(mode, &matches)?;
+    v3::hints::explain_api_variable(name, &global);
     match verbs().find(|verb| (verb.command)().get_name() == name) {
         Some(verb) => (verb.run)(&global, inner),
         None => Err(Exit::usage(format!("unknown command {name}"))),
     }
+}
+
+/// A parser of command lines.
+#[derive(Clone, Copy)]
+struct Parser {
+    /// The mode that decides on the variables.
+    mode: Mode,
+    /// The mode that decides on the commands.
+    commands: Mode,
+}
+
+impl Parser {
+    fn new(mode: Mode) -> Self {
+        Self {
+            mode,
+            commands: mode,
+        }
+    }
+
+    /// Parses a command line, and tells whether its command is one of etcd's program.
+    fn parse(self, arguments: &[OsString]) -> Result<(ArgMatches, bool), Exit> {
+        if let Some(parsed) = self.try_parse(arguments) {
+            return Ok(parsed);
+        }
+        let mut command = command(self.mode);
+        let words = argv::normalize(&command, arguments.iter().cloned());
+        let words = words.map_err(|error| Exit::usage(error.to_string()))?;
+        let error = match command.try_get_matches_from_mut(&words) {
+            Ok(matches) => return Ok((matches, false)),
+            Err(error) => error,
+        };
+        let (name, _) = command_path(&words);
+        let mut exit = to_exit(self.mode, &error, &words);
+        if exit.code == 0 {
+            return Err(exit);
+        }
+        if self.mode == Mode::Etcd {
+            // Such as `role grant --path` and `snapshot save --keep`, which etcd's program would refuse.
+            let own = Self {
+                commands: Mode::Own,
+                ..self
+            };
+            let may_be_own = matches!(name, "user" | "role" | "snapshot");
+            return may_be_own
+                .then(|| own.try_parse(arguments))
+                .flatten()
+                .ok_or(exit);
+        }
+        let is_unknown = context(&error, ContextKind::InvalidSubcommand) == Some(name);
+        if is_unknown || Self::new(Mode::Etcd).try_parse(arguments).is_some() {
+            exit.message += &v3::hints::suggest_setting(self.mode, name).unwrap_or_default();
+        }
+        Err(exit)
+    }
+
+    /// Parses a valid command line.
+    fn try_parse(self, arguments: &[OsString]) -> Option<(ArgMatches, bool)> {
+        let command = self.sparse(arguments);
+        let words = argv::normalize(&command, arguments.iter().cloned()).ok()?;
+        let (name, inner) = command_path(&words);
+        let is_etcd = etcd::is_active(self.commands, name, inner);
+        Some((command.try_get_matches_from(&words).ok()?, is_etcd))
+    }
+
+    /// Builds only the commands that the arguments name: all of them, with the help, would take most of the start.
+    fn sparse(self, arguments: &[OsString]) -> Command {
+        let is_named = |command: &Command| {
+            let mut names = command.get_all_aliases().chain([command.get_name()]);
+            names.any(|name| arguments.iter().any(|word| word == name))
+        };
+        let commands = groups(self.commands)
+            .into_iter()
+            .flat_map(|(_, commands)| commands);
+        let mut command = root(self.mode).subcommands(commands.filter(is_named));
+        command.build();
+        command
+    }
+}
+
+/// Returns the command and its subcommand. In normalized `words`, a flag includes its value.
+fn command_path(words: &[OsString]) -> (&str, &str) {
+    let texts = words.iter().skip(1).filter_map(|word| word.to_str());
+    let mut names = texts
+        .filter(|word| !word.starts_with('-'))
+        .skip_while(|word| *word == "help");
+    (
+        names.next().unwrap_or_default(),
+        names.next().unwrap_or_default(),
+    )
 }
 
 fn verbs() -> impl Iterator<Item = &'static Verb> {
@@ -200,12 +302,19 @@ fn verbs() -> impl Iterator<Item = &'static Verb> {
 }
 
 /// Returns the commands of each group, with its heading.
-fn groups() -> Vec<(&'static str, Vec<Command>)> {
-    let commands = |group: &Group| group.verbs.iter().map(|verb| (verb.command)()).collect();
-    GROUPS
+fn groups(mode: Mode) -> Vec<(&'static str, Vec<Command>)> {
+    let commands = |group: &Group| {
+        let own = group.verbs.iter().map(|verb| (verb.command)());
+        let own = own.filter(|command| !etcd::is_active(mode, command.get_name(), ""));
+        own.map(etcd::extend).collect()
+    };
+    let mut groups: Vec<_> = GROUPS
         .iter()
         .map(|group| (group.heading, commands(group)))
-        .collect()
+        .collect();
+    let place = if mode == Mode::Etcd { 0 } else { 2 };
+    groups.insert(place, ("Commands of etcd 3", etcd::commands(mode)));
+    groups
 }
 
 /// Returns the layout of the help. clap has one heading for all commands, so each group is rendered by itself.
@@ -233,22 +342,27 @@ fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
 }
 
 /// Returns the whole command line, built.
-fn command() -> Command {
-    let groups = groups();
-    let mut command = Command::new("etcdctl")
+fn command(mode: Mode) -> Command {
+    let groups = groups(mode);
+    let setting = if mode == Mode::Etcd {
+        "The commands of etcd 3 have the exit statuses of its etcdctl 3.5, and the endpoint 127.0.0.1:2379 by default. \
+         ETCDCTL_API=2 gives them their meaning for v2 keys."
+    } else {
+        "With ETCDCTL_DEFAULT_API=3, or 3 in /etc/etcd/default-api, the commands of etcdctl v3 need no v3, and take the \
+         variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that."
+    };
+    let mut command = root(mode)
         .about(
             "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes keys \
              through etcd's v2 and v3 APIs, runs the hooks that rewrite files and reload services when keys change, and \
              administers the cluster.",
         )
         .help_template(help_template(&groups))
-        // Scripts parse this line.
-        .version(format!("version {API_VERSION}"))
-        .disable_version_flag(true)
         .before_help(help::heading("etcdctl"))
-        .after_help(
+        .after_help(format!(
             "Flags take one dash or two, anywhere before --.\n\
              etcdctl COMMAND --help, or etcdctl help COMMAND, describes a command.\n\n\
+             {setting}\n\n\
              Exit status:\n  \
              0  Success.\n  \
              1  Invalid arguments, or a local error.\n  \
@@ -257,15 +371,23 @@ fn command() -> Command {
              4  The cluster refused the request or did not respond, or a key or value is missing.\n  \
              5  A member is unhealthy, doctor found a problem, or more than one cluster responded.\n\n\
              With -o json, an error is a JSON object on stderr, with exitCode and message.",
-        )
-        .args(global::flags())
+        ))
         .subcommands(groups.into_iter().flat_map(|(_, commands)| commands));
     command.build();
     command
 }
 
+/// Returns the command line without commands and help.
+fn root(mode: Mode) -> Command {
+    Command::new("etcdctl")
+        // Scripts parse this line.
+        .version(format!("version {API_VERSION}"))
+        .disable_version_flag(true)
+        .args(global::flags(mode))
+}
+
 /// Converts an error of the parser. Help and version are success; anything else is a usage error.
-fn to_exit(error: &clap::Error, words: &[OsString]) -> Exit {
+fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     let text = error.render().to_string();
     if matches!(
         error.kind(),
@@ -273,7 +395,18 @@ fn to_exit(error: &clap::Error, words: &[OsString]) -> Exit {
     ) {
         return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
     }
-    let message = unsupported_format(error).or_else(|| foreign_name(error, words));
+    let (name, inner) = command_path(words);
+    if etcd::is_active(mode, name, inner) {
+        if error.kind() == ErrorKind::MissingSubcommand {
+            // etcd's program prints the help.
+            let mut all = command(mode);
+            let help = all.find_subcommand_mut(name).map(Command::render_help);
+            return terminal::output::print(&help.unwrap_or_default().to_string())
+                .map_or_else(Exit::from, |()| Exit::success());
+        }
+        return Exit::plain(etcd::parse_status(error, name), text.trim_end());
+    }
+    let message = unsupported_format(error).or_else(|| foreign_name(error, name));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
 }
 
@@ -285,26 +418,16 @@ fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
     }
 }
 
-/// Returns the message for the name that a command has in other programs. In normalized `words`, a flag includes its value.
-fn foreign_name(error: &clap::Error, words: &[OsString]) -> Option<String> {
-    let name = context(error, ContextKind::InvalidSubcommand)?;
-    let mut commands = words.iter().skip(1).filter_map(|word| word.to_str());
-    let first = commands.find(|word| !word.starts_with('-') && *word != "help")?;
-    let tip = match (first, name) {
-        ("member", "add") => String::from(
-            "a new host joins by itself: start etcd there with -peers and -peer-secret-file",
-        ),
-        _ if first == name => {
-            let own = aliases::find(name)?;
-            if matches!(name, "put" | "del") {
-                format!(
-                    "use 'etcdctl {own}', or 'etcdctl v3 {name}' for the v3 API; see 'etcdctl --help'"
-                )
-            } else {
-                format!("use 'etcdctl {own}'; see 'etcdctl --help'")
-            }
-        }
-        _ => return None,
+/// Returns the message for the name that a command has in other programs.
+fn foreign_name(error: &clap::Error, first: &str) -> Option<String> {
+    let name = context(error, ContextKind::InvalidSubcommand).filter(|name| *name == first)?;
+    let tip = if etcd::MISSING.contains(&name) {
+        String::from("only etcd's own etcdctl has this command; it works with this cluster")
+    } else {
+        format!(
+            "use 'etcdctl {}'; see 'etcdctl --help'",
+            aliases::find(name)?
+        )
     };
     Some(format!(
         "error: unrecognized subcommand '{name}'\n\n  tip: {tip}"

@@ -45,26 +45,23 @@ where
 {
     block_on(global.total_timeout, async {
         let session = Session::new(global);
-        session
-            .sync_unless(async |error| session.lacks_v2(error).await)
-            .await?;
+        session.sync_v3().await?;
         work(&session).await
     })
 }
 
-fn block_on(
+/// Does `work` in a runtime of its own, for at most `limit`.
+pub(super) fn block_on<E: From<Exit>>(
     limit: Option<Duration>,
-    work: impl Future<Output = Result<(), Exit>>,
-) -> Result<(), Exit> {
+    work: impl Future<Output = Result<(), E>>,
+) -> Result<(), E> {
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
         let Some(limit) = limit else {
             return work.await;
         };
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-            Err(Exit::refused(
-                "--total-timeout has passed; a change may still be applied",
-            ))
+            Err(Exit::refused("--total-timeout has passed; a change may still be applied").into())
         })
     });
     // Do not wait for a pending name lookup.
@@ -108,6 +105,12 @@ impl Session {
     /// Fetches the list of members, unless only the given endpoints are to be used.
     pub(crate) async fn sync(&self) -> Result<(), Exit> {
         self.sync_unless(async |_| false).await
+    }
+
+    /// Fetches the list of members from a server that has one.
+    pub(crate) async fn sync_v3(&self) -> Result<(), Exit> {
+        self.sync_unless(async |error| self.lacks_v2(error).await)
+            .await
     }
 
     /// Returns whether a sync failed because the server is etcd 3 without the v2 API.
@@ -217,6 +220,10 @@ pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
 
 /// A client of `members`, configured by the flags.
 pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
+    if global.is_etcd_command && members.iter().any(|member| member.tls) {
+        // Connecting reports the same error.
+        let _ = global.tls.offer_h2();
+    }
     let mut client = Client::new(members)
         .with_tls(global.tls.clone())
         .with_idempotency_keys();
@@ -225,6 +232,12 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     }
     if let Some(limit) = global.timeout {
         client = client.with_timeout(limit);
+    }
+    if let Some(limit) = global.dial_timeout {
+        client = client.with_connect_timeout(limit);
+    }
+    if global.is_etcd_command {
+        client = client.with_grpc();
     }
     if global.debug {
         client = client.with_observer(print_step);

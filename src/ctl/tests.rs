@@ -6,12 +6,12 @@ use super::*;
 
 fn fail(words: &str) -> Exit {
     let words = words.split(' ').map(OsString::from);
-    execute(words).expect_err("the arguments are invalid")
+    execute(Mode::Own, &Vec::from_iter(words)).expect_err("the arguments are invalid")
 }
 
 #[test]
 fn every_command_has_a_description_and_an_example() {
-    let mut inner: Vec<Command> = command().get_subcommands().cloned().collect();
+    let mut inner: Vec<Command> = command(Mode::Own).get_subcommands().cloned().collect();
     while let Some(command) = inner.pop() {
         let name = command.get_name().to_owned();
         if name == "help" {
@@ -43,7 +43,7 @@ fn every_command_has_a_description_and_an_example() {
 fn the_reference_lists_every_command_in_its_group() {
     let page = include_str!("../../docs/etcdctl.md");
     let is_shown = |command: &&Command| !command.is_hide_set();
-    for (heading, verbs) in groups() {
+    for (heading, verbs) in groups(Mode::Own) {
         let title = format!("{heading}\n");
         let section = page.split("\n## ").find(|text| text.starts_with(&title));
         let section = section.unwrap_or_else(|| panic!("docs/etcdctl.md lacks {heading}"));
@@ -64,12 +64,12 @@ fn the_reference_lists_every_command_in_its_group() {
 
 #[test]
 fn the_help_lists_each_visible_command_under_its_heading() {
-    let help = command().render_help().to_string();
+    let help = command(Mode::Own).render_help().to_string();
     assert!(
         help.contains(&format!("oxetcd {}", crate::config::VERSION)),
         "{help}"
     );
-    for (heading, verbs) in groups() {
+    for (heading, verbs) in groups(Mode::Own) {
         let title = format!("{heading}:\n");
         let list = help
             .split("\n\n")
@@ -89,7 +89,8 @@ fn the_help_lists_each_visible_command_under_its_heading() {
 
 #[test]
 fn the_definitions_are_valid() {
-    command().debug_assert();
+    command(Mode::Own).debug_assert();
+    command(Mode::Etcd).debug_assert();
     let mut names: Vec<String> = verbs()
         .map(|verb| (verb.command)().get_name().to_owned())
         .collect();
@@ -107,7 +108,9 @@ fn errors_name_the_argument() {
         ("etcdctl put a b", "'etcdctl set'"),
         ("etcdctl del a", "'etcdctl rm'"),
         ("etcdctl -C a -o json del a", "'etcdctl rm'"),
-        ("etcdctl member -C a add n4", "joins by itself"),
+        ("etcdctl put a b", "ETCDCTL_DEFAULT_API=3"),
+        ("etcdctl get a --prefix", "'etcdctl v3 get'"),
+        ("etcdctl member list -w table", "'etcdctl v3 member'"),
         ("etcdctl set a b --tll 5", "'--ttl'"),
         ("etcdctl set a b --ttl=-1", "--ttl"),
         ("etcdctl set a b --ttl 1.5", "--ttl"),
@@ -155,18 +158,18 @@ fn an_unknown_format_has_the_message_of_0_4() {
         ("", "Unsupported output format: "),
     ] {
         let words = ["etcdctl", "-o", format, "get", "a"].map(OsString::from);
-        assert_eq!(execute(words), Err(Exit::plain(1, message)));
+        assert_eq!(execute(Mode::Own, &words), Err(Exit::plain(1, message)));
     }
 }
 
 #[test]
 fn flags_are_read_at_any_position() {
     let read = |words: &str| {
-        let mut command = command();
+        let mut command = command(Mode::Own);
         let words = words.split(' ').map(OsString::from);
         let words = argv::normalize(&command, words).expect("words");
         let matches = command.try_get_matches_from_mut(words).expect("good");
-        GlobalOptions::read(&matches).expect("flags")
+        GlobalOptions::read(Mode::Own, &matches).expect("flags")
     };
     for words in [
         "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",

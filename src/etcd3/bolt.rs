@@ -148,6 +148,11 @@ impl<R: Read + Seek> Bolt<R> {
         Bucket::Page(self.root)
     }
 
+    /// Returns the size of the pages that are in use.
+    pub(super) fn size(&self) -> u64 {
+        self.end
+    }
+
     /// Returns the bucket that is the value of an entry.
     pub(super) fn open_bucket(&mut self, entry: &Entry) -> Result<Bucket, Error> {
         let Range { start, end } = entry.value;

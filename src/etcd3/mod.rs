@@ -6,6 +6,7 @@
 
 mod bolt;
 mod buckets;
+mod totals;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -16,6 +17,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use self::bolt::Bolt;
 use self::buckets::Buckets;
+pub(crate) use self::totals::{Totals, read_totals};
 
 /// A size of which that of every database is a multiple.
 const BLOCK_BYTES: u64 = 512;
@@ -136,7 +138,7 @@ pub(crate) fn has_keys(mut input: impl Read + Seek) -> Result<bool, Error> {
 }
 
 /// Verifies the SHA-256 at the end of a snapshot. Returns the length before it.
-fn verify_checksum(input: &mut (impl Read + Seek)) -> Result<u64, Error> {
+pub(crate) fn verify_checksum(input: &mut (impl Read + Seek)) -> Result<u64, Error> {
     let total = input.seek(SeekFrom::End(0))?;
     if total % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
         return Err(Error::NoChecksum);

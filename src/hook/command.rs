@@ -37,8 +37,15 @@ const CODE_SIGNALLED: i32 = 128;
 /// Variables of systemd's notification protocol; a command does not inherit them.
 const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
+/// The variable that decides whether `etcdctl get` reads v2 or v3 keys. Our commands have `2`, whatever the host has.
+pub(crate) const DEFAULT_API: &str = "ETCDCTL_DEFAULT_API";
+
 /// The credentials of this process; a command that runs as another user does not inherit them.
-const CREDENTIALS: [&str; 6] = [
+const CREDENTIALS: [&str; 10] = [
+    "ETCDCTL_USER",
+    "ETCDCTL_PASSWORD",
+    "ETCDCTL_CERT",
+    "ETCDCTL_KEY",
     "ETCDCTL_USERNAME",
     "ETCDCTL_PASSWORD_FILE",
     "ETCDCTL_CERT_FILE",
@@ -242,7 +249,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
             command.env_remove(name);
         }
     }
-    command.envs(input.context);
+    command.env(DEFAULT_API, "2").envs(input.context);
     command.envs(spec.environment.iter().map(|(name, value)| (name, value)));
     for (name, _) in &input.variables.left_out {
         command.env_remove(name);

@@ -38,6 +38,7 @@ mod watch;
 mod tests;
 
 pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
+pub(crate) use command::DEFAULT_API;
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::HookKind;
 

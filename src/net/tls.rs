@@ -4,6 +4,8 @@
 //! `reload` reads the files again for all clones. New connections use them at once; for open ones, `reloads`
 //! notifies, and `is_trusted` tells whether a connection with that certificate would still be accepted.
 
+mod variants;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};

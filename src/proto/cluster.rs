@@ -23,6 +23,14 @@ messages! {
     }
     MemberListRequest { 1 linearizable: bool }
     MemberListResponse { 1 header: ResponseHeader, 2 members: [Member] }
+    MemberAddRequest { 1 peer_urls as "peerURLs": [String], 2 is_learner as "isLearner": bool }
+    MemberAddResponse { 1 header: ResponseHeader, 2 member: Member, 3 members: [Member] }
+    MemberRemoveRequest { 1 id as "ID": u64 }
+    MemberRemoveResponse { 1 header: ResponseHeader, 2 members: [Member] }
+    MemberUpdateRequest { 1 id as "ID": u64, 2 peer_urls as "peerURLs": [String] }
+    MemberUpdateResponse { 1 header: ResponseHeader, 2 members: [Member] }
+    MemberPromoteRequest { 1 id as "ID": u64 }
+    MemberPromoteResponse { 1 header: ResponseHeader, 2 members: [Member] }
     DefragmentRequest {}
     DefragmentResponse { 1 header: ResponseHeader }
     MoveLeaderRequest { 1 target_id as "targetID": u64 }

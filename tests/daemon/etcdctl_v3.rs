@@ -83,7 +83,6 @@ fn only_a_terminal_gets_hints_and_escapes() {
         ("get /new/a", "the v3 keyspace has this key"),
         ("ls /new", "the v3 keyspace has keys below it"),
         ("v3 get /old", "the v2 tree has this key"),
-        ("get /old", "ETCDCTL_API=3 has no effect"),
         ("v3 get /new/a", r"\x1b\xff"),
     ] {
         let command = format!("{} -C {member} {line}", env!("CARGO_BIN_EXE_etcdctl"));
@@ -95,6 +94,8 @@ fn only_a_terminal_gets_hints_and_escapes() {
         let piped = succeed(&cluster, &format!("ETCDCTL_API=3 {command} || true"));
         assert!(!piped.contains(hint), "{line}: {piped}");
     }
+    // Scripts get this warning too.
     let line = format!("-C {member} get /old");
-    assert_eq!(expect(&[("ETCDCTL_API", "3")], &line, 0, ""), "1\n");
+    let variables = [("ETCDCTL_API", "3")];
+    expect(&variables, &line, 0, "ETCDCTL_DEFAULT_API=3");
 }

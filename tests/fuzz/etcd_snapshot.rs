@@ -7,7 +7,7 @@ mod etcd3;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
-use etcd3::{Database, Error};
+use etcd3::{Database, Error, Totals};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 const SNAPSHOT: &[u8] = include_bytes!("../data/etcd-snapshots/3.5.snap");
@@ -41,6 +41,9 @@ pub fn patched(bytes: &[u8]) {
         file[meta + 56..][..8].copy_from_slice(&sum.to_le_bytes());
     }
     let has_keys = etcd3::has_keys(Cursor::new(&file));
+    if let Ok(Totals { entries, bytes, .. }) = etcd3::read_totals(Cursor::new(&file)) {
+        assert!(entries <= bytes && bytes <= file.len() as u64);
+    }
     let sum = digest(&SHA256, &file);
     file.extend_from_slice(sum.as_ref());
     let database = match Database::read_snapshot(Cursor::new(&file)) {

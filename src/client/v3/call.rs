@@ -3,67 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hyper::Method;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use bytes::Bytes;
 
 use super::error::{Error, parse, parse_line};
-use crate::client::error::{Cause, Failure};
-use crate::client::{self, Answer, Body, Client, Request, Step};
+use super::table::{Call, Failed, to_request, within};
+use crate::client::request::RESPONSE_TIMEOUT;
+use crate::client::{self, Client, Step};
 use crate::cluster::Address;
 use crate::proto;
 
-/// A request of the gateway.
-pub(crate) trait Call: Serialize {
-    /// The message that answers it.
-    type Response: DeserializeOwned;
-    /// Its path.
-    const PATH: &'static str;
-    /// Whether it may be sent again if its outcome is unknown.
-    const IS_REPEATABLE: bool;
-    /// Whether the response is a line of a stream.
-    const IS_STREAM: bool;
-}
-
-macro_rules! calls {
-    ($($request:ident -> $response:ident, $path:literal, $is_repeatable:literal, $is_stream:literal;)*) => {$(
-        impl Call for proto::$request {
-            type Response = proto::$response;
-            const PATH: &'static str = $path;
-            const IS_REPEATABLE: bool = $is_repeatable;
-            const IS_STREAM: bool = $is_stream;
-        }
-    )*};
-}
-
-calls! {
-    RangeRequest -> RangeResponse, "/v3/kv/range", true, false;
-    PutRequest -> PutResponse, "/v3/kv/put", false, false;
-    DeleteRangeRequest -> DeleteRangeResponse, "/v3/kv/deleterange", false, false;
-    TxnRequest -> TxnResponse, "/v3/kv/txn", false, false;
-    CompactionRequest -> CompactionResponse, "/v3/kv/compaction", false, false;
-    LeaseGrantRequest -> LeaseGrantResponse, "/v3/lease/grant", false, false;
-    LeaseRevokeRequest -> LeaseRevokeResponse, "/v3/lease/revoke", false, false;
-    LeaseKeepAliveRequest -> LeaseKeepAliveResponse, "/v3/lease/keepalive", true, true;
-    LeaseTimeToLiveRequest -> LeaseTimeToLiveResponse, "/v3/lease/timetolive", true, false;
-    LeaseLeasesRequest -> LeaseLeasesResponse, "/v3/lease/leases", true, false;
-    AuthRoleGetRequest -> AuthRoleGetResponse, "/v3/auth/role/get", true, false;
-    AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse, "/v3/auth/role/grant", true, false;
-    AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse, "/v3/auth/role/revoke", false, false;
-}
-
-/// The error of a call at one member.
-pub(super) enum Failed {
-    /// No response came.
-    Lost(Failure),
-    /// The response is an error.
-    Refused(Error),
-}
-
-impl From<Error> for Failed {
-    fn from(error: Error) -> Self {
-        Self::Refused(error)
-    }
+/// The sender of a response.
+pub(super) struct Responder {
+    pub(super) member: Address,
+    /// Whether it is known to be a member of this project.
+    pub(super) is_oxetcd: bool,
 }
 
 impl Client {
@@ -93,6 +46,29 @@ impl Client {
         Ok(self.call_any(&call, Some(limit)).await?.1)
     }
 
+    /// Gives a snapshot to `take` piece by piece, until it returns false.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::call`].
+    pub(crate) async fn read_snapshot(
+        &self,
+        mut take: impl FnMut(Bytes) -> bool,
+    ) -> Result<(), Error> {
+        // It logs in, and finds a member.
+        let (member, _) = self.call_any(&proto::StatusRequest {}, None).await?;
+        let limit = self.timeout.unwrap_or(RESPONSE_TIMEOUT);
+        let reading = async {
+            let opening = self.open_call(&member, &proto::SnapshotRequest {});
+            let mut responses = within(limit, opening).await?;
+            while let Some(response) = within(limit, responses.next()).await?
+                && take(response.blob)
+            {}
+            Ok::<(), Failed>(())
+        };
+        reading.await.map_err(|failed| failed.at(&member))
+    }
+
     /// Makes a call with a timeout for each member, and also returns the member that responded.
     pub(super) async fn call_any<C: Call>(
         &self,
@@ -107,9 +83,9 @@ impl Client {
             .take(members.len())
         {
             let failed = match self.call_at(member, call, limit).await {
-                Ok((answer, response)) => {
+                Ok((responder, response)) => {
                     self.preferred.store(index, Ordering::Relaxed);
-                    return Ok((answer.member, response));
+                    return Ok((responder.member, response));
                 }
                 Err(Failed::Refused(error)) if !error.is_transient() => return Err(error),
                 Err(failed) => failed,
@@ -141,22 +117,15 @@ impl Client {
         member: &Address,
         call: &C,
         limit: Option<Duration>,
-    ) -> Result<(Answer, C::Response), Failed> {
-        let request = to_request(C::PATH, call);
+    ) -> Result<(Responder, C::Response), Failed> {
         let login = &self.transport.login;
         let mut needs_login = login.is_due();
         loop {
             if needs_login {
                 self.log_in(member, limit).await?;
             }
-            self.observe(member, &request);
-            let called = self.exchange(member, &request, limit).await;
-            let called = called.and_then(|answer| {
-                let read = if C::IS_STREAM { parse_line } else { parse };
-                let response = read(&answer.member, &answer.body)?;
-                Ok((answer, response))
-            });
-            match called {
+            self.observe_call(member, call);
+            match self.exchange(member, call, limit).await {
                 // The call was refused as a whole, so a write may be sent again.
                 Err(Failed::Refused(error)) if !needs_login && login.may_resolve(&error) => {
                     needs_login = true;
@@ -166,38 +135,42 @@ impl Client {
         }
     }
 
-    /// Sends a request to one member, and returns its response if that is a success.
-    pub(super) async fn exchange(
+    /// Reports a call to the observer, in the form of the gateway.
+    pub(super) fn observe_call(&self, member: &Address, call: &impl Call) {
+        self.observe(member, &to_request(call));
+    }
+
+    /// Sends a call to one member, and returns its first response.
+    pub(super) async fn exchange<C: Call>(
         &self,
         member: &Address,
-        request: &Request,
+        call: &C,
         limit: Option<Duration>,
-    ) -> Result<Answer, Failed> {
-        let sending = Box::pin(self.send_to(member, request));
-        let sent = match limit {
-            Some(limit) => tokio::time::timeout(limit, sending)
-                .await
-                .unwrap_or_else(|_| Err(Failure::sent(Cause::Timeout(limit)))),
+    ) -> Result<(Responder, C::Response), Failed> {
+        let is_grpc = self.transport.channels.is_some();
+        let sending = Box::pin(async {
+            if is_grpc {
+                let response = self.open_call(member, call).await?.expect().await?;
+                return Ok((member.clone(), false, response));
+            }
+            let answer = self.send_to(member, &to_request(call)).await;
+            let answer = answer.map_err(Failed::Lost)?;
+            if !answer.is_success() {
+                return Err(Error::from_answer(&answer).into());
+            }
+            let read = if C::IS_STREAM { parse_line } else { parse };
+            let response = read(&answer.member, &answer.body)?;
+            Ok((answer.member, answer.is_oxetcd, response))
+        });
+        // A request of the gateway has a timeout of its own.
+        let default = is_grpc.then(|| self.timeout.unwrap_or(RESPONSE_TIMEOUT));
+        let sent = match limit.or(default) {
+            Some(limit) => within(limit, sending).await,
             None => sending.await,
         };
-        match sent {
-            Ok(answer) if answer.is_success() => Ok(answer),
-            Ok(answer) => Err(Error::from_answer(&answer).into()),
-            Err(failure) => {
-                (self.observer)(Step::Failure(member, &failure.cause));
-                Err(Failed::Lost(failure))
-            }
+        if let Err(Failed::Lost(failure)) = &sent {
+            (self.observer)(Step::Failure(member, &failure.cause));
         }
-    }
-}
-
-/// Returns the HTTP request for a message.
-pub(super) fn to_request(path: &str, message: &impl Serialize) -> Request {
-    // Every message has a JSON form.
-    let json = serde_json::to_vec(message).unwrap_or_default();
-    Request {
-        method: Method::POST,
-        body: Some(Body::Json(json.into())),
-        ..Request::page(path)
+        sent.map(|(member, is_oxetcd, response)| (Responder { member, is_oxetcd }, response))
     }
 }

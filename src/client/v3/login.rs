@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use hyper::header::HeaderValue;
 
-use super::AUTHENTICATE;
-use super::call::{Failed, to_request};
-use super::error::{Error, invalid, parse};
+use super::error::{Error, invalid};
+use super::table::Failed;
 use crate::client::Client;
 use crate::client::error::Failure;
 use crate::client::sync::lock;
 use crate::cluster::Address;
-use crate::proto::{AuthenticateRequest, AuthenticateResponse};
+use crate::proto::AuthenticateRequest;
 
 /// etcd's text for a login while access control is off.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
@@ -63,6 +62,19 @@ impl Login {
 }
 
 impl Client {
+    /// Logs in at the preferred member, if there is a user. Otherwise the first call does.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::call`].
+    pub(crate) async fn log_in_now(&self) -> Result<(), Error> {
+        let Some(member) = self.members().into_iter().cycle().nth(self.preferred()) else {
+            return Ok(());
+        };
+        let logged_in = self.log_in(&member, None).await;
+        logged_in.map_err(|failed| failed.at(&member))
+    }
+
     /// Gets a new token from a member.
     pub(super) async fn log_in(
         &self,
@@ -74,10 +86,8 @@ impl Client {
             return Ok(());
         };
         // The observer is not told: it would print the password.
-        let request = to_request(AUTHENTICATE, &credentials);
-        let token = match self.exchange(member, &request, limit).await {
-            Ok(answer) => {
-                let response: AuthenticateResponse = parse(member, &answer.body)?;
+        let token = match self.exchange(member, &credentials, limit).await {
+            Ok((_, response)) => {
                 let token = HeaderValue::try_from(response.token);
                 Token::Issued(token.map_err(|_| invalid(member, 200, "not a valid token"))?)
             }

@@ -1,17 +1,21 @@
-//! A client of the v3 API's JSON gateway, for members of this project and for etcd 3.4 and later.
+//! A client of the v3 API, over its JSON gateway or gRPC, for members of this project and for etcd 3.4 and later.
 //!
 //! [`Client::call`] makes one call, [`Client::range_all`] reads a long range at one revision, and a [`Watch`] delivers every event from
 //! a revision on. They use the endpoints, connections and redirects of [`Client`].
 
 mod call;
 mod error;
+mod grpc;
 mod login;
 mod range;
+mod responses;
+mod table;
 mod watch;
 
 pub(crate) use error::Error;
 pub(super) use login::Login;
 pub(crate) use range::prefix_end;
+pub(crate) use table::Call;
 pub(crate) use watch::{Watch, WatchEvent};
 
 #[cfg(doc)]

@@ -9,19 +9,17 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use super::WATCH;
-use super::call::{Failed, to_request};
-use super::error::{Error, parse_line};
-use crate::client::error::{Cause, Failure};
-use crate::client::response::{BODY_BYTES_MAX, Response};
+use super::call::Responder;
+use super::error::Error;
+use super::responses::Responses;
+use super::table::{Failed, lost, within};
+use crate::client::Client;
+use crate::client::error::Cause;
 use crate::client::watch::task::{Failover, Item, RETRY_AFTER, Task};
 use crate::client::watch::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
-use crate::client::{Answer, Client};
 use crate::cluster::Address;
 use crate::proto::{
     Event, RangeRequest, RequestUnion, ResponseHeader, WatchCreateRequest, WatchRequest,
@@ -152,16 +150,15 @@ impl Follow {
 
     /// Delivers the events of one member until it fails.
     async fn watch_at(&mut self, member: &Address) -> Result<Infallible, Failed> {
-        let (answer, header) = probe(&self.client, member, &self.request.key, self.seen).await?;
+        let (responder, header) = probe(&self.client, member, &self.request.key, self.seen).await?;
         self.seen = Some((header.cluster_id, header.revision));
         if self.request.start_revision == 0 {
             self.request.start_revision = header.revision.saturating_add(1);
         }
-        let opening = timeout(HEARTBEAT_TIMEOUT, self.open(&answer)).await;
-        let mut stream = opening.map_err(|_| lost(Cause::Timeout(HEARTBEAT_TIMEOUT)))??;
+        let mut stream = within(HEARTBEAT_TIMEOUT, self.open(&responder)).await?;
         self.is_established = true;
         self.is_resumed = true;
-        let member = answer.member;
+        let member = responder.member;
         let event = WatchEvent::Established {
             member: member.clone(),
             revision: header.revision,
@@ -179,7 +176,7 @@ impl Follow {
     }
 
     /// Creates the watch at the member that has responded to a probe.
-    async fn open(&self, probed: &Answer) -> Result<Stream, Failed> {
+    async fn open(&self, probed: &Responder) -> Result<Stream, Failed> {
         let (member, mut create) = (&probed.member, self.request.clone());
         if self.is_resumed && !probed.is_oxetcd && create.start_revision > 1 {
             // etcd 3.4 accepts a watch from the compacted revision, although it has dropped the deletions of that one.
@@ -188,20 +185,9 @@ impl Follow {
         let message = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        let request = to_request(WATCH, &message);
-        self.client.observe(member, &request);
-        let opened = self.client.transport.open(member, &request).await;
-        let response = opened.map_err(Failed::Lost)?;
-        if !response.status().is_success() {
-            let response = Response::read(response, BODY_BYTES_MAX).await;
-            let answer = Answer::new(member.clone(), response.map_err(Failed::Lost)?);
-            return Err(Error::from_answer(&answer).into());
-        }
+        self.client.observe_call(member, &message);
         let mut stream = Stream {
-            member: member.clone(),
-            body: response.into_body(),
-            pending: BytesMut::new(),
-            searched: 0,
+            responses: self.client.open_call(member, &message).await?,
             partial: Vec::new(),
         };
         if !stream.next().await?.created {
@@ -250,38 +236,34 @@ async fn probe(
     member: &Address,
     key: &Bytes,
     seen: Option<(u64, i64)>,
-) -> Result<(Answer, ResponseHeader), Failed> {
+) -> Result<(Responder, ResponseHeader), Failed> {
     let request = RangeRequest {
         // A watch reads an empty key as the lowest one; a range refuses it.
         key: key.clone().max(Bytes::from_static(b"\0")),
         count_only: true,
         ..RangeRequest::default()
     };
-    let (answer, response) = client
+    let (responder, response) = client
         .call_at(member, &request, Some(HEARTBEAT_TIMEOUT))
         .await?;
     let header = client.note_header(member, &response)?;
     if seen.is_some_and(|(id, revision)| id != header.cluster_id || revision > header.revision) {
-        return Err(Error::Replaced(answer.member).into());
+        return Err(Error::Replaced(responder.member).into());
     }
     // The list of members is a part of the v2 API, which etcd may not serve.
-    if answer.is_oxetcd
+    if responder.is_oxetcd
         && timeout(HEARTBEAT_TIMEOUT, client.sync_again())
             .await
             .is_err()
     {
         client.prefer_next();
     }
-    Ok((answer, header))
+    Ok((responder, header))
 }
 
-/// The responses of one watch, one on each line.
+/// The responses of one watch.
 struct Stream {
-    member: Address,
-    body: Incoming,
-    pending: BytesMut,
-    /// The number of pending bytes that are known to have no line end.
-    searched: usize,
+    responses: Responses<WatchRequest>,
     /// The events of a revision that the next fragment may continue.
     partial: Vec<Event>,
 }
@@ -306,8 +288,7 @@ impl Stream {
 
     /// Returns the next response as it was sent, or the error of one that cancels the watch.
     async fn next_fragment(&mut self) -> Result<WatchResponse, Failed> {
-        let line = self.next_line().await.map_err(lost)?;
-        let response: WatchResponse = parse_line(&self.member, &line)?;
+        let response = self.responses.expect().await?;
         if response.compact_revision > 0 {
             return Err(Error::Compacted(response.compact_revision).into());
         }
@@ -316,32 +297,8 @@ impl Stream {
         }
         Ok(response)
     }
-
-    async fn next_line(&mut self) -> Result<BytesMut, Cause> {
-        loop {
-            if let Some(end) = memchr::memchr(b'\n', &self.pending[self.searched..]) {
-                let length = std::mem::take(&mut self.searched) + end + 1;
-                return Ok(self.pending.split_to(length));
-            }
-            self.searched = self.pending.len();
-            if self.searched > BODY_BYTES_MAX {
-                return Err(Cause::TooLong(BODY_BYTES_MAX));
-            }
-            let frame = match self.body.frame().await {
-                Some(frame) => frame.map_err(|error| Cause::Interrupted(error.to_string()))?,
-                None => return Err(Cause::Interrupted("the member has ended the watch".into())),
-            };
-            if let Some(bytes) = frame.data_ref() {
-                self.pending.extend_from_slice(bytes);
-            }
-        }
-    }
 }
 
 fn revision_of(event: &Event) -> Option<i64> {
     event.kv.as_ref().map(|kv| kv.mod_revision)
-}
-
-fn lost(cause: Cause) -> Failed {
-    Failed::Lost(Failure::sent(cause))
 }

@@ -109,7 +109,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
 }
 
-fn open(file: &Path) -> Result<Backup, Exit> {
+pub(in crate::ctl) fn open(file: &Path) -> Result<Backup, Exit> {
     let mut progress = Progress::new();
     progress.show("checking the backup");
     let backup = read(file);
@@ -130,7 +130,7 @@ fn read(file: &Path) -> Result<Backup, Exit> {
     }
 }
 
-fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
+pub(in crate::ctl) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
     move |error| Exit::usage(format!("cannot write {}: {error}", path.display()))
 }
 
@@ -264,7 +264,18 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .or_else(hostname)
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
-    if name.contains('/') || name.contains(char::is_control) {
+    let (text, json) = restore_as(file, data_dir, &name, matches)?;
+    Ok(format.print_result(&text, &json)?)
+}
+
+/// Restores a backup for the member `name`, with `--bump-revision`. Returns the result as text and as JSON.
+pub(in crate::ctl) fn restore_as(
+    file: &Path,
+    data_dir: &Path,
+    name: &str,
+    matches: &ArgMatches,
+) -> Result<(String, Value), Exit> {
+    if name.is_empty() || name.contains('/') || name.contains(char::is_control) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
     }
     let mut backup = open(file)?;
@@ -284,7 +295,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     }
     let mut progress = Progress::new();
     progress.show("writing the data directory");
-    let cluster = backup.restore(data_dir, &name);
+    let cluster = backup.restore(data_dir, name);
     progress.clear();
     let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
     let json = json!({
@@ -297,7 +308,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         "restored {restored} to {}, as member {name} of the new cluster {cluster}{v3_text}\n",
         data_dir.display()
     );
-    Ok(format.print_result(&text, &with_v3(json, v3))?)
+    Ok((text, with_v3(json, v3)))
 }
 
 /// Returns the end of a line about a backup; empty if it never used the v3 API.

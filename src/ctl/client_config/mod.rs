@@ -13,6 +13,8 @@ use serde::Deserialize;
 
 pub(super) use reload::CredentialFiles;
 
+use super::args::variable;
+use super::mode::Mode;
 use super::terminal::password;
 use super::{Exit, args};
 use crate::cluster::Address;
@@ -33,17 +35,28 @@ const SOCKET: &str = "/run/etcd/client.sock";
 /// The default of `--peers`.
 const LOOPBACK: &str = "http://127.0.0.1:4001";
 
+/// The port of etcd 3, and the default of `--endpoints` in its program.
+const ETCD_PORT: u16 = 2379;
+const ETCD_LOOPBACK: &str = "127.0.0.1:2379";
+
 /// The settings of one source, or of all.
 #[derive(Clone, Default)]
 pub(super) struct ClientConfig {
     /// The value of `--config`.
     file: Option<PathBuf>,
     peers: Vec<Address>,
+    /// The same, as they were written.
+    names: Vec<String>,
     ca: Option<PathBuf>,
     identity: Option<TlsFiles>,
     /// `USER` or `USER:PASSWORD`.
     username: Option<String>,
+    password: Option<String>,
     password_file: Option<PathBuf>,
+    /// Whether `--insecure-transport=false` is given.
+    requires_tls: bool,
+    /// Whether any certificate of a server is accepted.
+    skips_verification: bool,
     /// Whether only the configured endpoints are used.
     pub(super) no_sync: bool,
 }
@@ -90,19 +103,26 @@ impl ClientConfig {
             .filter(|name| !name.is_empty() && (uses_cluster || is_flag("username")));
         // The password in the variable is not that of a user on the command line.
         let has_password = is_flag("password-file") || uses_cluster && !is_flag("username");
+        let peers = peers.unwrap_or_default();
         Ok(Self {
             file: if uses_cluster {
                 path(matches, "config")?
             } else {
                 None
             },
-            peers: parse_peers(&peers.unwrap_or_default())
+            peers: parse_peers(&peers)
                 .map_err(|problem| Exit::usage(format!("--peers: {problem}")))?,
+            names: split(&peers).map(String::from).collect(),
             ca: path(matches, "ca-file")?,
             identity: identity(path(matches, "cert-file")?, path(matches, "key-file")?)
                 .ok_or_else(|| Exit::usage("--cert-file and --key-file must be given together"))?,
             username: username.map(String::from),
             password_file: path(matches, "password-file")?.filter(|_| has_password),
+            password: args::text(matches, "password")
+                .filter(|text| !text.is_empty())
+                .map(String::from),
+            requires_tls: matches.get_one("insecure-transport") == Some(&false),
+            skips_verification: matches.get_flag("insecure-skip-tls-verify"),
             no_sync: matches.get_flag("no-sync"),
         })
     }
@@ -118,6 +138,7 @@ impl ClientConfig {
         };
         if self.peers.is_empty() {
             self.peers.clone_from(&file.peers);
+            self.names = file.names;
         }
         let is_listed = |peer| file.peers.contains(peer);
         if !file.peers.is_empty() && !self.peers.iter().any(is_listed) {
@@ -167,7 +188,7 @@ impl ClientConfig {
             return Err(invalid("password_file needs username"));
         }
         Ok(Self {
-            file: None,
+            names: split(&peers).map(String::from).collect(),
             peers: parse_peers(&peers).map_err(|problem| invalid(&format!("peers: {problem}")))?,
             ca: resolve(document.ca_file),
             identity: identity(resolve(document.cert_file), resolve(document.key_file))
@@ -175,49 +196,101 @@ impl ClientConfig {
             username,
             password_file,
             no_sync: document.no_sync,
+            ..Self::default()
         })
     }
 
-    /// Returns the endpoints for the command `verb`.
-    pub(super) fn endpoints(&self, verb: &str) -> Result<Vec<Address>, Exit> {
-        if !self.peers.is_empty() {
-            return Ok(self.peers.clone());
-        }
-        let uses_socket = match verb {
-            // It measures the port.
-            "bench" => false,
-            // These wait for a member that has not made its socket yet.
-            "hook" | "announce" => true,
-            _ => Path::new(SOCKET).exists(),
+    /// Returns the endpoints for the command `verb`, each as it was written. `is_etcd` tells whether it is one of etcd's.
+    pub(super) fn endpoints(
+        &self,
+        verb: &str,
+        mode: Mode,
+        is_etcd: bool,
+    ) -> Result<Vec<(String, Address)>, Exit> {
+        let has_certificates = self.ca.is_some() || self.identity.is_some();
+        let has_setting = mode == Mode::Etcd;
+        // As in etcd's program, certificates decide on TLS where a URL does not.
+        let is_tls = self.requires_tls || has_certificates && (is_etcd || has_setting);
+        let names = match &self.names[..] {
+            [] => default_endpoints(verb, mode, is_etcd),
+            names => names.to_vec(),
         };
-        let peers = if uses_socket && nix::unistd::geteuid().is_root() {
-            parse_peers(&format!("unix://{SOCKET},{LOOPBACK}"))
-        } else {
-            parse_peers(LOOPBACK)
+        let parse = |name: String| {
+            let port = if has_setting && is_etcd {
+                ETCD_PORT
+            } else {
+                PORT
+            };
+            let mut address = Address::parse_server(&name, port)
+                .map_err(|error| Exit::usage(error.to_string()))?;
+            address.tls |= is_tls && !name.contains("://");
+            Ok((name, address))
         };
-        peers.map_err(Exit::usage)
+        names.into_iter().map(parse).collect()
+    }
+
+    /// Returns whether no source names an endpoint.
+    pub(super) fn has_default_endpoints(&self) -> bool {
+        self.names.is_empty()
     }
 
     /// Loads the certificates.
     pub(super) fn connector(&self) -> Result<Connector, Exit> {
-        Connector::of_client(self.ca.clone(), self.identity.clone())
-            .map_err(|error| Exit::usage(error.to_string()))
+        let connector = Connector::of_client(self.ca.clone(), self.identity.clone());
+        let adjusted = connector.and_then(|connector| {
+            if self.skips_verification {
+                connector.skip_verification()?;
+            }
+            Ok(connector)
+        });
+        adjusted.map_err(|error| Exit::usage(error.to_string()))
     }
 
     /// Returns the name and the password of the user; prompts for a password that no source has.
-    pub(super) fn credentials(&self) -> Result<Option<(String, String)>, Exit> {
+    pub(super) fn credentials(
+        &self,
+        ask: fn(&str) -> Result<String, Exit>,
+    ) -> Result<Option<(String, String)>, Exit> {
         let Some(name) = &self.username else {
             return match self.password_file {
                 Some(_) => Err(Exit::usage("--password-file needs --username")),
                 None => Ok(None),
             };
         };
+        if let Some(password) = &self.password {
+            return Ok(Some((name.clone(), password.clone())));
+        }
         Ok(Some(match (name.split_once(':'), &self.password_file) {
             (Some((name, password)), _) => (name.to_owned(), password.to_owned()),
             (None, Some(path)) => (name.clone(), password::read_file(path)?),
-            (None, None) => (name.clone(), password::ask("Password: ")?),
+            (None, None) => (name.clone(), ask("Password: ")?),
         }))
     }
+}
+
+fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
+    if is_etcd && mode == Mode::Etcd {
+        return vec![String::from(ETCD_LOOPBACK)];
+    }
+    let uses_socket = match verb {
+        // It measures the port.
+        "bench" => false,
+        // These wait for a member that has not made its socket yet.
+        "hook" | "announce" => true,
+        _ => Path::new(SOCKET).exists(),
+    };
+    let uses_socket = uses_socket && nix::unistd::geteuid().is_root();
+    let mut names = Vec::from_iter(uses_socket.then(|| format!("unix://{SOCKET}")));
+    names.push(String::from(LOOPBACK));
+    if mode != Mode::Own {
+        // A member with etcd's options has no other port.
+        names.push(String::from(ETCD_LOOPBACK));
+    }
+    names
+}
+
+fn split(urls: &str) -> impl Iterator<Item = &str> + Clone {
+    urls.split(',').map(str::trim).filter(|url| !url.is_empty())
 }
 
 /// Returns false, with a warning, for a file that is closed to this user: the host's secrets are not everyone's.
@@ -235,7 +308,7 @@ fn may_read(path: &Path) -> bool {
 
 /// Parses URLs that are separated by commas.
 fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
-    let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
+    let urls = split(text);
     let is_socket = |url: &str| url.starts_with("unix://");
     // Checked first, and not quoted: any of the parts may be a piece of the password.
     if urls.clone().any(|url| !is_socket(url) && url.contains('@')) {
@@ -271,10 +344,6 @@ fn identity(cert: Option<PathBuf>, key: Option<PathBuf>) -> Option<Option<TlsFil
             ca: None,
         })
     })
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns the path in a flag or its variable. An empty variable counts as unset.

@@ -55,10 +55,12 @@ impl CredentialFiles {
         }
         let config = &self.config;
         let needs_input = |name: &&String| {
-            !name.contains(':') && config.password_file.as_deref().is_none_or(is_stream)
+            !name.contains(':')
+                && config.password.is_none()
+                && config.password_file.as_deref().is_none_or(is_stream)
         };
         let user = match (config.username.as_ref().filter(needs_input), &old.user) {
-            (None, _) => config.credentials()?,
+            (None, _) => config.credentials(super::password::ask)?,
             (Some(name), Some((known, _))) if name == known => old.user.clone(),
             (Some(name), _) => {
                 return Err(Exit::usage(format!("the user {name} has no password file")));

@@ -18,7 +18,7 @@ use crate::membership::api::PeerPage;
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("member")
-        .about("List the members of the cluster, or remove one.")
+        .about("List, add and remove members.")
         .subcommand_required(true)
         .after_help("Example: etcdctl member list")
         .subcommands([

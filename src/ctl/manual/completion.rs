@@ -26,12 +26,17 @@ pub(crate) fn command() -> Command {
 }
 
 /// Print the completion script.
-pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(shell) = matches.get_one::<Shell>("shell") else {
         return Err(Exit::usage("completion: expected the name of a shell"));
     };
     let mut text = Vec::new();
-    clap_complete::generate(*shell, &mut crate::ctl::command(), "etcdctl", &mut text);
+    clap_complete::generate(
+        *shell,
+        &mut crate::ctl::command(global.mode),
+        "etcdctl",
+        &mut text,
+    );
     output::print(&String::from_utf8_lossy(&text))?;
     Ok(())
 }

@@ -15,6 +15,7 @@ use super::man_files;
 use crate::cloud_config;
 use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use crate::config::{API_VERSION, VERSION};
+use crate::ctl::mode::Mode;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, hook};
 
@@ -55,7 +56,7 @@ fn write_all(directory: &Path) -> io::Result<usize> {
     fs::create_dir_all(&man5)?;
     let mut count = 0;
     for program in [
-        crate::ctl::command(),
+        crate::ctl::command(Mode::Own),
         daemon(),
         discovery(),
         cloud_config::command::command(),
@@ -136,7 +137,7 @@ fn summary(about: &str) -> &str {
 /// Writes the commands of `etcdctl`, in the groups of its help.
 fn write_groups(page: &mut Roff) {
     page.control("SH", ["COMMANDS"]);
-    for (heading, commands) in crate::ctl::groups() {
+    for (heading, commands) in crate::ctl::groups(Mode::Own) {
         page.control("SS", [heading]);
         for command in commands.iter().filter(|command| !command.is_hide_set()) {
             page.control("TP", []);

@@ -58,6 +58,7 @@ pub(crate) fn command() -> Command {
                 args::switch("readwrite", "Permission to read and write.").alias("rw"),
             ])
             .args(role_ranges::options())
+            .arg(crate::ctl::global::key_file().global(true))
     };
     Command::new("role")
         .about("Manage roles and their permissions.")

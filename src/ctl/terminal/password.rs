@@ -61,6 +61,18 @@ pub(crate) fn ask(prompt: &str) -> Result<String, Exit> {
     }
 }
 
+/// Reads a password as [`ask`] does. Scripts get the prompt as a line on stdout, as from etcd's program.
+///
+/// # Errors
+///
+/// As for [`ask`].
+pub(crate) fn ask_as_etcd(prompt: &str) -> Result<String, Exit> {
+    if !stdin().is_terminal() {
+        super::output::print(&format!("{prompt}\n"))?;
+    }
+    ask(prompt)
+}
+
 /// Reads one line and no more: a value may follow it.
 fn read_line() -> io::Result<String> {
     let mut line = Vec::new();

@@ -25,7 +25,16 @@ struct Reason {
 
 /// The exit of a command that got no list of members: the line of 0.4, then one line for each member.
 pub(crate) async fn explain(peers: &str, error: &Error, tls: &Connector) -> Exit {
-    let mut message = format!("Cannot sync with the cluster using peers {peers}");
+    let message = format!("Cannot sync with the cluster using peers {peers}");
+    add_reasons(message, error, tls).await
+}
+
+/// Returns the exit of a command that found no member by a v3 call.
+pub(crate) async fn explain_v3(error: &Error, tls: &Connector) -> Exit {
+    add_reasons(String::from("no endpoint can be reached"), error, tls).await
+}
+
+async fn add_reasons(mut message: String, error: &Error, tls: &Connector) -> Exit {
     let tried = match error {
         Error::NoMember(tried) => tried.as_slice(),
         Error::NoResponse { .. } | Error::Api(_) | Error::InvalidResponse { .. } => &[],
@@ -81,6 +90,11 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
             format!(
                 "this port serves TLS, not plain HTTP; use {}",
                 member.clone().with_tls(true).url()
+            )
+        } else if *cause == Cause::NoMembers(404) {
+            format!(
+                "not an etcd server, or one without the v2 API, which this command needs: {cause}; on a member, run it as \
+                 root with -C unix:///run/etcd/client.sock"
             )
         } else {
             format!("not an etcd server: {cause}")

@@ -1,4 +1,4 @@
-//! Hints for an operator who looks into the wrong keyspace. Scripts get none: they appear on a terminal only.
+//! Hints for an operator who looks into the wrong keyspace. Those that need a request appear on a terminal only.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,33 +6,41 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
+use super::etcd;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::v3::prefix_end;
 use crate::client::{Answer, Error, Event, Get};
-use crate::ctl::Exit;
-use crate::ctl::Output;
+use crate::ctl::mode::Mode;
 use crate::ctl::session::Session;
+use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::host::stderr;
 use crate::proto::RangeRequest;
 
 /// The timeout for the look into the other keyspace.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The commands whose names have another meaning in etcd's `etcdctl`.
-const AMBIGUOUS: [&str; 4] = ["get", "watch", "lock", "txn"];
-
 fn is_wanted(output: Output) -> bool {
     output != Output::Json && std::io::stderr().is_terminal()
 }
 
-/// Tells an operator with `ETCDCTL_API=3` that the command `verb` uses the tree nevertheless.
-pub(crate) fn explain_api_variable(verb: &str, output: Output) {
+/// Warns, also in scripts, that `ETCDCTL_API=3` alone does not give the command `verb` etcd's meaning.
+pub(crate) fn explain_api_variable(verb: &str, global: &GlobalOptions) {
     let is_set = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "3");
-    if is_set && AMBIGUOUS.contains(&verb) && is_wanted(output) {
+    // Only we have `--output json`, with which stderr is JSON.
+    if is_set && global.mode == Mode::Own && etcd::has(verb) && global.output != Output::Json {
         stderr::line(format_args!(
-            "hint: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' uses the v2 keys; see 'etcdctl v3 --help'"
+            "warning: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' uses the v2 API; for the command of etcd 3, use \
+             'etcdctl v3 {verb}', or {}",
+            global.mode.remedy()
         ));
     }
+}
+
+/// Returns the lines to add to an error of `verb`, if that has another meaning with the setting.
+pub(crate) fn suggest_setting(mode: Mode, verb: &str) -> Option<String> {
+    let remedy = mode.remedy();
+    let tip = format!("\n\n  tip: for the command of etcd 3, use 'etcdctl v3 {verb}', or {remedy}");
+    (mode != Mode::Etcd && etcd::has(verb) && !etcd::is_active(mode, verb, "")).then_some(tip)
 }
 
 /// Reads a key of the tree.

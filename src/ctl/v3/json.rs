@@ -22,9 +22,11 @@ impl Object {
             .optional("raft_term", header.raft_term)
     }
 
-    /// Returns an object with the field `header`.
+    /// Returns an object with the field `header`, if there is one.
     pub(super) fn with_header(header: Option<&ResponseHeader>) -> Self {
-        Self::default().field("header", Self::from_header(header))
+        header.map_or_else(Self::default, |_| {
+            Self::default().field("header", Self::from_header(header))
+        })
     }
 
     /// Adds a field whose value is JSON.
@@ -66,6 +68,18 @@ pub(super) fn key_value(kv: &KeyValue) -> String {
 
 pub(super) fn bytes(bytes: &[u8]) -> String {
     format!("\"{}\"", STANDARD.encode(bytes))
+}
+
+/// Returns a string, in which Go also escapes what is special in HTML and JavaScript.
+pub(super) fn text(text: &str) -> String {
+    let escape = |json: String, c: char| json.replace(c, &format!("\\u{:04x}", u32::from(c)));
+    "<>&\u{2028}\u{2029}"
+        .chars()
+        .fold(serde_json::json!(text).to_string(), escape)
+}
+
+pub(super) fn texts(texts: &[String]) -> String {
+    list(texts.iter().map(|one| text(one)))
 }
 
 pub(super) fn list<T: Display>(items: impl Iterator<Item = T>) -> String {

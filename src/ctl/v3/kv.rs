@@ -3,11 +3,13 @@
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use super::print::{Format, Printer};
+use super::failure::Status;
+use super::print::Format;
 use super::{
-    bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes, read_number, read_range,
+    Context, Outcome, bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes,
+    read_number, read_range,
 };
-use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::ctl::args;
 use crate::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
 };
@@ -48,26 +50,34 @@ pub(super) fn put_command() -> Command {
         ])
 }
 
-pub(super) fn put(
-    global: &GlobalOptions,
-    printer: Printer,
-    matches: &ArgMatches,
-) -> Result<(), Exit> {
-    let ignore_value = matches.get_flag("ignore-value");
-    let request = PutRequest {
+/// Returns the request, if it needs no value from stdin.
+pub(super) fn to_put(matches: &ArgMatches) -> Option<PutRequest> {
+    let is_complete = matches.contains_id("value") || matches.get_flag("ignore-value");
+    is_complete.then(|| read_put(matches))
+}
+
+fn read_put(matches: &ArgMatches) -> PutRequest {
+    PutRequest {
         key: read_bytes(matches, "key").unwrap_or_default(),
-        value: match read_bytes(matches, "value") {
-            None if !ignore_value => args::read_stdin()?.into(),
-            value => value.unwrap_or_default(),
-        },
+        value: read_bytes(matches, "value").unwrap_or_default(),
         lease: read_number(matches, "lease"),
         prev_kv: matches.get_flag("prev-kv"),
-        ignore_value,
+        ignore_value: matches.get_flag("ignore-value"),
         ignore_lease: matches.get_flag("ignore-lease"),
+    }
+}
+
+pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
+    let request = match to_put(matches) {
+        Some(request) => request,
+        None => PutRequest {
+            value: args::read_stdin()
+                .map_err(|exit| Status::BadArguments.of(exit))?
+                .into(),
+            ..read_put(matches)
+        },
     };
-    session::run_v3(global, async |session| {
-        Ok(printer.print(&session.client.call(&request).await?)?)
-    })
+    context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 
 pub(super) fn get_command() -> Command {
@@ -98,11 +108,7 @@ pub(super) fn get_command() -> Command {
         ])
 }
 
-pub(super) fn get(
-    global: &GlobalOptions,
-    mut printer: Printer,
-    matches: &ArgMatches,
-) -> Result<(), Exit> {
+pub(super) fn to_range(matches: &ArgMatches) -> RangeRequest {
     let chosen = |flag, choices: &[(&str, i32)]| {
         let given = args::text(matches, flag).unwrap_or_default();
         let found = choices
@@ -111,7 +117,7 @@ pub(super) fn get(
         found.map_or(0, |(_, number)| *number)
     };
     let (key, range_end) = read_range(matches);
-    let request = RangeRequest {
+    RangeRequest {
         key,
         range_end,
         limit: read_number(matches, "limit"),
@@ -122,18 +128,22 @@ pub(super) fn get(
         keys_only: matches.get_flag("keys-only"),
         count_only: matches.get_flag("count-only"),
         ..RangeRequest::default()
-    };
+    }
+}
+
+pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
+    let (request, mut printer) = (to_range(matches), context.printer);
     printer.omits_keys = matches.get_flag("print-value-only");
     if request.count_only && printer.format != Format::Fields {
-        return Err(Exit::usage("--count-only needs --write-out=fields"));
+        return Err(Status::BadArguments.usage("--count-only needs --write-out=fields"));
     }
     if printer.omits_keys && printer.format != Format::Simple {
-        return Err(Exit::usage("--print-value-only needs --write-out=simple"));
+        return Err(Status::BadArguments.usage("--print-value-only needs --write-out=simple"));
     }
-    session::run_v3(global, async |session| {
+    context.run(async |session| {
         let response = session.client.call(&request).await?;
         printer.print(&response)?;
-        if response.count == 0 {
+        if response.count == 0 && !context.global.is_etcd_command {
             hints::suggest_tree(session, &request.key).await;
         }
         Ok(())
@@ -151,20 +161,18 @@ pub(super) fn del_command() -> Command {
         ])
 }
 
-pub(super) fn del(
-    global: &GlobalOptions,
-    printer: Printer,
-    matches: &ArgMatches,
-) -> Result<(), Exit> {
+pub(super) fn to_delete(matches: &ArgMatches) -> DeleteRangeRequest {
     let (key, range_end) = read_range(matches);
-    let request = DeleteRangeRequest {
+    DeleteRangeRequest {
         key,
         range_end,
         prev_kv: matches.get_flag("prev-kv"),
-    };
-    session::run_v3(global, async |session| {
-        Ok(printer.print(&session.client.call(&request).await?)?)
-    })
+    }
+}
+
+pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
+    let request = to_delete(matches);
+    context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 
 pub(super) fn compact_command() -> Command {
@@ -182,12 +190,12 @@ pub(super) fn compact_command() -> Command {
         ])
 }
 
-pub(super) fn compact(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+pub(super) fn compact(context: &Context, matches: &ArgMatches) -> Outcome {
     let request = CompactionRequest {
         revision: read_number(matches, "revision"),
         physical: matches.get_flag("physical"),
     };
-    session::run_v3(global, async |session| {
+    context.run(async |session| {
         session.client.call(&request).await?;
         let revision = request.revision;
         // etcd prints this line with every --write-out.

@@ -5,11 +5,13 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use tokio::time::sleep;
 
+use super::context::Span;
+use super::failure::{Failure, Status};
 use super::print::{Format, Printer, Revoked, TimeToLive};
-use super::{format_lease, parse_lease, read_number};
+use super::{Context, Outcome, format_lease, parse_lease, read_number, subcommand};
 use crate::client::Client;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::ctl::{Exit, args};
 use crate::host::stderr;
 use crate::proto::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -17,10 +19,10 @@ use crate::proto::{
 };
 
 /// The delay after a failed renewal.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The longest time that a renewal waits for one member.
-const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+pub(super) const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn command() -> Command {
     let with_id = |name: &'static str, about: &'static str| {
@@ -65,16 +67,16 @@ pub(super) fn command() -> Command {
         ])
 }
 
-pub(super) fn run(
-    global: &GlobalOptions,
-    printer: Printer,
-    matches: &ArgMatches,
-) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("v3 lease: expected a command"));
-    };
-    session::run_v3(global, async |session| {
-        let client = &session.client;
+pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
+    let (verb, matches) = subcommand(matches)?;
+    let is_endless = verb == "keep-alive" && !matches.get_flag("once");
+    let context = &context.with_span(if is_endless {
+        Span::Endless
+    } else {
+        Span::Short
+    });
+    let outcome = context.run(async |session| {
+        let (client, printer) = (&session.client, context.printer);
         let id = || read_number(matches, "id");
         match verb {
             "grant" => {
@@ -82,10 +84,14 @@ pub(super) fn run(
                     ttl: read_number(matches, "ttl"),
                     ..LeaseGrantRequest::default()
                 };
-                printer.print(&client.call(&request).await?)?;
+                let granted = client.call(&request).await;
+                printer
+                    .print(&granted.map_err(|error| Failure::from(error).during("grant lease"))?)?;
             }
             "revoke" => {
-                let response = client.call(&LeaseRevokeRequest { id: id() }).await?;
+                let response = client.call(&LeaseRevokeRequest { id: id() }).await;
+                let response =
+                    response.map_err(|error| Failure::from(error).during("revoke lease"))?;
                 printer.print(&Revoked { id: id(), response })?;
             }
             "timetolive" => {
@@ -99,11 +105,20 @@ pub(super) fn run(
             _ => printer.print(&client.call(&LeaseLeasesRequest {}).await?)?,
         }
         Ok(())
+    });
+    outcome.map_err(|failure| {
+        let is_refusal =
+            failure.status == Status::Error as u8 && !matches!(verb, "grant" | "revoke");
+        if is_refusal {
+            Status::BadConnection.of(failure)
+        } else {
+            failure
+        }
     })
 }
 
 /// Renews a lease three times per TTL. After the first renewal it outlasts outages: a new leader extends each lease.
-async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> Result<(), Exit> {
+async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> Outcome {
     let mut response = client.call(&LeaseKeepAliveRequest { id }).await?;
     while response.ttl > 0 {
         printer.print(&response)?;
@@ -131,7 +146,7 @@ async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> R
         };
     }
     if once {
-        return Err(Exit::refused("etcdserver: requested lease not found"));
+        return Err(Exit::refused("etcdserver: requested lease not found").into());
     }
     if printer.format == Format::Simple {
         output::print(&format!("lease {} expired or revoked.\n", format_lease(id)))?;

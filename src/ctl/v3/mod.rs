@@ -1,31 +1,92 @@
-//! `etcdctl v3`: the keys and leases of the v3 API, with the flags and the output of etcd's own `etcdctl`.
+//! The commands of etcd's own `etcdctl`, with its flags and output: as `etcdctl v3 COMMAND`, and without `v3` (`etcd`).
 
+mod alarm;
+mod context;
+mod endpoint;
+pub(super) mod etcd;
+mod failure;
 pub(super) mod hints;
 mod json;
 mod kv;
 mod lease;
+mod lock;
+mod member;
 mod print;
+mod report;
+mod role;
+mod snapshot;
+mod txn;
+mod user;
 mod watch;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
-use clap::builder::{PossibleValuesParser, ValueParser};
+use clap::builder::ValueParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use super::{Exit, GlobalOptions, args};
+use super::terminal::output;
+use super::{Exit, GlobalOptions, args, global};
 use crate::client::v3::prefix_end;
-use print::Printer;
+use context::{Context, Span};
+use failure::Outcome;
 pub(super) use print::quote;
+use print::{Format, Printer};
 
 /// The lowest key; as the end of a range, no end.
 pub(super) const ZERO: Bytes = Bytes::from_static(b"\0");
 
+/// A command of etcd's program.
+struct Verb {
+    name: &'static str,
+    command: fn() -> Command,
+    run: fn(&Context, &ArgMatches) -> Outcome,
+    span: Span,
+}
+
+const fn verb(
+    name: &'static str,
+    command: fn() -> Command,
+    run: fn(&Context, &ArgMatches) -> Outcome,
+    span: Span,
+) -> Verb {
+    Verb {
+        name,
+        command,
+        run,
+        span,
+    }
+}
+
+/// All commands, in the order the help shows them.
+#[rustfmt::skip]
+const VERBS: &[Verb] = &[
+    verb("put", kv::put_command, kv::put, Span::Short),
+    verb("get", kv::get_command, kv::get, Span::Short),
+    verb("del", kv::del_command, kv::del, Span::Short),
+    verb("txn", txn::command, txn::run, Span::Long),
+    verb("watch", watch::command, watch::run, Span::Endless),
+    verb("lease", lease::command, lease::run, Span::Short),
+    verb("compact", kv::compact_command, kv::compact, Span::Short),
+    verb("lock", lock::lock_command, lock::lock, Span::Endless),
+    verb("elect", lock::elect_command, lock::elect, Span::Endless),
+    verb("endpoint", endpoint::command, endpoint::run, Span::Short),
+    verb("defrag", endpoint::defrag_command, endpoint::defrag, Span::Short),
+    verb("move-leader", endpoint::move_leader_command, endpoint::move_leader, Span::Short),
+    verb("alarm", alarm::command, alarm::run, Span::Short),
+    verb("member", member::command, member::run, Span::Short),
+    verb("auth", user::auth_command, user::auth, Span::Short),
+    verb("user", user::command, user::run, Span::Long),
+    verb("role", role::command, role::run, Span::Long),
+    verb("snapshot", snapshot::command, snapshot::run, Span::Long),
+    verb("version", version_command, print_version, Span::Short),
+];
+
 /// Returns the command line.
 pub(crate) fn command() -> Command {
     Command::new("v3")
-        .about("Read, write and watch v3 keys, and manage leases.")
+        .about("Read, write and watch v3 keys, and run the other commands of etcd 3.")
         .subcommand_required(true)
         .after_help(
             "Examples:\n  \
@@ -36,39 +97,64 @@ pub(crate) fn command() -> Command {
              etcdctl 3.5; the global options and the exit status are those of this program. Also works with etcd 3.4 \
              and later.",
         )
-        .args([
-            args::option(
-                "write-out",
-                "FORMAT",
-                "Output format (default: follows --output, where extended means fields).",
-            )
-            .short('w')
-            .value_parser(PossibleValuesParser::new(["simple", "json", "fields"]))
-            .global(true).help_heading("Output options"),
-            args::switch("hex", "Print keys and values as \\xNN in the simple format.").global(true).help_heading("Output options"),
-        ])
-        .subcommands([
-            kv::put_command(),
-            kv::get_command(),
-            kv::del_command(),
-            watch::command(),
-            lease::command(),
-            kv::compact_command(),
-        ])
+        .args(global::output_flags())
+        .subcommands(VERBS.iter().map(|verb| (verb.command)()))
 }
 
 /// Runs one of the commands.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let printer = Printer::new(global.output, matches)?;
-    match matches.subcommand() {
-        Some(("put", matches)) => kv::put(global, printer, matches),
-        Some(("get", matches)) => kv::get(global, printer, matches),
-        Some(("del", matches)) => kv::del(global, printer, matches),
-        Some(("watch", matches)) => watch::run(global, printer, matches),
-        Some(("lease", matches)) => lease::run(global, printer, matches),
-        Some(("compact", matches)) => kv::compact(global, matches),
-        _ => Err(Exit::usage("v3: expected a command")),
+    let printer = Printer::new(global.output, matches);
+    let (name, inner) = matches.subcommand().unzip();
+    let is_list = inner.and_then(ArgMatches::subcommand_name) == Some("list");
+    let lists_members = name == Some("member") && is_list;
+    // etcd's program finds these after the call, or not at all.
+    if printer.is_hex && printer.format != Format::Simple && !lists_members {
+        return Err(Exit::usage("--hex needs --write-out=simple"));
     }
+    if printer.format == Format::Table
+        && !lists_members
+        && !matches!(name, Some("endpoint" | "snapshot"))
+    {
+        return Err(*printer.unsupported().own);
+    }
+    dispatch(global, matches).map_err(|failure| *failure.own)
+}
+
+fn dispatch(global: &GlobalOptions, matches: &ArgMatches) -> Outcome {
+    let (name, inner) = subcommand(matches)?;
+    let verb = VERBS.iter().find(|verb| verb.name == name);
+    let verb = verb.ok_or_else(|| Exit::usage(format!("unknown command {name}")))?;
+    let context = Context::new(global, Printer::new(global.output, matches));
+    (verb.run)(&context.with_span(verb.span), inner)
+}
+
+fn subcommand(matches: &ArgMatches) -> Result<(&str, &ArgMatches), Exit> {
+    matches
+        .subcommand()
+        .ok_or_else(|| Exit::usage("expected a command"))
+}
+
+/// Returns a command whose name is the word of `example` at `depth`.
+fn describe(example: &'static str, about: &'static str, depth: usize) -> Command {
+    Command::new(example.split(' ').nth(depth).unwrap_or_default())
+        .about(about)
+        .after_help(format!("Example: etcdctl v3 {example}"))
+}
+
+fn version_command() -> Command {
+    describe(
+        "version",
+        "Print the version of etcd whose commands these are.",
+        0,
+    )
+}
+
+fn print_version(_: &Context, _: &ArgMatches) -> Outcome {
+    let version = crate::grpc::VERSION;
+    let (api, _) = version.rsplit_once('.').unwrap_or_default();
+    Ok(output::print(&format!(
+        "etcdctl version: {version}\nAPI version: {api}\n"
+    ))?)
 }
 
 /// Returns a positional argument of any bytes.

@@ -1,18 +1,18 @@
 //! Responses in the formats of etcd's `etcdctl`, byte for byte.
 
 use std::fmt::Display;
-use std::io;
 
 use clap::ArgMatches;
 
-use super::format_lease;
+use super::failure::{Failure, Status};
 use super::json::{self, Object};
+use super::{Outcome, format_lease};
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, Output, args};
+use crate::ctl::{Output, args};
 use crate::proto::{
     DeleteRangeResponse, Event, EventType, KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse,
-    LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, PutResponse, RangeResponse,
-    ResponseHeader, WatchResponse,
+    LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, OpResponse, PutResponse,
+    RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
 
 /// A value of `--write-out`.
@@ -21,6 +21,7 @@ pub(super) enum Format {
     Simple,
     Json,
     Fields,
+    Table,
 }
 
 /// The output settings.
@@ -28,7 +29,7 @@ pub(super) enum Format {
 pub(super) struct Printer {
     pub(super) format: Format,
     pub(super) omits_keys: bool,
-    is_hex: bool,
+    pub(super) is_hex: bool,
 }
 
 /// The output for one response.
@@ -58,33 +59,36 @@ pub(super) struct TimeToLive {
 
 impl Printer {
     /// Reads `--write-out` and `--hex`.
-    ///
-    /// # Errors
-    ///
-    /// `--hex` has no effect in the format.
-    pub(super) fn new(output: Output, matches: &ArgMatches) -> Result<Self, Exit> {
+    pub(super) fn new(output: Output, matches: &ArgMatches) -> Self {
         let format = match (args::text(matches, "write-out"), output) {
             (Some("json"), _) | (None, Output::Json) => Format::Json,
             (Some("fields"), _) | (None, Output::Extended) => Format::Fields,
+            (Some("table"), _) => Format::Table,
             (Some(_), _) | (None, Output::Simple) => Format::Simple,
         };
-        let is_hex = matches.get_flag("hex");
-        if is_hex && format != Format::Simple {
-            return Err(Exit::usage("--hex needs --write-out=simple"));
-        }
-        Ok(Self {
+        Self {
             format,
             omits_keys: false,
-            is_hex,
-        })
+            is_hex: matches.get_flag("hex"),
+        }
+    }
+
+    /// Returns the failure for a result that lacks the format.
+    pub(super) fn unsupported(self) -> Failure {
+        let name = if self.format == Format::Fields {
+            "fields"
+        } else {
+            "table"
+        };
+        Status::BadFeature.usage(format!("{name} not supported as output format"))
     }
 
     /// Prints a response.
     ///
     /// # Errors
     ///
-    /// Stdout cannot be written.
-    pub(super) fn print(self, response: &impl Print) -> io::Result<()> {
+    /// The format is a table, or stdout cannot be written.
+    pub(super) fn print(self, response: &impl Print) -> Outcome {
         let mut lines = Lines {
             printer: self,
             bytes: Vec::new(),
@@ -93,8 +97,9 @@ impl Printer {
             Format::Simple => response.write_simple(&mut lines),
             Format::Fields => response.write_fields(&mut lines),
             Format::Json => lines.line(response.to_json().to_string()),
+            Format::Table => return Err(self.unsupported()),
         }
-        output::print_bytes(&lines.bytes)
+        Ok(output::print_bytes(&lines.bytes)?)
     }
 }
 
@@ -121,15 +126,11 @@ impl Lines {
     }
 
     fn field(&mut self, name: impl Display, value: impl Display) {
-        self.line(format!("\"{name}\" : {value}"));
+        self.bytes.extend(field(name, value).bytes());
     }
 
     fn header(&mut self, header: Option<&ResponseHeader>) {
-        let header = header.cloned().unwrap_or_default();
-        self.field("ClusterID", header.cluster_id);
-        self.field("MemberID", header.member_id);
-        self.field("Revision", header.revision);
-        self.field("RaftTerm", header.raft_term);
+        self.bytes.extend(header_fields(header).bytes());
     }
 
     /// Adds the fields of keys, with `prefix` before each name.
@@ -207,6 +208,48 @@ impl Print for DeleteRangeResponse {
                 json::list(self.prev_kvs.iter().map(json::key_value)),
             )
     }
+}
+
+impl Print for TxnResponse {
+    fn write_simple(&self, lines: &mut Lines) {
+        lines.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
+        for (_, response) in parts(self) {
+            lines.line("");
+            response.write_simple(lines);
+        }
+    }
+
+    fn write_fields(&self, lines: &mut Lines) {
+        lines.header(self.header.as_ref());
+        lines.field("Succeeded", self.succeeded);
+        parts(self).for_each(|(_, response)| response.write_fields(lines));
+    }
+
+    fn to_json(&self) -> Object {
+        let responses = parts(self).map(|(name, response)| {
+            Object::default().field(
+                "Response",
+                Object::default().field(name, response.to_json()),
+            )
+        });
+        Object::with_header(self.header.as_ref())
+            .optional("succeeded", self.succeeded)
+            .optional("responses", json::list(responses))
+    }
+}
+
+/// Returns the responses in a transaction, each with its name in JSON.
+fn parts(txn: &TxnResponse) -> impl Iterator<Item = (&'static str, &dyn Print)> {
+    txn.responses
+        .iter()
+        .filter_map(|one| -> Option<(_, &dyn Print)> {
+            Some(match one.response.as_ref()? {
+                OpResponse::ResponseRange(range) => ("response_range", range),
+                OpResponse::ResponsePut(put) => ("response_put", put),
+                OpResponse::ResponseDeleteRange(deletion) => ("response_delete_range", deletion),
+                OpResponse::ResponseTxn(nested) => ("response_txn", nested),
+            })
+        })
 }
 
 impl Print for WatchResponse {
@@ -368,6 +411,22 @@ impl Print for LeaseLeasesResponse {
             .map(|lease| Object::default().field("id", lease.id));
         Object::from_header(self.header.as_ref()).field("leases", json::list(leases))
     }
+}
+
+/// Returns a line of the format `fields`.
+pub(super) fn field(name: impl Display, value: impl Display) -> String {
+    format!("\"{name}\" : {value}\n")
+}
+
+pub(super) fn header_fields(header: Option<&ResponseHeader>) -> String {
+    let header = header.cloned().unwrap_or_default();
+    [
+        field("ClusterID", header.cluster_id),
+        field("MemberID", header.member_id),
+        field("Revision", header.revision),
+        field("RaftTerm", header.raft_term),
+    ]
+    .concat()
 }
 
 pub(super) fn event_type(event: &Event) -> &'static str {

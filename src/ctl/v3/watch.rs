@@ -4,10 +4,12 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, Command};
 
-use super::print::{Printer, event_type, quote};
-use super::{number_arg, range_args, read_number, read_range};
+use super::failure::Status;
+use super::print::{event_type, quote};
+use super::{Context, Outcome, number_arg, range_args, read_number, read_range};
 use crate::client::v3::{Watch, WatchEvent};
-use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, args};
 use crate::host::stderr;
 use crate::proto::{WatchCreateRequest, WatchResponse};
 
@@ -32,15 +34,17 @@ pub(super) fn command() -> Command {
         ])
 }
 
-pub(super) fn run(
-    global: &GlobalOptions,
-    printer: Printer,
-    matches: &ArgMatches,
-) -> Result<(), Exit> {
+pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
+    // `etcdctl v3` lacks these flags.
+    let is_set = |id| matches!(matches.try_get_one(id), Ok(Some(true)));
+    if is_set("interactive") {
+        return Err(Status::Error
+            .usage("only etcd's own etcdctl has watch --interactive; it works with this cluster"));
+    }
     if matches.contains_id("rest") {
-        return Err(Exit::usage(
-            "v3 watch: too many arguments; a command follows --",
-        ));
+        return Err(
+            Status::BadArguments.usage("v3 watch: too many arguments; a command follows --")
+        );
     }
     let (key, range_end) = read_range(matches);
     let request = WatchCreateRequest {
@@ -51,14 +55,18 @@ pub(super) fn run(
         ..WatchCreateRequest::default()
     };
     let command = args::read_command(matches);
-    session::run_v3(global, async |session| {
+    context.run(async |session| {
         let mut watch = Watch::start(session.client.clone(), request);
         let mut is_lost = false;
         loop {
-            match watch.next().await? {
+            match watch
+                .next()
+                .await
+                .map_err(|error| Status::Interrupted.of(error))?
+            {
                 WatchEvent::Events(response) => {
-                    printer.print(&response)?;
-                    run_for_events(&command, &response).await?;
+                    context.printer.print(&response)?;
+                    run_for_events(context, &command, &response).await?;
                 }
                 WatchEvent::Lost { cause } if !is_lost => {
                     is_lost = true;
@@ -67,6 +75,9 @@ pub(super) fn run(
                     ));
                 }
                 WatchEvent::Established { .. } => is_lost = false,
+                WatchEvent::Progress { revision } if is_set("progress-notify") => {
+                    output::print(&format!("progress notify: {revision}\n"))?;
+                }
                 WatchEvent::Lost { .. } | WatchEvent::Progress { .. } => {}
             }
         }
@@ -74,7 +85,11 @@ pub(super) fn run(
 }
 
 /// Runs the command, if there is one, for each event in turn.
-async fn run_for_events(command: &[OsString], response: &WatchResponse) -> Result<(), Exit> {
+async fn run_for_events(
+    context: &Context,
+    command: &[OsString],
+    response: &WatchResponse,
+) -> Result<(), Exit> {
     let Some((program, arguments)) = command.split_first() else {
         return Ok(());
     };
@@ -82,7 +97,8 @@ async fn run_for_events(command: &[OsString], response: &WatchResponse) -> Resul
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     for event in &response.events {
         let kv = event.kv.clone().unwrap_or_default();
-        let status = tokio::process::Command::new(program)
+        let status = context
+            .command(program)
             .args(arguments)
             .env("ETCD_WATCH_REVISION", revision.to_string())
             .env("ETCD_WATCH_EVENT_TYPE", quote(event_type(event).as_bytes()))

@@ -1,0 +1,103 @@
+//! The setting that gives etcd's meaning to the commands that both programs have.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use super::Exit;
+use super::args::variable;
+use crate::hook::DEFAULT_API;
+use crate::user_file;
+
+/// The file of the setting. `client.conf` cannot have it: earlier releases refuse unknown keys.
+const FILE: &str = "/etc/etcd/default-api";
+
+/// The meaning of a command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Ours, without the setting.
+    Own,
+    /// Ours, since `ETCDCTL_API=2` overrides the setting.
+    OwnByRequest,
+    /// That of etcd 3.5's `etcdctl`.
+    Etcd,
+}
+
+impl Mode {
+    /// Reads the variables and the file.
+    ///
+    /// # Errors
+    ///
+    /// One of them has neither 2 nor 3, or the file cannot be read.
+    pub(super) fn read() -> Result<Self, Exit> {
+        let has_setting = match variable(DEFAULT_API) {
+            Some(api) => is_3(DEFAULT_API, api.trim())?,
+            None => read_file(Path::new(FILE))?,
+        };
+        if !has_setting {
+            return Ok(Self::Own);
+        }
+        match variable("ETCDCTL_API") {
+            Some(api) if !is_3("ETCDCTL_API", &api)? => Ok(Self::OwnByRequest),
+            Some(_) | None => Ok(Self::Etcd),
+        }
+    }
+
+    /// Returns how to get etcd's commands.
+    pub(super) fn remedy(self) -> String {
+        if self == Self::OwnByRequest {
+            String::from("unset ETCDCTL_API")
+        } else {
+            format!("set {DEFAULT_API}=3 (for the whole host: echo 3 >{FILE})")
+        }
+    }
+}
+
+/// Returns whether a file has the setting. Blank lines and comments are ignored.
+fn read_file(path: &Path) -> Result<bool, Exit> {
+    let shown = path.display().to_string();
+    let text = match user_file::read(path, user_file::SIZE_MAX) {
+        Ok(text) => text,
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(false);
+        }
+        // A host without the setting may keep the directory from this user.
+        Err(_) if path.symlink_metadata().is_err() => return Ok(false),
+        Err(error) => return Err(Exit::usage(format!("cannot read {shown}: {error}"))),
+    };
+    let lines = text.lines().map(user_file::strip_comment);
+    let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
+    Ok(!words.is_empty() && is_3(&shown, &words.join(" "))?)
+}
+
+fn is_3(source: &str, api: &str) -> Result<bool, Exit> {
+    match api {
+        "2" | "3" => Ok(api == "3"),
+        _ => Err(Exit::usage(format!(
+            "{source}: unsupported API version {:?}; expected 2 or 3",
+            user_file::excerpt(api)
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_has_one_number() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("default-api");
+        assert_eq!(read_file(&path), Ok(false));
+        for (text, wanted) in [
+            ("3", Some(true)),
+            ("\u{feff}# etcd's commands\r\n\r\n 3 # or 2\r\n", Some(true)),
+            ("2\n", Some(false)),
+            ("# 3\n", Some(false)),
+            ("2\n3\n", None),
+            ("ETCDCTL_API=3\n", None),
+        ] {
+            std::fs::write(&path, text).expect("written");
+            assert_eq!(read_file(&path).ok(), wanted, "{text:?}");
+        }
+    }
+}

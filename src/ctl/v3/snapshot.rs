@@ -1,0 +1,201 @@
+//! `etcdctl v3 snapshot`.
+
+use std::fs::{self, File};
+use std::io::{self, Seek, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+
+use super::failure::Status;
+use super::json::Object;
+use super::print::field;
+use super::report::{Report, format_size};
+use super::{Context, Outcome, describe, subcommand};
+use crate::config::OWN_FOLDER;
+use crate::ctl::backup::snapshot;
+use crate::ctl::terminal::output;
+use crate::ctl::{Exit, args};
+use crate::etcd3;
+use crate::host::atomic_file::{AtomicFile, PRIVATE};
+use crate::host::stderr;
+
+pub(super) fn command() -> Command {
+    let path = |arg: Arg| {
+        arg.value_parser(value_parser!(PathBuf))
+            .value_hint(ValueHint::AnyPath)
+    };
+    let file = |help| {
+        path(
+            Arg::new("file")
+                .value_name("FILE")
+                .required(true)
+                .help(help),
+        )
+    };
+    let unused = |name| args::option(name, "VALUE", "Has no effect.");
+    describe("snapshot save etcd.snap", "Save, check or restore a backup.", 0)
+        .subcommand_required(true)
+        .subcommands([
+            describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file.")),
+            describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
+                .arg(file("Backup, or snapshot of etcd 3.4 or 3.5.")),
+            describe(
+                "snapshot restore etcd.snap --data-dir /var/lib/etcd --name n1",
+                "Create the data directory of a new cluster of one member. Others are added to it afterwards.",
+                1,
+            )
+            .args([
+                file("Backup, or snapshot of etcd 3.4 or 3.5."),
+                path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
+                args::option("name", "NAME", "Name of the member.").default_value("default"),
+                args::option("initial-cluster", "NAME=URL", "This member with its peer URL; other members are refused."),
+                args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
+                    .value_parser(value_parser!(u64)),
+                args::switch("mark-compacted", "Has no effect: the history is always compacted."),
+                args::switch("skip-hash-check", "Has no effect: the checksum is always verified."),
+                unused("initial-advertise-peer-urls"),
+                unused("initial-cluster-token"),
+                unused("initial-memory-map-size"),
+                unused("wal-dir"),
+            ]),
+        ])
+}
+
+pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
+    let (verb, matches) = subcommand(matches)?;
+    let file = matches
+        .get_one::<PathBuf>("file")
+        .cloned()
+        .unwrap_or_default();
+    match verb {
+        "save" => save(context, &file).map_err(|failure| match failure.status {
+            0 => failure,
+            _ => Status::Interrupted.of(failure),
+        }),
+        "restore" => Ok(restore(&file, matches)?),
+        _ => read_status(&file)?.print(context.printer),
+    }
+}
+
+fn save(context: &Context, path: &Path) -> Outcome {
+    if let names @ [_, _, ..] = &context.global.endpoints[..] {
+        let names = names.join(" ");
+        let message =
+            format!("snapshot must be requested to one selected node, not multiple [{names}]");
+        return Err(Exit::usage(message).into());
+    }
+    let cannot_write = snapshot::cannot_write(path);
+    let next = AtomicFile::create(path, PRIVATE).map_err(&cannot_write)?;
+    let (mut file, mut written) = (next.file(), Ok(()));
+    context.run(async |session| {
+        let reading = session.client.read_snapshot(|piece| {
+            written = file.write_all(&piece);
+            written.is_ok()
+        });
+        Ok(reading.await?)
+    })?;
+    written.map_err(&cannot_write)?;
+    // Our members end a backup with etcd's checksum too.
+    let verified = etcd3::verify_checksum(&mut file);
+    verified.map_err(|_| Exit::refused("not saved: the snapshot is incomplete or damaged"))?;
+    next.commit().map_err(&cannot_write)?;
+    Ok(output::print(&format!(
+        "Snapshot saved at {}\n",
+        path.display()
+    ))?)
+}
+
+fn read_status(path: &Path) -> Result<Report, Exit> {
+    let invalid = |error: etcd3::Error| Exit::usage(format!("{}: {error}", path.display()));
+    let mut file = File::open(path).map_err(|error| invalid(error.into()))?;
+    let is_database = etcd3::is_database(&mut file).map_err(|error| invalid(error.into()))?;
+    let etcd3::Totals {
+        hash,
+        revision,
+        entries,
+        bytes,
+    } = if is_database {
+        etcd3::read_totals(file).map_err(invalid)?
+    } else {
+        let backup = snapshot::open(path)?;
+        let (summary, v3) = (backup.summary(), backup.v3_summary().unwrap_or_default());
+        etcd3::Totals {
+            hash: checksum(file).map_err(|error| invalid(error.into()))?,
+            revision: v3.revision.max(1),
+            entries: summary.keys as u64,
+            bytes: summary.bytes,
+        }
+    };
+    let row = [
+        format!("{hash:x}"),
+        revision.to_string(),
+        entries.to_string(),
+        format_size(bytes),
+    ];
+    let fields = [
+        field("Hash", hash),
+        field("Revision", revision),
+        field("Keys", entries),
+        field("Size", bytes),
+    ];
+    let json = Object::default()
+        .field("hash", hash)
+        .field("revision", revision)
+        .field("totalKey", entries)
+        .field("totalSize", bytes);
+    let report = Report::rows(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], &[row]);
+    Ok(report.fields(fields.concat()).json(json))
+}
+
+fn checksum(mut file: File) -> io::Result<u32> {
+    let mut writer = crc32c::Crc32cWriter::new(io::sink());
+    file.rewind()?;
+    io::copy(&mut file, &mut writer)?;
+    Ok(writer.crc32c())
+}
+
+fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
+    let name = args::text(matches, "name").unwrap_or_default();
+    check_alone(
+        name,
+        args::text(matches, "initial-cluster").unwrap_or_default(),
+    )?;
+    let given = matches.get_one::<PathBuf>("data-dir");
+    let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
+    let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
+    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        let shown = data_dir.display();
+        return Err(Exit::usage(format!(
+            "data-dir \"{shown}\" not empty: move it away, or choose another"
+        )));
+    }
+    // A member that starts there reads etcd's variables, as after a takeover.
+    let (text, _) = snapshot::restore_as(file, &data_dir.join(OWN_FOLDER), name, matches)?;
+    stderr::line(text.trim_end());
+    Ok(())
+}
+
+/// Fails unless `cluster` names only this member: each restore founds a cluster of its own.
+fn check_alone(name: &str, cluster: &str) -> Result<(), Exit> {
+    let entries = cluster
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
+    let (own, others): (Vec<&str>, Vec<&str>) =
+        entries.partition(|entry| entry.split('=').next() == Some(name));
+    if others.is_empty() {
+        return Ok(());
+    }
+    if own.is_empty() {
+        return Err(Exit::usage(format!(
+            "couldn't find local name {name:?} in the initial cluster configuration; set --name"
+        )));
+    }
+    Err(Exit::usage(format!(
+        "not restored: a restore on each host of --initial-cluster would make separate clusters. Do this instead:\n\
+         1. On every host, stop etcd and move its data directory away.\n\
+         2. On ONE host, repeat this command without --initial-cluster, give the directory to the user of etcd, and start etcd.\n\
+         3. For each other host in turn, run 'etcdctl member add NAME --peer-urls URL', and start etcd there with an empty \
+         data directory and ETCD_INITIAL_CLUSTER_STATE=existing."
+    )))
+}

@@ -1,0 +1,395 @@
+"""etcdctl with ETCDCTL_DEFAULT_API=3 beside etcd 3.5's own, and what it does without that setting."""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+
+import pytest
+from fixture.members import ROOT, UpstreamCluster
+from fixture.ports import free_ports
+from fixture.processes import TIMEOUT, wait_for
+
+SETTING = {"ETCDCTL_DEFAULT_API": "3"}
+FORMATS = ["", "-w json", "--write-out=fields", "-w table"]
+LEASE = "7fffffffffffff01"
+
+# Times and indices, which differ between two runs; after writes also revisions and new ids.
+TIMES = r"[\d.]+[µm]?s\b|(?<=ndex\":)\d+|(?<=ndex\" : )\d+"
+CHANGES = TIMES + r"|(?<=evision\":)\d+|(?<=evision\" : )\d+|(?<=Revision: )\d+|(?<=lease )\w{16}"
+
+READS = """
+get c/a
+get c/a surplus ignored
+--hex get c/ --prefix
+get --prefix c/ --limit=-1 --rev -1 --keys-only
+get c/ --prefix=true --print-value-only -wsimple
+get c/ --prefix=false
+get c/a --rev 9999
+get c/a --dial-timeout 3s --command-timeout=1m --keepalive-time 1s --keepalive-timeout 2s --insecure-transport
+get ''
+get
+get c/a --bogus
+get c/a --limit x
+get c/a --limit
+get c/a -w xml
+get c/a --consistency x
+get c/a --order up
+get c/a --sort-by size
+get c/a c/z --prefix
+get c/a --prefix --from-key
+get c/a --count-only
+get c/a --keys-only --count-only
+get c/a --print-value-only -w json
+get c/a --cert missing.pem --key missing.pem
+get c/a --cacert ''
+put
+put c/x
+put c/x 1 --lease xyz
+put c/x 1 --lease 5
+put c/x 1 --ignore-value
+put missing --ignore-value
+del
+del a b c
+del a b --prefix
+del missing --range
+del missing missing2
+compaction
+compaction x
+compaction 9999
+lease grant
+lease grant x
+lease grant 99999999999
+lease revoke 5
+lease revoke xyz
+lease timetolive 5
+lease keep-alive 5
+lease keep-alive 5 --once
+watch
+watch a b --prefix
+watch c/ --prefix --rev 2 -- false
+lock
+lock l --ttl x
+lock l true
+lock l -- sh -c 'echo ${ETCD_LOCK_KEY%/*}; test $ETCD_LOCK_REV -gt 1 && exit 7'
+lock l --ttl 5 echo in
+lock l -- sh -c 'kill $$'
+lock l /missing/program
+elect
+elect e
+elect e p -l
+txn surplus
+member add
+member add n9
+member remove
+member remove xyz
+member update 1
+member promote
+member list -w json --hex
+mem li
+move-leader
+move-leader xyz
+defrag
+defrag --cluster
+alarm disarm
+alarm disarm -w json
+alarm list surplus
+user get missing
+user add
+user add :secret
+user grant-role a
+role get missing
+role grant-permission r read
+role grant-permission r own k
+role grant-permission r read a b --prefix
+auth enable
+snapshot save
+snapshot save /missing/file
+snapshot status /missing/file
+snapshot restore
+snapshot restore /missing/file --data-dir /missing/directory
+unknown
+"""
+
+FORMATTED = ["get c/ --prefix", "lease list", "member list", "endpoint hashkv --rev 2", "alarm list", "auth status"]
+
+# Each leaves the cluster as it found it. After ` <<< ` comes stdin.
+SCRIPT = r"""
+put m/a 1 {0}
+put m/a --prev-kv {0} <<< two\nlines
+txn {0} <<< value("m/a") != "1"\nmod("m/a") > "0"\n\nput m/b "x \"y\"\x21\u00fc"\nget m/ --prefix\ndel m/b2\n\n\n
+txn -i {0} <<< ver("m/a") < "1"\n\nput m/c 1\n\nget "m/a" m/z\n\n
+del m/ --prefix --prev-kv {0}
+role add 'r<1>' {0}
+role grant-permission 'r<1>' READ /a {0}
+role grant-permission 'r<1>' readwrite /p/ --prefix
+role grant-permission 'r<1>' write /b /c
+role grant-permission --from-key 'r<1>' read /z
+role grant-permission 'r<1>' write '' --prefix
+role get 'r<1>' {0}
+role list {0}
+user add u:secret {0}
+user grant-role u 'r<1>' {0}
+user get u {0}
+user get u --detail {0}
+user list {0}
+user passwd u --interactive=false {0} <<< other\n
+user revoke-role u 'r<1>' {0}
+role revoke-permission 'r<1>' /a {0}
+role revoke-permission 'r<1>' /p/ --prefix
+role revoke-permission 'r<1>' /z --from-key
+user delete u {0}
+role delete 'r<1>' {0}
+"""
+
+INPUTS = r"""
+txn <<< \n\n\n
+txn <<< \nput m 1\n
+txn <<< value(a) = "1"\n\n\n\n
+txn <<< create("a") = "x"\n\n\n\n
+txn <<< \nset a b\n\n\n
+put -- -k -v
+del -- -k
+user add v <<< a\nb\n
+user add v <<< \n
+user add v <<< a\na\n
+user add v --new-user-password x
+user passwd v <<< b\nb\n
+user del v
+user add a:b --no-password
+user delete a:b
+"""
+
+
+class Pair:
+    """Both programs, with the same variables."""
+
+    def __init__(self, ours, theirs, url):
+        self.ours, self.theirs, self.variables = ours / "etcdctl", theirs / "etcdctl", {"ETCDCTL_ENDPOINTS": url}
+
+    def environment(self, program, variables):
+        # etcd's program warns of our variables.
+        base = {**os.environ, **SETTING} if program == self.ours else {"PATH": os.environ["PATH"]}
+        return {**base, **self.variables, **variables}
+
+    def run(self, program, line, **variables):
+        line, _, stdin = line.partition(" <<< ")
+        settings = {"capture_output": True, "text": True, "timeout": TIMEOUT}
+        environment = self.environment(program, variables)
+        stdin = stdin.replace("\\n", "\n")
+        return subprocess.run([program, *shlex.split(line)], input=stdin, env=environment, check=False, **settings)
+
+    def succeed(self, line, **variables):
+        done = self.run(self.ours, line, **variables)
+        assert done.returncode == 0, f"{line}: {done.stderr}"
+        return done.stdout
+
+    def compare(self, lines, mask=TIMES, **variables):
+        """Run all lines with one program, then with the other. Return the exit statuses."""
+        lines = lines.strip().splitlines() if isinstance(lines, str) else lines
+        theirs, ours = ([self.run(one, line, **variables) for line in lines] for one in (self.theirs, self.ours))
+
+        def show(done):
+            text = re.sub(mask, "N", done.stdout)
+            if text.startswith("NAME:\n"):
+                return done.returncode, ""  # After an invalid flag, etcd's program prints its help.
+            # The width of a masked cell varies too.
+            return done.returncode, re.sub(r"([- ])\1+", r"\1", text) if text != done.stdout else text
+
+        def refusal(done):
+            return re.findall(r"^Error: .*etcdserver: .*", done.stderr, re.MULTILINE)
+
+        differences = [
+            f"{line}\n  theirs: {show(their)} {their.stderr[-200:]!r}\n  ours:   {show(our)} {our.stderr[-200:]!r}"
+            for line, their, our in zip(lines, theirs, ours, strict=True)
+            if show(their) != show(our) or refusal(their) and refusal(their) != refusal(our)
+        ]
+        assert not differences, "\n".join(differences)
+        return [done.returncode for done in ours]
+
+    def start(self, processes, name, program, line):
+        return processes.start(name, program, *shlex.split(line), env=self.environment(program, {}))
+
+
+@pytest.fixture
+def pair(start_cluster, programs, upstream35):
+    member = start_cluster(size=1, election_ms=1000).members[0]
+    member.gateway.call("lease/grant", {"ID": str(int(LEASE, 16)), "TTL": 900})
+    both = Pair(programs, upstream35, member.url)
+    both.succeed("put c/a 1")
+    both.succeed(f"put c/b 2 --lease {LEASE}")
+    return both
+
+
+def in_all_formats(lines):
+    return [f"{line} {form}" for line in lines for form in FORMATS]
+
+
+def test_reads_and_errors(pair):
+    pair.compare(in_all_formats([*FORMATTED, "endpoint health", "endpoint status --cluster"]))
+    pair.compare(["get '' --from-key --count-only -w=fields", "get c/a --hex -w json"])
+    pair.compare(READS)
+    pair.compare(["get c/a"], ETCDCTL_WRITE_OUT="json")
+    pair.compare(["get c/a"], ETCDCTL_HEX="1", ETCDCTL_API="3", ETCDCTL_COMMAND_TIMEOUT="20s")
+    assert pair.compare(["get c/a"], ETCDCTL_API="4") == [1]
+    assert pair.compare(["get c/a --endpoints " + pair.variables["ETCDCTL_ENDPOINTS"]]) == [1]
+    pair.compare(["watch --rev 2 -- false"], ETCDCTL_WATCH_KEY="c/a")
+    pair.compare(["version"], mask=r"\.\d+(?=\nAPI)")
+
+
+def test_writes(pair):
+    for form in FORMATS[:3]:
+        pair.compare(SCRIPT.format(form), CHANGES)
+    pair.compare(INPUTS, CHANGES)
+    pair.compare(["lease grant 900", f"lease timetolive {LEASE} --keys", f"lease keep-alive {LEASE} --once"], CHANGES)
+    assert pair.succeed("compaction 3") == "compacted revision 3\n"
+    assert pair.compare(["compact 3", "get c/a --rev 2", "watch c/a --rev 2"]) == [1, 1, 5]
+
+
+def test_endpoints_that_are_down(pair):
+    up, down = pair.variables["ETCDCTL_ENDPOINTS"], f"127.0.0.1:{free_ports(1)[0]}"
+    lines = ["get c/a", "endpoint health -w json", "endpoint status -w table", "get c/a --user a:b --dial-timeout 200ms"]
+    assert pair.compare(lines, ETCDCTL_ENDPOINTS=down, ETCDCTL_COMMAND_TIMEOUT="200ms") == [1, 1, 1, 2]
+    lines = ["get c/a", "endpoint health", "snapshot save unused"]
+    assert pair.compare(lines, ETCDCTL_ENDPOINTS=f"{down},{up}", ETCDCTL_COMMAND_TIMEOUT="2s") == [0, 1, 5]
+
+
+@pytest.mark.parametrize("verb", ["lock", "elect"])
+def test_both_programs_share_a_queue(verb, pair, processes):
+    def wait_for_queue(length):
+        wait_for(lambda: pair.succeed("get q/ --prefix --keys-only").count("q/") == length, f"{length} keys")
+
+    def wait_for_turn(name):
+        wait_for(lambda: re.fullmatch(rf"q/[0-9a-f]+\n{name if verb == 'elect' else ''}\n", processes.read_log(name)), name)
+
+    observer = pair.start(processes, "observer", pair.ours, "elect -l q")
+    queue = {}
+    for name, program in (("a", pair.theirs), ("b", pair.ours), ("gone", pair.ours), ("c", pair.theirs)):
+        queue[name] = pair.start(processes, name, program, "lock q" if verb == "lock" else f"elect q {name}")
+        wait_for_queue(len(queue))
+    queue.pop("gone").terminate()
+    wait_for_queue(3)
+    for turn, (name, process) in enumerate(queue.items()):
+        wait_for_turn(name)
+        wait_for(lambda name=name: processes.read_log("observer").endswith(processes.read_log(name)), "it is observed")
+        assert not any(processes.read_log(later) for later in list(queue)[turn + 1 :])
+        process.send_signal(signal.SIGINT)
+        assert process.wait(TIMEOUT) == 0
+    wait_for_queue(0)
+    observer.terminate()
+    assert observer.wait(TIMEOUT) == 0
+    assert processes.read_log("observer") == "".join(map(processes.read_log, queue))
+
+
+def test_a_lock_ends_with_its_lease(pair, processes):
+    holder = pair.start(processes, "holder", pair.ours, "lock q --ttl 3")
+    key = wait_for(lambda: processes.read_log("holder").strip(), "it holds the lock")
+    pair.succeed(f"lease revoke {key.removeprefix('q/')}")
+    assert holder.wait(TIMEOUT) == 1
+    assert processes.read_log("holder").endswith("Error: session expired\n")
+
+
+@pytest.mark.parametrize("server", ["ours", "theirs"])
+def test_certificates_and_users(server, start_cluster, programs, upstream35, processes, folder):
+    if server == "ours":
+        cluster = start_cluster(size=1, has_tls=True, election_ms=1000)
+        options = ["-ca-file", cluster.ca]
+    else:
+        cluster = UpstreamCluster(upstream35 / "etcd", processes, size=1, has_tls=True, election_ms=500)
+        cluster.form()
+        options = ["--client-cert-auth", "--trusted-ca-file", cluster.ca, "--enable-grpc-gateway=false", "--bcrypt-cost=4"]
+    member = cluster.members[0]
+    member.kill()
+    member.options = options
+    member.start()
+    # Without a scheme, the certificates decide on TLS. The common name is `member`.
+    pair = Pair(programs, upstream35, f"127.0.0.1:{member.v3_port}")
+    files = {"ETCDCTL_CACERT": str(cluster.ca), "ETCDCTL_CERT": str(cluster.cert), "ETCDCTL_KEY": str(cluster.key)}
+    identity = f"--cert {cluster.cert} --key {cluster.key}"
+    pair.succeed("put /p/a 1 --command-timeout 50s", **files)
+    pair.compare([f"get /p/a {identity} --insecure-skip-tls-verify", f"{identity} --cacert {cluster.ca} get /p/a"])
+    lines = [f"get /p/a {identity}", f"get /p/a --cacert {cluster.ca}"]
+    assert pair.compare(lines, ETCDCTL_COMMAND_TIMEOUT="300ms") == [1, 1]
+
+    pair.variables.update(files, ETCDCTL_DIAL_TIMEOUT="30s")
+    root = "--user " + ":".join(ROOT)
+    for line in ("user add " + ":".join(ROOT), "user add member --no-password", "role add p", "user grant-role member p"):
+        pair.succeed(line)
+    pair.succeed("role grant-permission p readwrite /p/ --prefix")
+    assert pair.succeed("auth enable") == "Authentication Enabled\n"
+    allowed = [
+        "get /p/a", "put /p/b 2", "lock /p/l echo in", "endpoint health", "member list", "user get member",
+        f"get /other {root}", f"user list --user root --password {ROOT[1]}", f"auth status {root}",
+        f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2", f"defrag {root}",
+    ]
+    assert not any(pair.compare(allowed))
+    pair.compare(["watch /p/a --rev 2 -- false"])
+    refused = ["get /other", "user list", "get /p/a --user root:wrong", "endpoint health --user root:wrong"]
+    assert pair.compare([*refused, "watch /other", f"snapshot save {folder}/denied"]) == [1, 1, 2, 1, 5, 5]
+    assert not (folder / "denied").exists()
+    pair.compare(["user list", f"snapshot save {folder}/saved"], ETCDCTL_USER="root", ETCDCTL_PASSWORD=ROOT[1])
+    pair.succeed(f"snapshot status {folder}/saved")
+    if server == "theirs":
+        pair.compare(in_all_formats([f"snapshot status {folder}/saved"]))
+    assert pair.succeed(f"auth disable {root}") == "Authentication Disabled\n"
+
+
+def test_members(start_cluster, programs, upstream35):
+    cluster = start_cluster(size=2, election_ms=1000, is_upstream=True)
+    leader, follower = cluster.leader(), cluster.follower()
+    pair = Pair(programs, upstream35, leader.url)
+    ids = {one["name"]: f"{one['ID']:x}" for one in json.loads(pair.succeed("member list -w json"))["members"]}
+    assert pair.compare([f"move-leader {ids[leader.name]}"], ETCDCTL_ENDPOINTS=follower.url) == [128]
+    pair.compare([f"move-leader {ids[leader.name]}", "member remove 5", "member promote 5"])
+    first, second = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+
+    def change_members(program, form):
+        def add():
+            done = pair.run(program, f"member add n9 --learner --peer-urls {first} {form}")
+            return done.returncode == 0 and done.stdout
+
+        outputs = [wait_for(add, "the cluster is healthy for long enough")]
+        new = next(line for line in pair.succeed("member list").splitlines() if "unstarted" in line).split(",")[0]
+        for line in ("member list", f"member update {new} --peer-urls={second}", f"member remove {new}"):
+            done = pair.run(program, f"{line} {form}")
+            assert done.returncode == 0, done.stderr
+            outputs.append(done.stdout)
+        # The order of the members follows the new id.
+        return [sorted(re.split(r"[][,\n\"]", re.sub(rf" *{new}|{int(new, 16)}", "", text))) for text in outputs]
+
+    for form in FORMATS[:2]:
+        assert change_members(pair.ours, form) == change_members(pair.theirs, form)
+    moved = pair.succeed(f"move-leader {ids[follower.name]}", ETCDCTL_ENDPOINTS=f"{follower.url},{leader.url}")
+    assert moved == f"Leadership transferred from {ids[leader.name]} to {ids[follower.name]}\n"
+    wait_for(follower.is_leader, "the other member leads")
+
+
+def test_the_setting_decides_on_the_keyspace(pair, processes):
+    own = {"ETCDCTL_DEFAULT_API": "2"}
+    pair.succeed("set c/a tree")
+    for variables in (own, {"ETCDCTL_API": "2"}):
+        assert pair.succeed("get c/a", **variables) == "tree\n"
+    warned = pair.run(pair.ours, "get c/a", ETCDCTL_API="3", **own)
+    assert warned.stdout == "tree\n" and "ETCDCTL_DEFAULT_API=3" in warned.stderr
+    for line in ("put a b", "del a", "lease list", "elect e p", "compaction 2", "get a --prefix", "member list -w table"):
+        refused = pair.run(pair.ours, line, **own)
+        assert refused.returncode == 1 and "ETCDCTL_DEFAULT_API=3" in refused.stderr and "etcdctl v3" in refused.stderr
+    pair.succeed("user add u:secret", **own)
+    pair.succeed("role add r", **own)
+    both = ["-w table endpoint hashkv --dial-timeout 5s --command-timeout 30s", "endpoint health", "defrag", "move-leader",
+            "role grant-permission r read /a --prefix", "user grant-role u r", "auth status", "member add n9"]
+    pair.compare(both, **own)
+
+    # Commands and flags that only we have.
+    assert pair.succeed("role grant r --key /b --read") == "Role r updated\n"
+    assert pair.succeed("user remove u") == "User u removed\n"
+    assert pair.succeed("v3 member list -w table", **own) == pair.succeed("member list -w table")
+    assert pair.succeed(r"v3 txn <<< \nget c/a\n\n\n", **own) == "SUCCESS\n\nc/a\n1\n"
+    assert pair.run(pair.ours, "v3 lock l -- sh -c 'exit 7'", **own).returncode == 7
+    assert pair.run(pair.ours, "v3 user get missing").returncode == 4
+
+    assert pair.succeed(f"lock l {pair.ours} get c/a") == "c/a\n1\n"
+    pair.start(processes, "hook", pair.ours, f"exec-watch c/a --initial -- {pair.ours} get c/a")
+    wait_for(lambda: "tree\n" in processes.read_log("hook"), "the command of a hook reads the tree")

@@ -103,7 +103,7 @@ step_faults() {
   counted tests/faults/run --programs "$programs"
 }
 
-define v3 any 'python3 python3-venv openssl haproxy postgresql' 'the pytest suites: v3 under faults, and with real clients'
+define v3 any 'python3 python3-venv openssl strace haproxy postgresql' 'the pytest suites: v3 under faults, and with real clients'
 step_v3() {
   await_release
   counted tests/v3/run --programs "$programs"

@@ -80,6 +80,7 @@ pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
 mod etcd3;
+mod etcd_data;
 mod grpc;
 #[doc(hidden)]
 pub mod hook;

@@ -23,3 +23,6 @@ pub const ROOT: &str = "root";
 
 /// The name of the role of callers without a user.
 pub const GUEST: &str = "guest";
+
+/// The password hash of a user who has no password. It is no secret, so it signs no token.
+pub(crate) const NO_PASSWORD: &str = "!";

@@ -133,12 +133,21 @@ impl Grants {
                 &user.ok_or(NoRights::Expired)?.roles
             }
         };
-        if roles.contains(ROOT) {
-            return Ok(Rights::All);
+        Ok(self.rights_of_roles(roles))
+    }
+
+    /// Returns the rights of a user with these roles.
+    pub(crate) fn rights_of_roles<'a, R>(&self, roles: &'a R) -> Rights<'_>
+    where
+        &'a R: IntoIterator<Item = &'a String>,
+    {
+        if roles.into_iter().any(|role| role == ROOT) {
+            return Rights::All;
         }
-        let mut ranges: Vec<_> = roles.iter().flat_map(|role| self.of_role(role)).collect();
+        let ranges = roles.into_iter().flat_map(|role| self.of_role(role));
+        let mut ranges: Vec<_> = ranges.collect();
         ranges.sort_by_key(|(range, _)| *range);
-        Ok(Rights::Ranges(ranges))
+        Rights::Ranges(ranges)
     }
 }
 

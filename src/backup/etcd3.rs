@@ -5,9 +5,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 use super::Backup;
 use crate::cluster::Settings;
 use crate::consensus::wall_clock;
+use crate::etcd_data::Replay;
 use crate::etcd3::{Database, Error, Origin};
-use crate::store::mvcc::KeyValue;
-use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store};
+use crate::store::{ClusterTime, Command, HistoryLimits, Stamped};
 use crate::wal::SnapshotMeta;
 
 impl Backup {
@@ -18,17 +18,8 @@ impl Backup {
     /// [`Error`].
     pub(crate) fn read_etcd(mut input: impl Read + Seek) -> Result<Self, Error> {
         let database = Database::read_snapshot(&mut input)?;
-        let mut store = Store::new(HistoryLimits::default()).at_latest_version();
-        let versions = database.keys.into_iter().map(|version| KeyValue {
-            key: version.key,
-            value: version.value,
-            create_revision: version.create_revision,
-            mod_revision: version.mod_revision,
-            version: version.version,
-            lease: version.lease,
-        });
-        let loaded = store.load_keyspace(database.revision, database.leases, versions);
-        loaded.map_err(io::Error::other)?;
+        let loaded = Replay::new(database, HistoryLimits::default());
+        let (mut store, origin) = loaded.map_err(io::Error::other)?.finish();
         let settings = Command::PutSettings(Settings::default().to_string().into());
         for command in [Command::SetWallClock { zero: wall_clock() }, settings] {
             let stamped = Stamped {
@@ -43,7 +34,7 @@ impl Backup {
             meta: SnapshotMeta::default(),
             store,
             bytes: input.seek(SeekFrom::End(0))?,
-            origin: Some(database.origin),
+            origin: Some(origin),
         })
     }
 

@@ -8,7 +8,7 @@ use super::local::{
     single_voter,
 };
 use super::survey::{Survey, Verdict};
-use crate::cluster::{Address, ClusterId, Member, MemberSpec, Settings};
+use crate::cluster::{Address, ClusterId, Member, MemberId, MemberSpec, Permit, Settings};
 use crate::config::MemberConfig;
 use crate::consensus;
 use crate::host::{Failure, systemd};
@@ -49,20 +49,51 @@ pub(super) fn found_cluster(
         )
         .into());
     }
-    let id = get_or_create_id(&mut directory, &spec.name, founding)?;
-    let member = identify(&directory, spec.clone())?;
+    get_or_create_id(&mut directory, &spec.name, founding)?;
+    let member = identify(&directory, spec)?;
+    let empty = Store::new(limits).at_latest_version();
+    let store = add_founder(empty, &member, &settings)?;
+    write_first_snapshot(directory, member, store)
+}
+
+/// Founds the cluster that continues one of etcd with its data in `store`. The founder keeps its id.
+///
+/// # Errors
+///
+/// [`Failure::Other`]: the directory cannot be written.
+pub(super) fn found_from_etcd(
+    mut directory: DataDir,
+    (spec, id): (MemberSpec, MemberId),
+    store: Store,
+    settings: &Settings,
+    permits: Vec<Permit>,
+) -> Result<PreparedMember, Failure> {
+    // Of an attempt that was interrupted.
+    directory.discard_member()?;
+    directory.found(&spec.name, Founding::Forced)?;
+    directory.adopt_id(id)?;
+    let member = identify(&directory, spec)?;
+    let mut store = add_founder(store, &member, settings)?;
+    store.mark_as_etcd3(permits);
+    write_first_snapshot(directory, member, store)
+}
+
+fn write_first_snapshot(
+    mut directory: DataDir,
+    founder: Member,
+    store: Store,
+) -> Result<PreparedMember, Failure> {
     let cluster = get_or_draw_cluster(&mut directory)?;
-    let store = create_store(&member, &settings, limits)?;
     let snapshot = SnapshotMeta {
         index: 1,
         term: 1,
-        configuration: single_voter(id),
+        configuration: single_voter(founder.id),
     };
     let (wal, _) = open_log(&directory)?;
     write_snapshot(&directory.disk(), &snapshot, image::encode(&store))?;
     let state = RecoveredState::restart_log(wal, store, snapshot)?;
-    info!(name = %spec.name, %cluster, "cluster founded");
-    PreparedMember::new(directory, state, spec)
+    info!(name = %founder.name, %cluster, "cluster founded");
+    PreparedMember::new(directory, state, founder.into())
 }
 
 /// The id of the cluster that this directory founds; drawn once.
@@ -85,13 +116,8 @@ pub(super) fn draw_cluster() -> Result<ClusterId, Failure> {
     ClusterId::new(random_number()?).ok_or_else(zero)
 }
 
-/// The first store of a cluster: its founder and its settings.
-fn create_store(
-    founder: &Member,
-    settings: &Settings,
-    limits: HistoryLimits,
-) -> Result<Store, Failure> {
-    let mut store = Store::new(limits).at_latest_version();
+/// Adds the founder and the settings to the first store of a cluster.
+fn add_founder(mut store: Store, founder: &Member, settings: &Settings) -> Result<Store, Failure> {
     let settings = Command::PutSettings(bytes::Bytes::from(settings.to_string()));
     let zero = consensus::wall_clock();
     let founder = Command::PutMember(founder.clone());

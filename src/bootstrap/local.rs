@@ -319,6 +319,27 @@ pub(super) fn recover(
     }
 }
 
+/// Decodes the store in a snapshot file, without holding the file in memory.
+///
+/// # Errors
+///
+/// As for [`Snapshot::open`]; an image that cannot be decoded counts as damage.
+pub(crate) fn load_store(
+    disk: &RealDisk,
+    meta: &SnapshotMeta,
+    limits: HistoryLimits,
+) -> Result<Store, StorageError> {
+    const CHUNK_BYTES: usize = 1 << 20;
+    let file = Snapshot::open(disk, meta)?;
+    let damaged = |error: image::ImageError| file.damaged(&error.to_string());
+    let mut decoder = image::Decoder::new(limits);
+    for offset in (0..file.image_bytes()).step_by(CHUNK_BYTES) {
+        let chunk = file.chunk(offset, CHUNK_BYTES)?;
+        decoder.feed(&chunk).map_err(damaged)?;
+    }
+    decoder.finish().map_err(damaged)
+}
+
 fn read_data(
     directory: &DataDir,
     limits: HistoryLimits,
@@ -330,9 +351,7 @@ fn read_data(
     let Some(snapshot) = recovered.snapshot else {
         return Ok(None);
     };
-    let file = Snapshot::open(&directory.disk(), &snapshot)?;
-    let store = image::decode(&file.image()?, limits);
-    let store = store.map_err(|error| file.damaged(&error.to_string()))?;
+    let store = load_store(&directory.disk(), &snapshot, limits)?;
     let recovered = Recovered {
         hard_state: recovered.hard_state,
         snapshot,

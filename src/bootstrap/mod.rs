@@ -6,6 +6,7 @@
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
 //! - `join`: one more member of a cluster, or a standby.
 //! - `migration`: converts a data directory of the first release.
+//! - `takeover`: the first start on the data of etcd 3.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
@@ -19,6 +20,7 @@ pub mod local;
 mod migration;
 pub mod plan;
 mod survey;
+mod takeover;
 
 mod discovery {
     pub(super) mod search;
@@ -55,6 +57,7 @@ pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
 pub(crate) use survey::{can_authenticate, listen_time};
+pub(crate) use takeover::Takeover;
 
 /// Open the data directory, plan the start, and carry it out: found a cluster, join one, restart, or stand by. `urls`
 /// are the URLs of this member's client and peer port.

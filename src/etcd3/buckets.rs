@@ -6,17 +6,18 @@
 //! | `lease` | the id | `leasepb.Lease` |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `meta`, `cluster`, `auth` | the name of a field | its value |
-//! | `authUsers`, `authRoles` | the name | not read |
+//! | `authUsers`, `authRoles` | the name | `authpb.User`, `authpb.Role` |
 //!
 //! A revision is 8 bytes, `_`, and 8 bytes for the place in its transaction, both big-endian.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek};
 use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
 
+use super::access::Access;
 use super::bolt::{Bolt, Bucket, Entry};
 use super::{Database, Error, KeyValue, Origin};
 
@@ -69,9 +70,6 @@ struct Alarm {
     kind: i32,
 }
 
-/// The kind of alarm by which etcd marks a member whose data differs.
-const CORRUPT: i32 = 2;
-
 impl<R: Read + Seek> Buckets<R> {
     pub(super) fn open(mut bolt: Bolt<R>) -> Result<Self, Error> {
         let (mut buckets, mut unknown) = (BTreeMap::new(), None);
@@ -106,13 +104,18 @@ impl<R: Read + Seek> Buckets<R> {
             return Err(Error::Unsupported(format!("the bucket {name:?}")));
         }
         let leases = self.read_leases()?;
-        let (mut revision, mut keys) = self.read_keys()?;
-        // A compaction may have removed the last revisions, if they were deletions.
+        let (changed, mut keys, mut deleted) = self.read_keys()?;
+        let mut compacted = -1;
         for field in ["scheduledCompactRev", "finishedCompactRev"] {
             if let Some(place) = self.find("meta", field)? {
-                let compacted = decode_revision(&self.bolt.read(place.clone())?, place.start)?;
-                revision = revision.max(compacted);
+                let at = decode_revision(&self.bolt.read(place.clone())?, place.start)?;
+                compacted = compacted.max(at);
             }
+        }
+        // A compaction may have removed the last revisions, if they were deletions.
+        let revision = changed.max(compacted);
+        if revision > changed {
+            deleted.clear();
         }
         let mut orphans = Vec::new();
         for key in &mut keys {
@@ -121,23 +124,32 @@ impl<R: Read + Seek> Buckets<R> {
                 orphans.push(key.key.to_vec());
             }
         }
+        let mut alarms = BTreeSet::new();
+        self.visit("alarm", |_, entry| {
+            let alarm = Alarm::decode(&entry.key[..]);
+            alarms.extend(alarm.map(|alarm| (alarm.kind, alarm.member)));
+            Ok(())
+        })?;
         let switch = self.read_field("auth", "authEnabled")?;
-        let alarms = self.read_names("alarm")?;
-        let alarms = alarms.iter().filter_map(|key| Alarm::decode(&key[..]).ok());
-        let corrupt = alarms.filter(|alarm| alarm.kind == CORRUPT);
-        let origin = Origin {
-            corrupt_members: corrupt.map(|alarm| alarm.member).collect(),
-            version,
-            has_access_control: switch.is_some_and(|switch| switch != [0]),
-            users: self.read_names("authUsers")?,
-            roles: self.read_names("authRoles")?,
-            orphans,
+        let access = Access {
+            is_enabled: switch.is_some_and(|switch| switch != [0]),
+            revision: self.read_number("auth", "authRevision")?.max(1),
+            users: self.read_records("authUsers")?,
+            roles: self.read_records("authRoles")?,
         };
         Ok(Database {
+            applied: self.read_number("meta", "consistent_index")?,
             revision,
+            compacted,
             keys,
+            deleted,
             leases,
-            origin,
+            origin: Origin {
+                version,
+                access,
+                alarms,
+                orphans,
+            },
         })
     }
 
@@ -168,15 +180,18 @@ impl<R: Read + Seek> Buckets<R> {
         Ok(leases)
     }
 
-    /// Returns the last revision that changed a key, and the keys that exist after it.
-    fn read_keys(&mut self) -> Result<(i64, Vec<KeyValue>), Error> {
+    /// Returns the last revision that changed a key, the keys that exist after it, and those that it deleted.
+    fn read_keys(&mut self) -> Result<(i64, Vec<KeyValue>, Vec<Bytes>), Error> {
         // Values are fetched at the end, so that those of deleted keys do not gather.
         let mut places = BTreeMap::<Bytes, Range<u64>>::new();
-        let mut revision = 1;
+        let (mut revision, mut deleted) = (1, BTreeSet::new());
         self.visit("key", |bolt, Entry { key, value, .. }| {
             let deletion = key.strip_suffix(b"t").filter(|_| key.len() == 18);
             let at = decode_revision(deletion.unwrap_or(&key), value.start)?;
-            revision = revision.max(at);
+            if at > revision {
+                revision = at;
+                deleted.clear();
+            }
             // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
             if value.is_empty() {
                 return Ok(());
@@ -184,6 +199,7 @@ impl<R: Read + Seek> Buckets<R> {
             let version = read_key(bolt, &value)?;
             if deletion.is_some() {
                 places.remove(&version.key);
+                deleted.insert(version.key);
                 return Ok(());
             }
             let is_valid = version.mod_revision == at
@@ -192,21 +208,40 @@ impl<R: Read + Seek> Buckets<R> {
             if !is_valid {
                 return Err(Error::damaged("a key has wrong revisions", value.start));
             }
+            deleted.remove(&version.key);
             places.insert(version.key, value);
             Ok(())
         })?;
         let keys = places.into_values();
         let keys = keys.map(|place| read_key(&mut self.bolt, &place));
-        Ok((revision, keys.collect::<Result<_, _>>()?))
+        let keys = keys.collect::<Result<_, _>>()?;
+        Ok((revision, keys, Vec::from_iter(deleted)))
     }
 
-    fn read_names(&mut self, bucket: &str) -> Result<Vec<Vec<u8>>, Error> {
-        let mut names = Vec::new();
-        self.visit(bucket, |_, entry| {
-            names.push(entry.key);
+    /// Returns the users or the roles, by name.
+    fn read_records<T: Message + Default>(
+        &mut self,
+        bucket: &str,
+    ) -> Result<BTreeMap<String, T>, Error> {
+        let mut records = BTreeMap::new();
+        self.visit(bucket, |bolt, Entry { key, value, .. }| {
+            let record = T::decode(&bolt.read(value.clone())?[..]).ok();
+            let named = String::from_utf8(key).ok().zip(record);
+            let malformed = Error::damaged("a user or a role is malformed", value.start);
+            records.extend([named.ok_or(malformed)?]);
             Ok(())
         })?;
-        Ok(names)
+        Ok(records)
+    }
+
+    /// Returns the big-endian number in a field; 0 if it is missing.
+    fn read_number(&mut self, bucket: &str, field: &str) -> Result<u64, Error> {
+        let Some(place) = self.find(bucket, field)? else {
+            return Ok(0);
+        };
+        let bytes = self.bolt.read(place.clone())?.try_into();
+        let bytes = bytes.map_err(|_| Error::damaged("a number is malformed", place.start))?;
+        Ok(u64::from_be_bytes(bytes))
     }
 
     fn read_field(&mut self, bucket: &str, field: &str) -> Result<Option<Vec<u8>>, Error> {

@@ -1,20 +1,23 @@
-//! The database of etcd 3.4 and 3.5: the file `member/snap/db`, and a snapshot, which is that file with its SHA-256.
-//! It is only read.
+//! The files of etcd 3.4 and 3.5: the database `member/snap/db`, a snapshot, which is that file with its SHA-256, and the
+//! log. They are only read.
 //!
-//! `bolt` has the file format, and `buckets` what etcd keeps in it. They use no other module, so that `tests/fuzz` can
-//! include them.
+//! `bolt` has the format of the database, `buckets` and `access` what etcd keeps in it, and `log` the log. They use no other
+//! module, so that `tests/fuzz` can include them.
 
+pub(crate) mod access;
 mod bolt;
 mod buckets;
+pub(crate) mod log;
 mod totals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom};
 
 use bytes::Bytes;
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
+use self::access::Access;
 use self::bolt::Bolt;
 use self::buckets::Buckets;
 pub(crate) use self::totals::{Totals, read_totals};
@@ -25,9 +28,15 @@ const BLOCK_BYTES: u64 = 512;
 /// The current state in a database, without the history.
 #[derive(Debug)]
 pub(crate) struct Database {
+    /// The index of the last entry of the log that it contains.
+    pub(crate) applied: u64,
     pub(crate) revision: i64,
+    /// The revision of the last compaction; -1 if there was none.
+    pub(crate) compacted: i64,
     /// The keys that exist, in order.
     pub(crate) keys: Vec<KeyValue>,
+    /// The keys that `revision` deleted.
+    pub(crate) deleted: Vec<Bytes>,
     /// The granted TTL in seconds, by the id of the lease.
     pub(crate) leases: BTreeMap<i64, i64>,
     pub(crate) origin: Origin,
@@ -50,18 +59,30 @@ pub(crate) struct KeyValue {
     pub(crate) lease: i64,
 }
 
-/// The content of a database that a store does not take.
+/// The kind of alarm by which etcd refuses new data.
+pub(crate) const NOSPACE: i32 = 1;
+
+/// The kind of alarm by which etcd marks a member whose data differs.
+pub(crate) const CORRUPT: i32 = 2;
+
+/// The content of a database besides its keys and leases.
 #[derive(Debug)]
 pub(crate) struct Origin {
     /// The cluster version, such as `3.5`; none if the cluster had not agreed on one.
     pub(crate) version: Option<String>,
-    pub(crate) has_access_control: bool,
-    /// The ids of the members with the alarm `CORRUPT`.
-    pub(crate) corrupt_members: Vec<u64>,
-    pub(crate) users: Vec<Vec<u8>>,
-    pub(crate) roles: Vec<Vec<u8>>,
+    pub(crate) access: Access,
+    /// The kind of each active alarm, and the id of its member.
+    pub(crate) alarms: BTreeSet<(i32, u64)>,
     /// The keys whose lease does not exist. They never expire in etcd, and have no lease here.
     pub(crate) orphans: Vec<Vec<u8>>,
+}
+
+impl Origin {
+    /// Returns the ids of the members that have an alarm of this kind.
+    pub(crate) fn list_alarmed(&self, kind: i32) -> impl Iterator<Item = u64> {
+        let alarms = self.alarms.range((kind, 0)..=(kind, u64::MAX));
+        alarms.map(|(_, member)| *member)
+    }
 }
 
 /// The reason why a database cannot be read.
@@ -80,9 +101,7 @@ pub(crate) enum Error {
     #[error("a damaged snapshot of etcd: its SHA-256 is wrong; use another copy, or save it again")]
     WrongChecksum,
     /// The content is not valid.
-    #[error(
-        "a damaged database of etcd: {what} at byte {offset}; use one of another member, or an older one"
-    )]
+    #[error("a damaged database of etcd: {what} at byte {offset}")]
     Damaged {
         /// The defect.
         what: &'static str,
@@ -111,6 +130,16 @@ impl Database {
     /// [`Error`].
     pub(crate) fn read_snapshot(mut input: impl Read + Seek) -> Result<Self, Error> {
         let length = verify_checksum(&mut input)?;
+        Buckets::open(Bolt::open(input, length)?)?.read()
+    }
+
+    /// Reads the file `member/snap/db` in the same way.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unreadable`], [`Error::Damaged`] and [`Error::Unsupported`].
+    pub(crate) fn read(mut input: impl Read + Seek) -> Result<Self, Error> {
+        let length = input.seek(SeekFrom::End(0))?;
         Buckets::open(Bolt::open(input, length)?)?.read()
     }
 }

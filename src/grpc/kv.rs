@@ -78,7 +78,8 @@ async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header)
     Ok((converted.await.map_err(|_| Refused::Stopping)??, header))
 }
 
-fn to_op(request: OpRequest) -> Result<Op, Status> {
+/// Converts a request on keys.
+pub(crate) fn to_op(request: OpRequest) -> Result<Op, Status> {
     let branch = |ops: Vec<RequestOp>| {
         let ops = ops.into_iter();
         ops.map(|op| to_op(op.request.ok_or(Error::KeyNotFound)?))

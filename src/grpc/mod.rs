@@ -28,6 +28,7 @@ pub(crate) use call::{Call, UnsentBytes};
 pub(crate) use codec::{Format, count_response};
 pub(crate) use counts::{Counts, Started};
 pub(crate) use framing::{Framing, PREFIX_BYTES, Splitter, hold, to_frame};
+pub(crate) use kv::to_op;
 pub(crate) use maintenance::VERSION;
 pub(crate) use table::{Handler, Method};
 

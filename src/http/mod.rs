@@ -18,6 +18,7 @@ mod reply;
 mod route;
 mod standby;
 mod starting;
+mod takeover;
 mod v2;
 mod v3;
 
@@ -57,6 +58,7 @@ pub use starting::starting;
 pub(crate) use conn::listener::ListenerOptions;
 pub(crate) use conn::serve::serve_listeners;
 pub(crate) use conn::unix::serve_unix_with;
+pub(crate) use takeover::taking_over;
 
 use crate::access::{Caller, Need};
 use crate::cluster::{ClusterId, MemberId};
@@ -239,6 +241,7 @@ impl ApiState {
             Route::ConsoleStatus => {
                 Box::pin(ops::status::console(self, &caller, request.headers())).await
             }
+            Route::Takeover => takeover::respond(port),
             Route::Peer(route) => {
                 Box::pin(admin::handle(self, port, route, request.method(), body)).await
             }

@@ -10,7 +10,7 @@ use super::v2::auth::AuthRoute;
 use super::v2::params::{Rejection, percent_decode};
 use crate::access::Need;
 use crate::cluster::MemberId;
-use crate::membership::api::PeerPage;
+use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::store::count_names;
 
 /// A route, on either port.
@@ -56,6 +56,8 @@ pub(super) enum Route<'a> {
     Console(&'a str),
     /// The status of the cluster, and the rights of the caller, for the console.
     ConsoleStatus,
+    /// The state of this host in the takeover from etcd.
+    Takeover,
     /// An endpoint of the peer port.
     Peer(PeerPage<'a>),
 }
@@ -157,7 +159,8 @@ pub(super) fn monitoring(path: &str) -> Option<Route<'_>> {
 
 /// Returns the endpoint of the peer port at a clean path.
 pub(super) fn peer(path: &str) -> Option<Route<'_>> {
-    PeerPage::parse(path).map(Route::Peer)
+    let takeover = (path == TAKEOVER_PATH).then_some(Route::Takeover);
+    takeover.or_else(|| PeerPage::parse(path).map(Route::Peer))
 }
 
 /// Returns the one part of the path between `before` and `after`.
@@ -183,6 +186,7 @@ impl Route<'_> {
             | Self::MemberList
             | Self::MemberLeader
             | Self::Root
+            | Self::Takeover
             | Self::Console(_) => Need::Nothing,
             Self::Auth(AuthRoute::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
                 Need::Nothing
@@ -237,6 +241,7 @@ impl Route<'_> {
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus
+            | Self::Takeover
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")
             }

@@ -22,6 +22,9 @@ const SETTINGS: &str = "/v2/admin/config";
 const MEMBERS: &str = "/v2/admin/machines";
 const STATUS: &str = "/v2/admin/status";
 
+/// The endpoint with the state of a host in the takeover from etcd.
+pub(crate) const TAKEOVER_PATH: &str = "/oxetcd/takeover";
+
 /// An endpoint of the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerPage<'a> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -39,6 +40,8 @@ pub struct Membership {
     pub(super) local: Arc<Local>,
     /// The members with the addresses at which they are now.
     known: Arc<KnownMembers>,
+    /// The JSON of this host's state in the takeover from etcd, if it came from there.
+    pub(crate) takeover: Option<watch::Receiver<Bytes>>,
 }
 
 impl Membership {
@@ -49,6 +52,7 @@ impl Membership {
             handle,
             local: Arc::new(local),
             known,
+            takeover: None,
         }
     }
 

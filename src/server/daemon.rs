@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 pub use crate::compat::server::run_daemon as run;
-use crate::config::{Action, ConfigError, MemberConfig, OptionId, Ready, is_claimed};
+use crate::config::{Action, ConfigError, MemberConfig, OptionId, Ready};
 use crate::consensus::{AppliedState, Role};
 use crate::host::logging::Logging;
 use crate::host::owner::switch_to_owner;
@@ -17,7 +17,6 @@ use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
 use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
-use crate::wal::DataDir;
 
 /// The extension of the start timeout, and how often it is sent: replaying a large log, and waiting for other
 /// members, has no time limit.
@@ -44,13 +43,6 @@ pub(crate) fn run_until_signal(
     logging: Logging,
     read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
-    if let Some(files) = &config.etcd_files
-        && !is_claimed(&config.data_dir)
-    {
-        // Both refuse the data of etcd.
-        other_etcd::check(&files.data_dir)?;
-        DataDir::lock(&files.data_dir)?;
-    }
     other_etcd::check(&config.data_dir)?;
     let owned = config.etcd_files.as_ref().map(|files| &files.data_dir);
     match switch_to_owner(owned.unwrap_or(&config.data_dir)) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use bytes::Bytes;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
@@ -14,6 +15,7 @@ use super::disk_watch;
 use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
 use crate::bootstrap::PreparedMember;
+use crate::bootstrap::local::load_store;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
 use crate::config::{Console, MemberConfig, V3Limits};
 use crate::consensus::driver::SaveSnapshot;
@@ -27,15 +29,12 @@ use crate::membership::{
 use crate::net::RuntimeThread;
 use crate::net::tls::Connector;
 use crate::service::Service;
-use crate::store::image::{self, ImageError};
 use crate::store::{HistoryLimits, Store};
 use crate::transport::{
     CurrentLeader, Handlers, Inbox, IsLeader, KnownMembers, Listener, Local, Peers, Report, Stats,
     snapshot_files,
 };
-use crate::wal::{
-    DataDir, EntryKind, Note, RealDisk, Snapshot, StorageError, random_number, write_snapshot,
-};
+use crate::wal::{DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot};
 
 /// Polling interval for the applied state.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
@@ -171,6 +170,11 @@ impl Member {
             named_members,
             needed_index: Some(needed_index),
         })
+    }
+
+    /// Shows this state of the takeover from etcd at its peer port, for the hosts that switch later.
+    pub(super) fn show_takeover(&mut self, state: watch::Receiver<Bytes>) {
+        self.membership.takeover = Some(state);
     }
 
     /// Has the cluster record this URL of `-v3-addr`, or that there is none.
@@ -556,12 +560,9 @@ enum SnapshotError {
     /// The message does not describe a snapshot.
     #[error("the message does not describe a snapshot")]
     NoSnapshot,
-    /// Its file cannot be read.
+    /// Its file cannot be read or decoded.
     #[error("{0}")]
     Storage(StorageError),
-    /// Its contents cannot be decoded.
-    #[error("{0}")]
-    Image(ImageError),
 }
 
 fn read_snapshot(
@@ -573,7 +574,5 @@ fn read_snapshot(
         return Err(SnapshotError::NoSnapshot);
     };
     let meta = raft.snapshot.as_ref().ok_or(SnapshotError::NoSnapshot)?;
-    let image = Snapshot::open(disk, meta).and_then(|snapshot| snapshot.image());
-    let image = image.map_err(SnapshotError::Storage)?;
-    image::decode(&image, limits).map_err(SnapshotError::Image)
+    load_store(disk, meta, limits).map_err(SnapshotError::Storage)
 }

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::bootstrap::{self, Contacts, PreparedStandby, Started};
+use crate::bootstrap::{self, Contacts, PreparedStandby, Started, Takeover};
 use crate::cluster::Member as Identity;
 use crate::config::hostname;
 use crate::config::{Console, MemberConfig};
@@ -67,6 +67,8 @@ pub struct Server {
     tls: Tls,
     /// Renews the registration with the discovery service.
     registering: Option<JoinHandle<()>>,
+    /// Its part in the switch from etcd, if it came from there.
+    takeover: Option<Takeover>,
     role: Role,
     condition: watch::Sender<Condition>,
 }
@@ -99,13 +101,14 @@ impl Server {
     /// # Errors
     ///
     /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start_host`].
-    pub(crate) async fn start(config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
+    pub(crate) async fn start(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         timeouts::configure(config.election_timeout);
         if config.proxy.is_some() {
             return Err(Failure::Options(
                 "-proxy is set, and a proxy never becomes a member".to_owned(),
             ));
         }
+        let mut takeover = Takeover::open(&mut config).await?;
         let tls = Tls::open(&config)?;
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
@@ -124,7 +127,15 @@ impl Server {
         let monitoring = monitoring::open_port(&config, &tls, http::starting(policy)).await?;
         let tokens = tls::token_directory(&config)?;
         let (stop, stopped) = watch::channel(false);
-        let started = {
+        let mut taken_over = None;
+        if let Some(takeover) = &mut takeover {
+            let policy = connection_policy(&config, &metrics, stopped.clone());
+            peer.show(http::taking_over(policy, takeover.subscribe()))?;
+            taken_over = takeover.run(&config, urls.clone(), &tls.access).await?;
+        }
+        let started = if let Some(started) = taken_over {
+            started
+        } else {
             let starting = bootstrap::start_host(&config, urls, &tls.access, tokens.as_ref());
             let mut starting = std::pin::pin!(starting);
             tokio::select! {
@@ -150,18 +161,22 @@ impl Server {
             thread,
             tls,
             registering,
+            takeover,
             role: Role::None,
             condition: watch::Sender::new(Condition::Starting),
         };
         match started {
             Started::Member(prepared) => {
-                let member = Member::start(
+                let mut member = Member::start(
                     &server.config,
                     &server.metrics,
                     *prepared,
                     &server.thread,
                     &server.tls.access,
                 )?;
+                if let Some(takeover) = &server.takeover {
+                    member.show_takeover(takeover.subscribe());
+                }
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));
                 server.step().await?;
@@ -269,6 +284,9 @@ impl Server {
 
     /// Serve clients: the entries that they need are applied.
     fn serve_clients(&mut self) -> Result<(), Failure> {
+        if let Some(takeover) = &mut self.takeover {
+            takeover.complete()?;
+        }
         self.role = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => {
                 self.client.show(member.client_endpoint())?;

@@ -142,6 +142,10 @@ impl Passwords {
         let digest = self.digest(&password);
         let hash = user.map_or(NOBODY, |user| &user.password).to_owned();
         let verify = move || {
+            // That of a user who came from etcd.
+            if hash.starts_with("$2") {
+                return bcrypt::verify(&password, &hash).unwrap_or(false);
+            }
             let hash = PasswordHash::new(&hash);
             let verified =
                 hash.and_then(|hash| Argon2::default().verify_password(password.as_bytes(), &hash));

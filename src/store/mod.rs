@@ -18,6 +18,7 @@ pub(crate) mod encoding;
 pub mod error;
 pub mod event;
 pub mod image;
+mod load;
 #[doc(hidden)]
 pub mod mvcc;
 mod recovery;
@@ -40,6 +41,7 @@ pub(crate) use command::{LogEntry, VersionRaise};
 pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
+pub(crate) use load::LoadedNode;
 pub(crate) use recovery::BumpError;
 pub use state::alarms::{Alarm, AlarmChange};
 pub use state::counters::Counts;

@@ -1,4 +1,4 @@
-//! Random bytes for everything that reads documents, configuration files, requests, etcd's snapshots, and what other members
+//! Random bytes for everything that reads documents, configuration files, requests, etcd's files, and what other members
 //! send: no bytes cause a panic or a hang, a refused document has no plan, systemd reads from a drop-in what was written, and
 //! what is decoded is the same after it was encoded again.
 //!
@@ -12,7 +12,7 @@
 
 mod calls;
 mod checks;
-mod etcd_snapshot;
+mod etcd_files;
 mod peers;
 #[path = "../simulation/random.rs"]
 #[allow(dead_code, reason = "the simulation uses more of its functions")]
@@ -32,7 +32,7 @@ use runtime::runtime;
 type Check = (&'static str, fn(&[u8]));
 
 /// All checks; each has a file in `targets`.
-const CHECKS: [Check; 18] = [
+const CHECKS: [Check; 19] = [
     ("document", checks::document),
     ("substitution", checks::substitution),
     ("drop_in", checks::drop_in),
@@ -50,7 +50,8 @@ const CHECKS: [Check; 18] = [
     ("join", peers::join),
     ("snapshot", peers::snapshot),
     ("raft", peers::raft),
-    ("etcd_snapshot", etcd_snapshot::patched),
+    ("etcd_snapshot", etcd_files::snapshot),
+    ("etcd_log", etcd_files::log),
 ];
 
 /// Maximum length of a text, in bytes.

@@ -249,6 +249,9 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 
 /// Where serde may derive: the edges, never the domain.
 const SERDE_EDGES: &[&str] = &[
+    "src/bootstrap/takeover/",
+    "src/etcd3/log.rs",
+    "src/etcd_data/",
     "src/http",
     "src/proto",
     "src/grpc/codec.rs",

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from fixture.gateway import Refused, get_revision
+from fixture.gateway import Gateway, Refused, get_revision
 from fixture.members import ROOT
 from fixture.processes import TIMEOUT, run
 
@@ -178,20 +178,14 @@ def test_bumped_revision_and_alarm_are_read(programs):
     assert "the alarm CORRUPT for its member" in status("3.5-corrupt-alarm.snap").stderr
 
 
-def test_users_are_not_dropped_silently(etcd, member, programs, upstream, folder):
-    ours, file, directory = programs / "etcdctl", folder / "etcd.snap", folder / "restored"
+def test_users_are_restored_and_not_imported(etcd, member, programs, upstream, folder):
+    ours, file = programs / "etcdctl", folder / "etcd.snap"
     save = [upstream / "etcdctl", "--endpoints", etcd.url, "snapshot", "save", file]
-    restore = [ours, "snapshot", "restore", file, "--data-dir", directory]
     etcd.gateway.put("/secret", "1")
     etcd.gateway.call("auth/role/add", {"name": "web"})
     etcd.gateway.call("auth/user/add", {"name": "al\x1bice", "password": "a"})
-    run(*save)
-    assert "has 1 user, " in run(*restore, status=1)
     etcd.cluster.enable_access_control()
     run(*save, "--user", ":".join(ROOT))
-    refusal = run(*restore, status=1)
-    assert "has access control on" in refusal and "'etcdctl import'" in refusal
-    assert not directory.exists()
     status = json.loads(run(ours, "-o", "json", "snapshot", "status", file))["etcd"]
     assert (status["users"], status["roles"], status["authEnabled"]) == (2, 1, True)
 
@@ -203,6 +197,13 @@ def test_users_are_not_dropped_silently(etcd, member, programs, upstream, folder
     assert "etcd had access control on" in warnings
     assert member.gateway.list("/") == {"/secret": "1"}
     assert "only v3 keys" in run(*words, "--api", "v2", file, status=1)
+
+    replace_data(member, ours, "snapshot", "restore", file)
+    assert member.gateway.list("/") == {"/secret": "1"}
+    assert member.gateway.call("auth/user/list")["users"] == ["al\x1bice", "root"]
+    for login in [None, ("al\x1bice", "a"), (ROOT[0], "wrong")]:
+        with pytest.raises(Refused):
+            Gateway(member.v3_port, login=login).list("/")
 
 
 def test_damaged_and_unknown_databases_change_nothing(database, member, programs, folder):

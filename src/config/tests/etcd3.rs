@@ -388,7 +388,7 @@ fn the_mistakes_of_popular_guides_are_accepted_where_nothing_is_lost() {
 
     let of_rhel = "[member]\nETCD_DATA_DIR=/srv/etcd\nETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:1\n[proxy]\nETCDCTL_CACERT=/ca\n";
     let (config, _) = read("ETCD_DATA_DIR=/var/lib/etcd", &[("conf", of_rhel)]).expect("valid");
-    let is_in_use = crate::config::is_claimed(Path::new("/var/lib/etcd"));
+    let is_in_use = crate::config::data_dir::is_claimed(Path::new("/var/lib/etcd"));
     assert_eq!(config.data_dir == Path::new("/srv/etcd"), !is_in_use);
 }
 

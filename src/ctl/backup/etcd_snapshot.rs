@@ -33,60 +33,53 @@ pub(super) fn read(path: &Path, mut input: impl Read + Seek) -> Result<Option<Ba
         Ok(false) => Ok(None),
         Err(error) => Err(error.into()),
     };
-    backup.map_err(|error| Exit::usage(format!("{}: {error}", path.display())))
-}
-
-/// Fails if the keys have a protection that a restore would drop.
-pub(super) fn check_unprotected(path: &Path, origin: &Origin) -> Result<(), Exit> {
-    let protection = if origin.has_access_control {
-        String::from("access control on")
-    } else if !origin.users.is_empty() {
-        counted(origin.users.len(), "user", "users")
-    } else {
-        return Ok(());
-    };
-    Err(Exit::usage(format!(
-        "{}: not restored: this snapshot of etcd has {protection}, and etcd's password hashes cannot be used, so the keys would \
-         be open to everyone; start a new cluster, create its users, enable access control, and run 'etcdctl import' with \
-         this file",
-        path.display()
-    )))
+    backup.map_err(|error| {
+        let is_damaged = matches!(error, etcd3::Error::Damaged { .. });
+        let remedy = is_damaged.then_some("; use one of another member, or an older one");
+        let (path, remedy) = (path.display(), remedy.unwrap_or_default());
+        Exit::usage(format!("{path}: {error}{remedy}"))
+    })
 }
 
 fn warn_of_corruption(origin: &Origin) {
-    for id in &origin.corrupt_members {
+    for id in origin.list_alarmed(etcd3::CORRUPT) {
         stderr::line(format_args!(
             "warning: etcd had the alarm CORRUPT for its member {id:x}; if this snapshot is from that member, use one of another"
         ));
     }
 }
 
-/// Names on stderr what is left behind.
+/// Names on stderr what an import leaves behind.
 pub(super) fn warn_of_omissions(origin: &Origin) {
-    warn_of_corruption(origin);
+    warn_of_defects(origin);
+    let access = &origin.access;
     for (kind, command, names) in [
-        ("users", "user", &origin.users),
-        ("roles", "role", &origin.roles),
+        ("users", "user", to_list(access.users.keys())),
+        ("roles", "role", to_list(access.roles.keys())),
     ] {
         if !names.is_empty() {
             stderr::line(format_args!(
-                "warning: etcd's {kind} are not copied: {}; create them with 'etcdctl {command}'",
-                to_list(names)
+                "warning: etcd's {kind} are not copied: {names}; create them with 'etcdctl {command}'"
             ));
         }
     }
-    if origin.has_access_control {
+    if access.is_enabled {
         stderr::line(
             "warning: etcd had access control on, which is not copied; unless this cluster has its own ('etcdctl auth \
              enable'), the keys are open to everyone",
         );
     }
+}
+
+/// Names on stderr what was wrong in etcd.
+pub(super) fn warn_of_defects(origin: &Origin) {
+    warn_of_corruption(origin);
     let orphans = &origin.orphans;
     if !orphans.is_empty() {
         stderr::line(format_args!(
             "warning: {} a lease that the snapshot lacks, and will not expire: {}{}",
             counted(orphans.len(), "key has", "keys have"),
-            to_list(&orphans[..orphans.len().min(KEYS_SHOWN)]),
+            to_list(orphans.iter().take(KEYS_SHOWN)),
             if orphans.len() > KEYS_SHOWN {
                 ", ..."
             } else {
@@ -96,8 +89,8 @@ pub(super) fn warn_of_omissions(origin: &Origin) {
     }
 }
 
-fn to_list(names: &[Vec<u8>]) -> String {
-    let quoted: Vec<String> = names.iter().map(|name| quote(name)).collect();
+fn to_list(names: impl Iterator<Item = impl AsRef<[u8]>>) -> String {
+    let quoted: Vec<String> = names.map(|name| quote(name.as_ref())).collect();
     quoted.join(", ")
 }
 
@@ -108,7 +101,8 @@ pub(super) fn print_summary(backup: &Backup, origin: &Origin, format: Output) ->
         backup.summary().bytes,
         backup.v3_summary().unwrap_or_default(),
     );
-    let (users, roles) = (origin.users.len(), origin.roles.len());
+    let access = &origin.access;
+    let (users, roles) = (access.users.len(), access.roles.len());
     let head = [
         "ETCD", "REVISION", "V3 KEYS", "LEASES", "USERS", "ROLES", "AUTH", "SIZE",
     ];
@@ -119,15 +113,11 @@ pub(super) fn print_summary(backup: &Backup, origin: &Origin, format: Output) ->
         v3.leases.to_string(),
         users.to_string(),
         roles.to_string(),
-        String::from(if origin.has_access_control {
-            "on"
-        } else {
-            "off"
-        }),
+        String::from(if access.is_enabled { "on" } else { "off" }),
         table::format_bytes(bytes),
     ];
     let json = json!({
-        "etcd": { "version": origin.version, "users": users, "roles": roles, "authEnabled": origin.has_access_control },
+        "etcd": { "version": origin.version, "users": users, "roles": roles, "authEnabled": access.is_enabled },
         "keys": v3.keys,
         "bytes": bytes,
         "v3": { "revision": v3.revision, "keys": v3.keys, "leases": v3.leases },

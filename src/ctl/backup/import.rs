@@ -119,7 +119,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 "the file has no key {prefix} and none below it"
             )));
         }
-    } else if source.backup.as_ref().is_some_and(Backup::has_access_rules) {
+    } else if origin.is_none() && source.backup.as_ref().is_some_and(Backup::has_access_rules) {
         stderr::line(format_args!("warning: {NO_USERS}"));
     }
     origin

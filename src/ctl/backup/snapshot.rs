@@ -282,8 +282,7 @@ pub(in crate::ctl) fn restore_as(
     let index = backup.summary().index;
     let restored = match backup.origin() {
         Some(origin) => {
-            etcd_snapshot::check_unprotected(file, origin)?;
-            etcd_snapshot::warn_of_omissions(origin);
+            etcd_snapshot::warn_of_defects(origin);
             String::from("a snapshot of etcd")
         }
         None => format!("index {index}"),

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::token::NO_PASSWORD;
 use super::{AdminError, Header};
-use crate::access::{Caller, Change, Permissions, ROOT, Refusal};
+use crate::access::{Caller, Change, NO_PASSWORD, Permissions, ROOT, Refusal};
 use crate::service::{Service, ServiceError};
 use crate::store::Store;
 use crate::store::mvcc::{Error, KeyRange, Operation, Permission};

@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
-use crate::access::{Caller, Rules, User};
+use crate::access::{Caller, NO_PASSWORD, Rules, User};
 
 /// The lifetime of a token, in seconds.
 const LIFETIME: u64 = 3600;
@@ -22,9 +22,6 @@ const IDLE_MAX: u64 = 300;
 
 /// The number of tokens whose last use is recorded. Further ones end with their lifetime.
 const IN_USE_MAX: usize = 65_536;
-
-/// The password hash of a user who was created without a password. It is no secret, so it signs no token.
-pub(super) const NO_PASSWORD: &str = "!";
 
 /// The issuer and verifier of tokens.
 pub(crate) struct Tokens {

@@ -51,12 +51,14 @@ impl Store {
     /// Returns whether the leader of `term` has to propose [`Operation::Maintain`].
     pub(crate) fn needs_maintenance(&self, term: u64, now: ClusterTime) -> bool {
         let (keyspace, leases) = (&self.v3.keyspace, &self.v3.leases);
-        leases.count() > 0 && (leases.term != term || leases.first_due(now).is_some())
+        // Nobody can renew a lease of a cluster that is forming. Its first v3 entry gives each its full TTL.
+        let has_leases = leases.count() > 0 && !self.is_forming();
+        has_leases && (leases.term != term || leases.first_due(now).is_some())
             || !keyspace.is_swept_to(keyspace.compacted)
             || self.automatic_compaction(now).is_some()
     }
 
-    fn execute_v3(&mut self, operation: &Operation) -> Result<Reply, Error> {
+    pub(super) fn execute_v3(&mut self, operation: &Operation) -> Result<Reply, Error> {
         let now = self.clock;
         match operation {
             Operation::Kv(op) => {

@@ -39,7 +39,7 @@ impl Store {
     }
 
     /// Authorizes all comparisons and both branches.
-    pub(super) fn permits(&self, rights: &Rights<'_>, op: &Op) -> bool {
+    pub(crate) fn permits(&self, rights: &Rights<'_>, op: &Op) -> bool {
         match op {
             _ if rights.is_all() => true,
             Op::Range(range) => rights.permits(Read, &range.range),

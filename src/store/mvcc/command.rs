@@ -159,7 +159,7 @@ impl OpResult {
 
 impl Operation {
     /// Returns whether it may store new data.
-    pub(in crate::store) fn needs_space(&self) -> bool {
+    pub(crate) fn needs_space(&self) -> bool {
         matches!(self, Self::Grant { .. })
             || matches!(self, Self::Kv(op) if op.any(&|op| matches!(op, Op::Put(_))))
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Error, KeyValue, LeaseId, Revision};
+use super::{Error, KeyValue, LeaseId, Operation, Revision};
 use crate::store::Store;
 
 impl Store {
     /// Fills an unused keyspace with leases, which get their full TTL, and with one version of each key. It continues at
-    /// `revision`, compacted there. No version may be later than that.
+    /// `revision`, compacted there. No version may be later than that, and no tombstone earlier.
     ///
     /// # Errors
     ///
@@ -39,5 +39,18 @@ impl Store {
         state.keyspace.swept = revision;
         state.skip_to(revision);
         Ok(())
+    }
+
+    /// Carries out an operation of etcd's log, unless it fails, and compacts after it. `compacted` is the revision at which etcd is
+    /// compacted, which decides whether a read in a transaction fails.
+    pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
+        self.v3.keyspace.compacted = *compacted;
+        // Its result has no receiver.
+        let _ = self.execute_v3(operation);
+        let keyspace = &mut self.v3.keyspace;
+        *compacted = std::mem::replace(&mut keyspace.compacted, keyspace.revision);
+        while keyspace.swept < keyspace.compacted {
+            keyspace.sweep();
+        }
     }
 }

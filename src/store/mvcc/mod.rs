@@ -52,7 +52,7 @@ use crate::cluster::{ClusterVersion, MemberId};
 pub(super) struct State {
     pub(super) keyspace: Keyspace,
     leases: Leases,
-    grants: Arc<Grants>,
+    pub(super) grants: Arc<Grants>,
     /// The URL of each member's `-v3-addr`.
     pub(super) urls: OrdMap<MemberId, String>,
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::aside::is_aside;
 use super::lock::LOCK_FILE;
-use super::notes::NOTE_FILES;
+use super::notes::{NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT};
 use crate::wal::disk::reserve::RESERVE_FILE;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY, KEY_FILE_NEXT};
@@ -64,6 +64,8 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         KEY_FILE_COPY,
         KEY_FILE_NEXT,
         RESERVE_FILE,
+        TAKEOVER_FILE,
+        TAKEOVER_FILE_NEXT,
         segment::FOLDER,
         snapshot::FOLDER,
         super::MIGRATION_FOLDER,

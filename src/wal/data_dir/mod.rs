@@ -385,6 +385,12 @@ impl DataDir {
         folders.map(|folder| RealDisk::new(&folder)).collect()
     }
 
+    /// Returns whether a member or a standby has used the directory at `path`.
+    pub(crate) fn is_used(path: &Path) -> bool {
+        let mut names = [MEMBER_FILE, MEMBER_FILE_COPY].iter().chain(&NOTE_FILES);
+        names.any(|name| path.join(name).exists())
+    }
+
     /// Whether there is a log or a snapshot, which may be damaged.
     pub fn has_data(&self) -> bool {
         let mut folders = [segment::FOLDER, snapshot::FOLDER].into_iter();

@@ -28,6 +28,16 @@ pub(crate) const NOTE_FILES: [&str; 6] = [
     "forced.tmp",
 ];
 
+/// The record of a takeover from etcd, and the name under which it is written. It outlasts the member.
+pub(crate) const TAKEOVER_FILE: &str = "takeover";
+pub(super) const TAKEOVER_FILE_NEXT: &str = "takeover.tmp";
+
+/// Replaces the record of a takeover durably.
+pub(crate) fn save_takeover<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
+    let replaced = replace(disk, TAKEOVER_FILE, TAKEOVER_FILE_NEXT, bytes);
+    replaced.map_err(StorageError::io(disk, "write", TAKEOVER_FILE))
+}
+
 impl Note {
     fn names(self) -> (&'static str, &'static str) {
         match self {

@@ -54,7 +54,7 @@ pub enum Founding {
     Peers,
     /// By a discovery token.
     Discovery,
-    /// By `-force-new-cluster`, from the data of a member of a lost cluster.
+    /// From the data of another cluster: by `-force-new-cluster`, a restore, or a takeover from etcd.
     Forced,
 }
 

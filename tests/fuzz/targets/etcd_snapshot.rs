@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../etcd_snapshot.rs"]
-mod etcd_snapshot;
+#[path = "../etcd_files.rs"]
+mod etcd_files;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| etcd_snapshot::patched(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| etcd_files::snapshot(bytes));

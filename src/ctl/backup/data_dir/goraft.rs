@@ -9,16 +9,28 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Crc;
 use jiff::Timestamp;
-use prost::Message as _;
+use prost::Message;
 use serde::Deserialize;
 
-use super::message::GoraftEntry;
-use super::tree::{Change, Condition, Tree, Write, expiry};
-use super::{Found, files, read_file};
+use super::Found;
+use crate::etcd_data::files::{list_files, read_file};
+use crate::etcd_data::tree::{Change, Condition, Tree, Write, expiry};
 use crate::plural::counted;
 
 /// The length of the line before an entry.
 const HEAD_BYTES: usize = 9;
+
+/// An entry of the log (`LogEntry` of goraft).
+#[derive(Message)]
+struct GoraftEntry {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    command_name: Vec<u8>,
+    /// JSON.
+    #[prost(bytes = "vec", tag = "4")]
+    command: Vec<u8>,
+}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -125,8 +137,11 @@ fn has_peers(directory: &Path) -> bool {
 /// The tree of the newest valid snapshot, and the index of its last entry; empty if there is no snapshot.
 fn read_snapshots(directory: &Path, notes: &mut Vec<String>) -> Result<(Tree, u64), String> {
     let mut snapshots = Vec::new();
-    for path in files(directory, "ss")? {
-        match read_file(&path).and_then(|bytes| parse_snapshot(&bytes)) {
+    for path in list_files(directory, "ss")? {
+        match read_file(&path)
+            .map_err(String::from)
+            .and_then(|bytes| parse_snapshot(&bytes))
+        {
             Ok(snapshot) => snapshots.push((snapshot.last_index, path, snapshot)),
             Err(error) => notes.push(format!("{}: {error}", path.display())),
         }
@@ -137,7 +152,7 @@ fn read_snapshots(directory: &Path, notes: &mut Vec<String>) -> Result<(Tree, u6
         let json = STANDARD
             .decode(&snapshot.state)
             .map_err(|error| error.to_string());
-        match json.and_then(|json| Tree::from_snapshot(&json)) {
+        match json.and_then(|json| Tree::from_snapshot(&json).map_err(|error| error.to_string())) {
             Ok(tree) => return Ok((tree, index)),
             Err(error) => notes.push(format!("{}: {error}", path.display())),
         }

@@ -3,24 +3,21 @@
 //! [`goraft`] and [`wal`] read the two formats; the snapshot and the changes of the log give a [`Tree`].
 
 mod goraft;
-mod message;
-mod tree;
 mod wal;
 
 #[cfg(test)]
 mod tests;
 
 use std::fs::File;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
+use crate::etcd_data::tree::{self, Tree};
 use crate::etcd3;
 use crate::plural::counted;
-use tree::Tree;
 
 /// The way to export the v3 keys of a data directory.
 const V3_ADVICE: &str = "for its v3 keys, start etcd 3.4 or later with a copy of the directory and --force-new-cluster, and \
@@ -144,23 +141,4 @@ fn list(tree: Tree, prefix: &str, now: Timestamp) -> (Vec<Saved>, usize) {
 fn seconds_left(time: Timestamp, now: Timestamp) -> u64 {
     let left = Duration::try_from(time.duration_since(now)).unwrap_or_default();
     left.as_secs() + u64::from(left.subsec_nanos() > 0)
-}
-
-/// The files of a folder with this extension, sorted by name; none if the folder does not exist.
-fn files(directory: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
-    let failed = |error: std::io::Error| format!("cannot read {}: {error}", directory.display());
-    let entries = match std::fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(failed(error)),
-    };
-    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let mut paths = paths.collect::<Result<Vec<_>, _>>().map_err(failed)?;
-    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
-    paths.sort();
-    Ok(paths)
-}
-
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }

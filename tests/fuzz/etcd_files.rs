@@ -1,4 +1,4 @@
-//! The reader of etcd's database.
+//! The readers of etcd's database and log.
 
 #[path = "../../src/etcd3/mod.rs"]
 #[allow(dead_code, reason = "the programs read more of its fields")]
@@ -7,11 +7,14 @@ mod etcd3;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
+use etcd3::log::{Log, Position, decode_snapshot};
 use etcd3::{Database, Error, Totals};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 const SNAPSHOT: &[u8] = include_bytes!("../data/etcd-snapshots/3.5.snap");
 const DATABASE: &[u8] = SNAPSHOT.split_at(SNAPSHOT.len() - SHA256_OUTPUT_LEN).0;
+const SEGMENT: &[u8] =
+    include_bytes!("../data/old_etcd/3.5/member/wal/0000000000000000-0000000000000000.wal");
 const PAGE_BYTES: usize = 4096;
 
 /// The offsets in the database that are not inside a long run of one byte.
@@ -23,7 +26,7 @@ static PLACES: LazyLock<Vec<usize>> = LazyLock::new(|| {
 
 /// Changes up to 8 bytes of a real snapshot as `bytes` say, and corrects its checksums, which random bytes never match.
 /// What is read without an error is a valid keyspace.
-pub fn patched(bytes: &[u8]) {
+pub fn snapshot(bytes: &[u8]) {
     let mut file = DATABASE.to_vec();
     // From all bytes, so that each mutation of a text changes other places.
     let salt = usize::from(
@@ -58,4 +61,27 @@ pub fn patched(bytes: &[u8]) {
         assert!([1, key.create_revision, key.mod_revision, database.revision].is_sorted());
         assert!(key.lease == 0 || database.leases.contains_key(&key.lease));
     }
+}
+
+/// Reads `bytes` as a snapshot file and as segments, and a real segment with changes that `bytes` choose. No change of that
+/// segment yields an entry that it does not have.
+pub fn log(bytes: &[u8]) {
+    let read = |segments: &[&[u8]]| {
+        let mut log = Log::open(segments.iter().map(Cursor::new)).expect("in memory");
+        let positions = log.positions_after(Position::default());
+        let entries = positions.iter().map(|at| log.read_entry(at.index));
+        let entries = entries.map(|entry| entry.expect("its checksum was verified"));
+        let entries = entries.map(|entry| (entry.term, entry.index, entry.kind, entry.data));
+        entries.collect::<Vec<_>>()
+    };
+    let _ = decode_snapshot(bytes.to_vec().into());
+    read(&[bytes, bytes]);
+    let mut segment = SEGMENT.to_vec();
+    for patch in bytes.chunks_exact(3).take(1 + bytes.len() % 4) {
+        let place = usize::from(u16::from_le_bytes([patch[0], patch[1]])) + bytes.len();
+        segment[place % SEGMENT.len()] = patch[2];
+    }
+    let whole = read(&[SEGMENT]);
+    assert!(whole.len() > 30);
+    assert!(read(&[&segment]).iter().all(|entry| whole.contains(entry)));
 }

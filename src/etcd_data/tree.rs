@@ -1,4 +1,4 @@
-//! The tree of an old data directory: a snapshot, and the changes of the log applied to it. Pure.
+//! The v2 store of etcd 0.4 to 3.5: a snapshot, and the changes of the log applied to it. Pure.
 //!
 //! A change that the server refused is in its log too, so the conditions of each are checked again.
 
@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::Deserialize;
+use serde::de::Error;
 
 use crate::client::{DEPTH_MAX, clean_key, depth};
 
@@ -17,46 +18,47 @@ const NAME_WIDTH: usize = 20;
 
 /// A file or a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(crate) struct Node {
     /// The value of a file; none for a directory.
-    pub(super) value: Option<String>,
+    pub(crate) value: Option<String>,
     /// When it expires.
-    pub(super) expires: Option<Timestamp>,
-    modified: u64,
+    pub(crate) expires: Option<Timestamp>,
+    pub(crate) created: u64,
+    pub(crate) modified: u64,
 }
 
 /// All nodes but the root, by key.
 #[derive(Debug, Default)]
-pub(super) struct Tree {
-    pub(super) nodes: BTreeMap<String, Node>,
+pub(crate) struct Tree {
+    pub(crate) nodes: BTreeMap<String, Node>,
     deadlines: BTreeSet<(Timestamp, String)>,
     /// The index of the last change.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// Whether in-order names are padded, as from etcd 2.2 on.
-    pub(super) pads_names: bool,
+    pub(crate) pads_names: bool,
 }
 
 /// The content of a write.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Write {
-    pub(super) key: String,
-    pub(super) value: String,
-    pub(super) directory: bool,
-    pub(super) expires: Option<Timestamp>,
+pub(crate) struct Write {
+    pub(crate) key: String,
+    pub(crate) value: String,
+    pub(crate) directory: bool,
+    pub(crate) expires: Option<Timestamp>,
     /// Whether only the expiry is changed.
-    pub(super) keeps_value: bool,
+    pub(crate) keeps_value: bool,
 }
 
 /// The precondition of a write; empty and 0 for anything.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Condition {
-    pub(super) value: String,
-    pub(super) index: u64,
+pub(crate) struct Condition {
+    pub(crate) value: String,
+    pub(crate) index: u64,
 }
 
 /// A change in a log.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Set(Write),
     Create(Write),
     CreateInOrder(Write),
@@ -83,6 +85,8 @@ struct SavedStore {
 #[serde(rename_all = "PascalCase")]
 struct SavedNode {
     path: String,
+    #[serde(default)]
+    created_index: u64,
     modified_index: u64,
     expire_time: Timestamp,
     #[serde(default)]
@@ -104,7 +108,7 @@ impl Node {
 }
 
 /// The time, unless it means none.
-pub(super) fn expiry(time: Timestamp) -> Option<Timestamp> {
+pub(crate) fn expiry(time: Timestamp) -> Option<Timestamp> {
     Some(time).filter(|time| time.as_second() >= FIRST_EXPIRY)
 }
 
@@ -114,16 +118,17 @@ impl Tree {
     /// # Errors
     ///
     /// The parser's message, or that it is nested too deep.
-    pub(super) fn from_snapshot(json: &[u8]) -> Result<Self, String> {
+    pub(crate) fn from_snapshot(json: &[u8]) -> serde_json::Result<Self> {
         if depth(json) > DEPTH_MAX {
-            return Err(String::from("its directories are nested too deep"));
+            return Err(Error::custom("its directories are nested too deep"));
         }
         let mut parser = serde_json::Deserializer::from_slice(json);
         parser.disable_recursion_limit();
-        let saved = SavedStore::deserialize(&mut parser).map_err(|error| error.to_string())?;
+        let saved = SavedStore::deserialize(&mut parser)?;
         // Each change adds one.
         if saved.current_index > u64::MAX / 2 {
-            return Err(format!("its index {} is not valid", saved.current_index));
+            let index = saved.current_index;
+            return Err(Error::custom(format!("its index {index} is not valid")));
         }
         let mut tree = Self {
             index: saved.current_index,
@@ -137,6 +142,7 @@ impl Tree {
                 let new = Node {
                     value: is_file.then_some(node.value),
                     expires: expiry(node.expire_time),
+                    created: node.created_index,
                     modified: node.modified_index,
                 };
                 tree.insert(node.path, new);
@@ -146,7 +152,7 @@ impl Tree {
     }
 
     /// Apply a change; one that the server refused changes nothing.
-    pub(super) fn apply(&mut self, change: Change) {
+    pub(crate) fn apply(&mut self, change: Change) {
         // None is such a refusal.
         let _ = match change {
             Change::Set(write) => self.put(write, true),
@@ -204,12 +210,14 @@ impl Tree {
             self.nodes.entry(String::from(parent)).or_insert(Node {
                 value: None,
                 expires: None,
+                created: self.index,
                 modified: self.index,
             });
         }
         let node = Node {
             value: (!write.directory).then_some(value),
             expires: write.expires,
+            created: self.index,
             modified: self.index,
         };
         self.insert(key, node);
@@ -222,11 +230,12 @@ impl Tree {
         if old.is_directory() && !write.value.is_empty() {
             return None;
         }
-        let value = old.value.clone();
+        let (value, created) = (old.value.clone(), old.created);
         self.index += 1;
         let node = Node {
             value: value.map(|old| if write.keeps_value { old } else { write.value }),
             expires: write.expires,
+            created,
             modified: self.index,
         };
         self.insert(key, node);
@@ -272,8 +281,13 @@ impl Tree {
         self.deadlines.extend(expires.map(|time| (time, key)));
     }
 
+    /// Returns the value of a file.
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        self.nodes.get(key)?.value.as_deref()
+    }
+
     /// The keys below `key`.
-    fn below(&self, key: &str) -> impl Iterator<Item = &String> {
+    pub(crate) fn below(&self, key: &str) -> impl Iterator<Item = &String> {
         let prefix = format!("{key}/");
         let from = self.nodes.range(prefix.clone()..);
         from.map(|(key, _)| key)
@@ -304,10 +318,6 @@ mod tests {
         }
     }
 
-    fn value<'a>(tree: &'a Tree, key: &str) -> Option<&'a str> {
-        tree.nodes.get(key).and_then(|node| node.value.as_deref())
-    }
-
     #[test]
     fn refused_changes_are_refused_again() {
         let mut tree = Tree::default();
@@ -328,14 +338,14 @@ mod tests {
             recursive,
         };
         tree.apply(delete(false));
-        assert_eq!((value(&tree, "/a/b"), tree.index), (Some("1"), 1));
+        assert_eq!((tree.value("/a/b"), tree.index), (Some("1"), 1));
         tree.apply(Change::CompareAndSwap(write("/a/b", "6"), index(1)));
-        assert_eq!((value(&tree, "/a/b"), tree.index), (Some("6"), 2));
+        assert_eq!((tree.value("/a/b"), tree.index), (Some("6"), 2));
         tree.apply(Change::CreateInOrder(write("/q", "x")));
         tree.pads_names = true;
         tree.apply(Change::CreateInOrder(write("/q", "y")));
-        assert_eq!(value(&tree, "/q/3"), Some("x"));
-        assert_eq!(value(&tree, "/q/00000000000000000004"), Some("y"));
+        assert_eq!(tree.value("/q/3"), Some("x"));
+        assert_eq!(tree.value("/q/00000000000000000004"), Some("y"));
         tree.apply(delete(true));
         assert_eq!((tree.nodes.len(), tree.index), (3, 5));
     }

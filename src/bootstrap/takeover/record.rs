@@ -1,0 +1,72 @@
+//! The file in which a host records its part in a takeover: one line of JSON.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::election::State;
+use crate::host::Failure;
+use crate::wal::RealDisk;
+use crate::wal::notes::{TAKEOVER_FILE, save_takeover};
+
+/// The number of this format.
+const FORMAT: u32 = 1;
+
+/// The content of the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Record {
+    format: u32,
+    pub(super) state: State,
+    /// The checksum of etcd's log when it was last read.
+    pub(super) checksum: u32,
+    /// The configured peer URL at that time, if etcd's data has another. As in etcd, the data wins over it.
+    pub(super) outdated_peer_url: Option<String>,
+}
+
+impl Record {
+    pub(super) fn new(state: State, checksum: u32, outdated_peer_url: Option<String>) -> Self {
+        Self {
+            format: FORMAT,
+            state,
+            checksum,
+            outdated_peer_url,
+        }
+    }
+
+    /// Reads the file of a data directory; none if there is none.
+    pub(super) fn load(directory: &Path) -> Result<Option<Self>, Failure> {
+        let path = directory.join(TAKEOVER_FILE);
+        let failed = |why: &dyn std::fmt::Display| {
+            Failure::Directory(format!(
+                "cannot read {}: {why}. If this member has served clients since the switch from etcd, remove that file",
+                path.display()
+            ))
+        };
+        let json = match std::fs::read(&path) {
+            // Also if the directory cannot be used, which opening it explains.
+            Err(_) if !path.exists() => return Ok(None),
+            read => read.map_err(|error| failed(&error))?,
+        };
+        let record: Self = serde_json::from_slice(&json).map_err(|error| failed(&error))?;
+        if record.format != FORMAT {
+            return Err(failed(&"a later release has written it"));
+        }
+        Ok(Some(record))
+    }
+
+    /// Replaces the file durably.
+    pub(super) fn save(&self, directory: &Path) -> Result<(), Failure> {
+        let json = serde_json::to_string(self).map_err(|error| error.to_string())? + "\n";
+        Ok(save_takeover(&RealDisk::new(directory), json.as_bytes())?)
+    }
+
+    pub(super) fn remove(directory: &Path) -> Result<(), Failure> {
+        let path = directory.join(TAKEOVER_FILE);
+        if !path.exists() {
+            return Ok(());
+        }
+        let removed = std::fs::remove_file(&path);
+        Ok(removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))?)
+    }
+}

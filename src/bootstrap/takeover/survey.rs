@@ -1,0 +1,155 @@
+//! The states of the other hosts, fetched from their peer ports, and their description for the operator.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http_body_util::Full;
+use hyper::{Request, Uri};
+
+use super::election::{Phase, State, find_best};
+use crate::cluster::{Address, peer_address};
+use crate::etcd_data::Member;
+use crate::membership::api::TAKEOVER_PATH;
+use crate::net::tls::Connector;
+use crate::transport::http;
+
+/// The timeout of one request. A round takes this long if a host is down, and clients have no cluster meanwhile.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The responses of one round.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The hosts of the same etcd cluster that run oxetcd.
+    confirmed: Vec<(Address, State)>,
+    missing: Vec<(Address, Missing)>,
+}
+
+/// The reason why a host does not count. Its text follows the host's name.
+#[derive(Debug, thiserror::Error)]
+enum Missing {
+    #[error("still runs etcd")]
+    RunsEtcd,
+    #[error("does not respond ({0})")]
+    Unreachable(#[from] http::Failure),
+    #[error("takes no part (status {0})")]
+    Status(u16),
+    #[error("sends a state that is not valid ({0})")]
+    Malformed(#[from] serde_json::Error),
+    #[error("has the data of another etcd cluster")]
+    OtherCluster,
+}
+
+impl Survey {
+    /// Asks the members in the log of this host and in those of the previous round, and the `configured` peers.
+    pub(super) async fn repeat(
+        &self,
+        tls: &Connector,
+        own: &State,
+        configured: &[Address],
+    ) -> Self {
+        let states = self.confirmed.iter().map(|(_, state)| state).chain([own]);
+        let members = states.flat_map(|state| &state.data.members);
+        let others = members.filter(|member| member.id != own.data.member);
+        // The log of a member that was added and never reached its cluster names nobody.
+        let configured = configured.iter().filter(|_| own.data.members.len() != 1);
+        let mut addresses: Vec<Address> = Vec::new();
+        for address in others.flat_map(list_addresses).chain(configured.cloned()) {
+            if !addresses.iter().any(|one| one.is_same_endpoint(&address)) {
+                addresses.push(address);
+            }
+        }
+        let responses = join_all(addresses.iter().map(|address| ask(tls, address))).await;
+        let mut survey = Self::default();
+        for (address, response) in addresses.into_iter().zip(responses) {
+            match response {
+                Ok(state) if state.data.cluster != own.data.cluster => {
+                    survey.missing.push((address, Missing::OtherCluster));
+                }
+                Ok(state) if state.data.member == own.data.member => {}
+                Ok(state) => survey.confirmed.push((address, state)),
+                Err(reason) => survey.missing.push((address, reason)),
+            }
+        }
+        survey
+    }
+
+    pub(super) fn states(&self) -> Vec<State> {
+        let states = self.confirmed.iter().map(|(_, state)| state.clone());
+        states.collect()
+    }
+
+    /// Returns the addresses of the hosts that have founded the cluster, or know its founder.
+    pub(super) fn list_decided(&self) -> Vec<Address> {
+        let decided = (self.confirmed.iter()).filter(|(_, state)| state.phase > Phase::Waiting);
+        decided.map(|(address, _)| address.clone()).collect()
+    }
+
+    /// Describes in one line whom this host waits for.
+    pub(super) fn describe(&self, own: &State) -> String {
+        let hosts = || self.confirmed.iter().map(|(_, state)| state).chain([own]);
+        let newest = find_best(hosts()).unwrap_or(own);
+        let is_confirmed = |member: &&Member| hosts().any(|host| host.data.member == member.id);
+        let (confirmed, missing): (Vec<_>, Vec<_>) = newest.voters().partition(is_confirmed);
+        let missing = missing.into_iter().map(|member| {
+            let addresses = list_addresses(member);
+            let is_own = |address| addresses.iter().any(|one| one.is_same_endpoint(address));
+            let found = self.missing.iter().find(|(address, _)| is_own(address));
+            let reason =
+                found.map_or_else(|| "has not responded".to_owned(), |it| it.1.to_string());
+            format!("; {} {reason}", describe_member(member))
+        });
+        let awaited = match own.founder {
+            Some(founder) => format!(
+                "{}, which founds the cluster",
+                name_member(newest, founder.member)
+            ),
+            None => String::from("a majority"),
+        };
+        format!(
+            "taking over from etcd, waiting for {awaited}: {} of {} voters run oxetcd{}",
+            confirmed.len(),
+            newest.voters().count(),
+            missing.collect::<String>()
+        )
+    }
+}
+
+/// Returns the name and address of a member in the log of a host.
+pub(super) fn name_member(host: &State, id: u64) -> String {
+    let member = host.data.members.iter().find(|member| member.id == id);
+    member.map_or_else(|| format!("member {id:x}"), describe_member)
+}
+
+/// Returns the valid peer addresses of a member.
+pub(super) fn list_addresses(member: &Member) -> Vec<Address> {
+    let urls = member.peer_urls.iter();
+    urls.filter_map(|url| peer_address(url).ok()).collect()
+}
+
+fn describe_member(member: &Member) -> String {
+    let name = Some(member.name.as_str()).filter(|name| !name.is_empty());
+    let text = format!(
+        "{} ({})",
+        name.unwrap_or("an unstarted member"),
+        member.peer_urls.join(", ")
+    );
+    text.escape_debug().to_string()
+}
+
+/// Returns the state of the host at `address`.
+async fn ask(tls: &Connector, address: &Address) -> Result<State, Missing> {
+    let get = async |path| {
+        let mut request = Request::new(Full::default());
+        *request.uri_mut() = Uri::from_static(path);
+        http::request(tls, address, request, TIMEOUT).await
+    };
+    let response = get(TAKEOVER_PATH).await?;
+    if response.status.is_success() {
+        return Ok(serde_json::from_slice(&response.body)?);
+    }
+    let version = serde_json::from_slice::<serde_json::Value>(&get("/version").await?.body);
+    if version.is_ok_and(|version| version["etcdserver"].is_string()) {
+        return Err(Missing::RunsEtcd);
+    }
+    Err(Missing::Status(response.status.as_u16()))
+}

@@ -1,0 +1,202 @@
+//! The entries of etcd's log that change its v2 store: requests of the v2 API, and changes of the members.
+//!
+//! Clients' keys are below `/1`, the users of the v2 API below `/2`, and the members below `/0`.
+
+use jiff::Timestamp;
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
+
+use super::message::{ConfChange, V2Request, WrappedV2};
+use super::tree::{Change, Condition, Tree, Write};
+use crate::etcd3::log::Entry;
+
+/// The directory of the clients' keys.
+pub(crate) const CLIENT_KEYS: &str = "/1";
+
+/// The methods of requests.
+const METHODS: [&str; 5] = ["DELETE", "POST", "PUT", "QGET", "SYNC"];
+
+/// The kinds of changes of the members; the others add one.
+const REMOVE: u64 = 1;
+const UPDATE: u64 = 2;
+
+/// A member of etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Member {
+    pub(crate) id: u64,
+    /// Empty if it has never started.
+    pub(crate) name: String,
+    pub(crate) peer_urls: Vec<String>,
+    pub(crate) is_learner: bool,
+}
+
+/// The JSON of a member's `raftAttributes` and `attributes`, and of a change of the members.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Attributes {
+    name: String,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Option<Vec<String>>,
+    is_learner: bool,
+    is_promote: bool,
+}
+
+impl Tree {
+    /// Applies an entry. Returns false for a request of the v3 API.
+    pub(crate) fn apply_entry(&mut self, entry: &Entry) -> bool {
+        if entry.kind != 0 {
+            self.change_members(&entry.data);
+        } else if let Some(request) = find_request(entry) {
+            self.pads_names = self.version().is_some_and(|version| version >= (2, 2));
+            if let Some(change) = to_change(&request) {
+                self.apply(change);
+            }
+        } else {
+            // A new leader's first entry is empty.
+            return entry.data.is_empty();
+        }
+        true
+    }
+
+    /// Returns the text of the cluster's version; none before the members have agreed on one.
+    pub(crate) fn version_text(&self) -> Option<&str> {
+        self.value("/0/version")
+    }
+
+    /// Returns the major and minor number of that version.
+    pub(super) fn version(&self) -> Option<(u32, u32)> {
+        let mut numbers = self.version_text()?.split('.').map(str::parse);
+        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+
+    /// Returns whether the v2 API's own authentication is enabled.
+    pub(super) fn has_authentication(&self) -> bool {
+        self.value("/2/enabled") == Some("true")
+    }
+
+    /// Returns the members.
+    pub(super) fn members(&self) -> Vec<Member> {
+        let to_member = |key: &String| {
+            let directory = key.strip_suffix("/raftAttributes")?;
+            let id = u64::from_str_radix(directory.rsplit('/').next()?, 16).ok()?;
+            let read = |key: &str| serde_json::from_str::<Attributes>(self.value(key)?).ok();
+            let (raft, published) = (read(key)?, read(&format!("{directory}/attributes")));
+            Some(Member {
+                id,
+                name: published.unwrap_or_default().name,
+                peer_urls: raft.peer_urls.unwrap_or_default(),
+                is_learner: raft.is_learner,
+            })
+        };
+        self.below("/0/members").filter_map(to_member).collect()
+    }
+
+    /// Returns whether the member with this id was removed.
+    pub(super) fn is_removed(&self, id: u64) -> bool {
+        self.nodes.contains_key(&removed_key(id))
+    }
+
+    /// Applies a change of the members, unless etcd refuses it.
+    fn change_members(&mut self, data: &[u8]) {
+        let Ok(change) = ConfChange::decode(data) else {
+            return;
+        };
+        let (id, members) = (change.node_id, self.members());
+        let asked: Attributes = serde_json::from_slice(&change.context).unwrap_or_default();
+        let urls = asked.peer_urls.unwrap_or_default();
+        let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|one| one.id == id);
+        let mut taken = others.iter().flat_map(|other| &other.peer_urls);
+        let is_free = !taken.any(|url| urls.contains(url));
+        let has_room = !asked.is_learner || !others.iter().any(|other| other.is_learner);
+        let directory = format!("/0/members/{id:x}");
+        let write = |peer_urls, is_learner| {
+            let attributes = Attributes {
+                peer_urls: Some(peer_urls),
+                is_learner,
+                ..Attributes::default()
+            };
+            Write {
+                key: format!("{directory}/raftAttributes"),
+                value: serde_json::to_string(&attributes).unwrap_or_default(),
+                ..Write::default()
+            }
+        };
+        match (change.kind, own.into_iter().next()) {
+            _ if self.is_removed(id) => {}
+            (REMOVE, Some(_)) => {
+                self.apply(Change::Delete {
+                    key: directory,
+                    directory: true,
+                    recursive: true,
+                });
+                self.apply(Change::Create(Write {
+                    key: removed_key(id),
+                    ..Write::default()
+                }));
+            }
+            (UPDATE, Some(own)) if is_free => {
+                self.apply(Change::Update(write(urls, own.is_learner)))
+            }
+            (REMOVE | UPDATE, _) => {}
+            (_, Some(own)) if asked.is_promote && own.is_learner => {
+                self.apply(Change::Update(write(own.peer_urls, false)));
+            }
+            (_, None) if !asked.is_promote && is_free && has_room => {
+                self.apply(Change::Create(write(urls, asked.is_learner)));
+            }
+            (_, Some(_) | None) => {}
+        }
+    }
+}
+
+fn removed_key(id: u64) -> String {
+    format!("/0/removed_members/{id:x}")
+}
+
+/// Returns the request of the v2 API in an entry: the whole entry, or in etcd 3 also a field of it.
+fn find_request(entry: &Entry) -> Option<V2Request> {
+    let is_known = |request: &V2Request| {
+        METHODS
+            .iter()
+            .any(|known| known.as_bytes() == request.method)
+    };
+    let data = &entry.data[..];
+    let whole = V2Request::decode(data).ok().filter(is_known);
+    whole.or_else(|| WrappedV2::decode(data).ok()?.v2.filter(is_known))
+}
+
+/// Returns the change that a request makes; none if it only reads.
+fn to_change(request: &V2Request) -> Option<Change> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let time = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).ok();
+    let condition = Condition {
+        value: text(&request.prev_value),
+        index: request.prev_index,
+    };
+    let write = Write {
+        key: text(&request.path),
+        value: text(&request.value),
+        directory: request.dir,
+        expires: time(request.expiration).filter(|_| request.expiration != 0),
+        keeps_value: request.refresh,
+    };
+    let compares = condition.index > 0 || !condition.value.is_empty();
+    Some(match text(&request.method).as_str() {
+        "POST" => Change::CreateInOrder(write),
+        "PUT" => match request.prev_exist {
+            Some(false) => Change::Create(write),
+            Some(true) | None if compares => Change::CompareAndSwap(write, condition),
+            Some(true) => Change::Update(write),
+            None => Change::Set(write),
+        },
+        "DELETE" if compares => Change::CompareAndDelete(write.key, condition),
+        "DELETE" => Change::Delete {
+            key: write.key,
+            directory: write.directory,
+            recursive: request.recursive,
+        },
+        "SYNC" => Change::Expire(time(request.time)?),
+        _ => return None,
+    })
+}

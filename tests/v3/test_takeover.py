@@ -1,0 +1,459 @@
+"""The first start on the data of etcd 3.4 and 3.5. The judge is etcd, started again on the same files."""
+
+import contextlib
+import itertools
+import json
+import os
+import random
+import shutil
+import threading
+import time
+
+import pytest
+from fixture.gateway import Gateway, NoAnswer, Refused, decode, encode, get_revision
+from fixture.members import ROOT, Member
+from fixture.processes import TIMEOUT, run, wait_for
+from fixture.switch import EVERYTHING, SwitchingCluster, hash_files, read_state, remove_ours, wait_until_serving
+
+DATA_ERROR, CONFIGURATION_ERROR = 65, 78
+both_versions = pytest.mark.parametrize("version", ["3.4", "3.5"])
+
+
+@pytest.fixture
+def version():
+    return "3.5"
+
+
+@pytest.fixture
+def theirs(version, upstream, upstream35):
+    return upstream if version == "3.4" else upstream35
+
+
+@pytest.fixture
+def start_etcd(theirs, programs, processes):
+    with contextlib.ExitStack() as stack:
+        yield lambda **options: stack.enter_context(
+            SwitchingCluster(theirs / "etcd", programs / "etcd", processes, **options)
+        )
+
+
+@pytest.fixture
+def choices(pytestconfig):
+    print("seed", pytestconfig.getoption("seed"))
+    return random.Random(pytestconfig.getoption("seed"))
+
+
+class Writers(contextlib.AbstractContextManager):
+    """Clients that put keys at any member, give up after a short time, and note what was acknowledged."""
+
+    def __init__(self, cluster, count):
+        self.cluster, self.acknowledged, self.is_ending = cluster, {}, False
+        self.threads = [threading.Thread(target=self.write, args=[number]) for number in range(count)]
+        for thread in self.threads:
+            thread.start()
+
+    def __exit__(self, *_):
+        self.is_ending = True
+        for thread in self.threads:
+            thread.join()
+
+    def write(self, number):
+        for step, member in enumerate(itertools.cycle(self.cluster.members)):
+            if self.is_ending:
+                return
+            key = encode(f"/load/{number}/{step}")
+            response = member.gateway.try_call("kv/put", {"key": key, "value": key}, timeout=0.3)
+            if response:
+                self.acknowledged[key] = get_revision(response)
+
+    def wait_for_more(self, count):
+        wanted = len(self.acknowledged) + count
+        wait_for(lambda: len(self.acknowledged) >= wanted, "writes are acknowledged")
+
+    def check(self, state):
+        revisions = {kv["key"]: int(kv["mod_revision"]) for kv in state["keys"]}
+        assert {key: revisions.get(key) for key in self.acknowledged} == self.acknowledged
+
+
+def add_leased_key(gateway):
+    gateway.call("lease/grant", {"ID": 7, "TTL": 900})
+    gateway.call("kv/put", {"key": encode("/leased"), "lease": 7})
+
+
+def send_random_request(member, passwords, choices):
+    """Send a request that may be refused for its rights, its arguments or an alarm."""
+    pick = choices.choice
+    user, role, lease = pick(["ann", "bob"]), pick(["a", "guest"]), pick([0, 0, 1, 2, 3])
+    password = f"pass-{choices.random()}"
+
+    def span():
+        first, end = sorted(choices.sample("abcdefg", 2))
+        return {"key": encode(first), "range_end": pick(["", encode(end), encode(end), "AA=="])}
+
+    def put(key):
+        keeps = pick([{"value": encode(password), "lease": lease}] * 4 + [{"ignore_value": True, "lease": lease}])
+        return {"key": encode(key), "prev_kv": pick([False, True]), **keeps}
+
+    def txn():
+        compare = {"key": span()["key"], "target": "VERSION", "result": pick(["LESS", "GREATER"]), "version": pick([1, 3])}
+        puts = [{"request_put": put(key)} for key in choices.sample("abcdef", 2)]
+        return {"compare": [compare], "success": puts, "failure": [{"request_delete_range": span()}]}
+
+    granted = {"permType": pick(["READ", "WRITE", "READWRITE"]), **span()}
+    root = member.gateway
+    caller = pick([root, Gateway(member.v3_port, login=(user, passwords[user]))]) if user in passwords else root
+    gateway, path, message = pick([
+        *[(caller, "kv/put", put(pick("abcdef")))] * 6,
+        *[(caller, "kv/txn", txn())] * 3,
+        (caller, "kv/deleterange", {"prev_kv": pick([False, True]), **span()}),
+        *[(caller, "lease/grant", {"ID": lease or 4, "TTL": 900 + lease})] * 2,
+        (caller, "kv/lease/revoke", {"ID": lease}),
+        (root, "kv/compaction", {"revision": choices.randrange(100)}),
+        *[(root, "auth/user/add", {"name": user, "password": password})] * 2,
+        (caller, "auth/user/changepw", {"name": user, "password": password}),
+        *[(caller, "auth/user/grant", {"user": user, "role": role})] * 2,
+        *[(caller, "auth/role/add", {"name": role})] * 2,
+        *[(caller, "auth/role/grant", {"name": role, "perm": granted})] * 3,
+        pick([
+            (caller, "auth/user/delete", {"name": user}),
+            (caller, "auth/user/revoke", {"name": user, "role": role}),
+            (caller, "auth/role/delete", {"role": role}),
+            (caller, "auth/role/revoke", {"role": role, **span()}),
+        ]),
+    ])
+    with contextlib.suppress(Refused):
+        gateway.call(path, message)
+        if "password" in message:
+            passwords[user] = password
+        if path == "auth/user/delete":
+            del passwords[user]
+
+
+def read_rights(member, passwords):
+    """Return the keys that each user may read, and whether a wrong password or none is accepted."""
+    logins = [None, (ROOT[0], "wrong"), *sorted(passwords.items())]
+    gateways = (Gateway(member.v3_port, login=login) for login in logins)
+    return [
+        [bool(gateway.try_call("kv/range", {"key": encode(key)})) for key in "abcdef"]
+        + [bool(gateway.login and gateway.try_call("auth/user/get", {"name": gateway.login[0]}))]
+        for gateway in gateways
+    ]
+
+
+@both_versions
+def test_a_log_of_random_requests_gives_the_state_of_etcd(start_etcd, choices):
+    cluster = start_etcd(size=1)
+    (member,), passwords = cluster.members, {}
+    database = member.directory / "member/snap/db"
+    for step in range(400):
+        if step == 40:
+            member.stop()
+            early = database.read_bytes()
+            cluster.go_back(member)
+        elif step == 120:
+            cluster.enable_access_control()
+        elif step == 300:
+            alarm = {"alarm": "NOSPACE", "memberID": 1}
+            member.gateway.call("maintenance/alarm", {"action": "ACTIVATE", **alarm})
+            assert not member.gateway.try_call("kv/put", {"key": encode("full")})
+            member.gateway.call("kv/deleterange", {"key": encode("a")})
+            member.gateway.call("maintenance/alarm", {"action": "DEACTIVATE", **alarm})
+        send_random_request(member, passwords, choices)
+    live = read_state(member.gateway)
+    member.kill()
+    # First as the kill has left it; then with nearly the whole log to apply.
+    for content in [database.read_bytes(), early]:
+        database.write_bytes(content)
+        remove_ours(member)
+        files = hash_files(member.directory)
+        cluster.switch(member)
+        ours = read_state(member.gateway), read_rights(member, passwords)
+        assert hash_files(member.directory) == files
+        cluster.go_back(member)
+        assert ours == (read_state(member.gateway), read_rights(member, passwords))
+        member.kill()
+    assert ours[0] == live
+
+
+@pytest.mark.parametrize("order", ["".join(order) for order in itertools.permutations("012")])
+@both_versions
+def test_hosts_switch_in_any_order(start_etcd, order):
+    cluster = start_etcd()
+    leader = cluster.leader()
+    hosts = [leader, *(member for member in cluster.members if member is not leader)]
+    first, second, last = (hosts[int(place)] for place in order)
+    add_leased_key(leader.gateway)
+    cluster.enable_access_control()
+    with Writers(cluster, 1) as writers:
+        writers.wait_for_more(3)
+        first.stop()
+        cluster.start_ours(first)
+        cluster.wait_for_our_log(first, "1 of 3 voters run oxetcd")
+        for other in second, last:
+            cluster.wait_for_our_log(first, f"{other.name} (http://{other.peer_address}) still runs etcd")
+        writers.wait_for_more(3)
+        with pytest.raises(NoAnswer):
+            first.gateway.call("maintenance/status")
+        second.kill()
+    files = [hash_files(member.directory) for member in (first, second)]
+    cluster.switch(second)
+    wait_until_serving([first])
+    state = read_state(first.gateway)
+    writers.check(state)
+    second.gateway.put("/after", "1")
+    last.kill()
+    cluster.switch(last)
+    assert last.gateway.list("/after") == {"/after": "1"}
+
+    def count_voters():
+        members = last.gateway.call("cluster/member/list")["members"]
+        return sum(bool(member.get("clientURLs")) and not member.get("isLearner") for member in members)
+
+    wait_for(lambda: count_voters() == 3, "all hosts vote")
+    assert [hash_files(member.directory) for member in (first, second)] == files
+    cluster.go_back(first, second)
+    assert read_state(first.gateway) == state
+
+
+@both_versions
+def test_a_cluster_that_was_killed_under_load_loses_nothing(start_etcd, choices):
+    cluster = start_etcd(options=["--snapshot-count", "100"])
+    with Writers(cluster, 8) as writers:
+        writers.wait_for_more(choices.randrange(200, 400))
+        for member in choices.sample(cluster.members, 3):
+            member.process.kill()
+    cluster.kill()
+    states = []
+    for pair in itertools.combinations(cluster.members, 2):
+        cluster.switch(*pair)
+        states.append(read_state(pair[0].gateway))
+        writers.check(states[-1])
+        cluster.kill()
+        for member in pair:
+            remove_ours(member)
+    cluster.go_back(*pair)
+    assert read_state(pair[0].gateway) == states[-1]
+
+
+@pytest.mark.parametrize(("fault", "steps"), [
+    pytest.param("fsync,fdatasync:signal=KILL", range(1, 100), id="kill"),
+    # Most writes fill a file with zeros.
+    pytest.param("pwrite64:error=ENOSPC", [1, 2, *(3**power for power in range(1, 10))], id="full disk"),
+])
+def test_each_step_can_be_repeated(start_etcd, fault, steps):
+    """Both hosts of a majority are killed at their Nth sync, or find the disk full from their Nth write on."""
+    cluster = start_etcd()
+    pair, calls = cluster.members[:2], fault.partition(":")[0]
+    add_leased_key(pair[0].gateway)
+    state = read_state(pair[1].gateway)
+    cluster.kill()
+    files = hash_files(cluster.folder)
+    for step in steps:
+        for member in pair:
+            remove_ours(member)
+            inject = ["-e", f"trace={calls}", "-e", f"inject={fault}:when={step}+"]
+            # The tracer is not the parent. It counts the calls of the main thread, which carries out the start.
+            cluster.start_ours(member, wrapper=["strace", "-D", "-qq", "-o", os.devnull, *inject])
+        interrupted = []
+
+        def are_serving(interrupted=interrupted):
+            for member in pair:
+                if not member.is_running():
+                    interrupted.append(member)
+                    cluster.start_ours(member)
+            return all(member.gateway.try_call("kv/range", EVERYTHING) for member in pair)
+
+        wait_for(are_serving, f"both serve after a fault at step {step}")
+        assert len(interrupted) == len(set(interrupted))
+        assert [read_state(member.gateway) for member in pair] == [state, state]
+        cluster.kill()
+        if not interrupted:
+            break
+    assert step > 5 and not interrupted
+    assert hash_files(cluster.folder) == files
+
+
+def assert_refused(cluster, member, *texts, status=DATA_ERROR, **options):
+    """Check that oxetcd ends with a message, and changes nothing."""
+    before, logged = sorted(member.directory.rglob("*")), []
+    with contextlib.suppress(FileNotFoundError):
+        logged = cluster.read_our_log(member)
+    process = member.process
+    cluster.start_ours(member, **options)
+    assert member.process.wait(TIMEOUT) == status
+    member.process = process
+    message = cluster.read_our_log(member)[len(logged) :]
+    assert [text for text in texts if text not in message] == [], message
+    assert sorted(member.directory.rglob("*")) == before
+
+
+@both_versions
+def test_unusable_data_is_refused_with_a_remedy(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    for number in range(20):
+        member.gateway.put(f"/key-{number}", "value")
+    assert_refused(cluster, member, "an etcd still runs", "stop it", status=1)
+    member.stop()
+    assert_refused(cluster, member, "ETCD_FORCE_NEW_CLUSTER", status=CONFIGURATION_ERROR,
+                   env={**os.environ, "ETCD_FORCE_NEW_CLUSTER": "true"})
+    database, (log,) = member.directory / "member/snap/db", (member.directory / "member/wal").glob("*.wal")
+    stored, logged = database.read_bytes(), log.read_bytes()[:100_000]
+    middle = logged.index(b"/key-10")
+    for path, content, text in [
+        (database, bytes(len(stored)), "db: a damaged database"),
+        (database, stored[:9000], "db: a damaged database"),
+        (database, stored.replace(b"authRoles", b"authRolez"), "not a database of etcd 3.4 or 3.5"),
+        (database, None, "db is missing"),
+        (log, logged.replace(b"/key-10", b"/key-1O"), ".wal: the record at byte"),
+        (log, logged[:middle], "the log lacks entries"),
+        (log, logged[:middle] + bytes(600) + logged[middle + 600 :], "let it repair"),
+        (log, None, "set wal-dir"),
+    ]:
+        path.unlink() if content is None else path.write_bytes(content)
+        assert_refused(cluster, member, text, "nothing was changed")
+        path.write_bytes(stored if path == database else logged)
+    # A crash can tear the last write.
+    log.write_bytes(logged.rstrip(b"\0").ljust(-(-len(logged.rstrip(b"\0")) // 8) * 8, b"\0") + b"\x40" + bytes(999))
+    cluster.switch(member)
+    assert len(member.gateway.list("/key-")) == 20
+
+
+@both_versions
+def test_v2_keys_keep_their_indexes_unless_their_protection_would_change(start_etcd, theirs, folder):
+    cluster = start_etcd(size=1, options=["--enable-v2", "--snapshot-count", "10", "--wal-dir", folder / "wal"])
+    (member,) = cluster.members
+    for number in range(12):
+        member.request("POST", "/v2/keys/queue", {"value": number})
+        member.request("PUT", f"/v2/keys/a/b/{number % 5}", {"value": number, "ttl": 900, "prevExist": number > 6})
+    member.request("PUT", "/v2/keys/empty", {"dir": "true"})
+    member.request("PUT", "/v2/keys/a/_hidden", {"value": "é"})
+
+    def read_tree():
+        def describe(node):
+            node["nodes"] = sorted(map(describe, node.get("nodes", [])))
+            return json.dumps({**node, "ttl": "ttl" in node, "expiration": node.get("expiration", "")[:19]}, sort_keys=True)
+
+        return [describe(member.request("GET", f"/v2/keys/{key}?recursive=true")[1]["node"]) for key in ("", "a/_hidden")]
+
+    tree = read_tree()
+    member.kill()
+    cluster.switch(member)
+    assert read_tree() == tree
+
+    cluster.go_back(member)
+    remove_ours(member)
+    cluster.enable_access_control()
+    member.stop()
+    assert_refused(cluster, member, "v2 keys", "beside v3 authentication", "etcdctl auth disable")
+    cluster.go_back(member)
+    member.gateway.call("auth/disable")
+    for words in [["user", "add", "root:secret"], ["auth", "enable"]]:
+        run("env", "ETCDCTL_API=2", theirs / "etcdctl", "--endpoints", member.url, *words)
+    member.stop()
+    assert_refused(cluster, member, "the v2 API has authentication", "ETCDCTL_API=2 etcdctl auth disable")
+
+
+def test_watches_list_again_or_miss_nothing(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.gateway.put("/gone", "1")
+    revision = get_revision(member.gateway.call("kv/deleterange", {"key": encode("/gone")}))
+    member.stop()
+    cluster.switch(member)
+
+    def watch(start):
+        with member.gateway.open("watch", {"create_request": {**EVERYTHING, "start_revision": start}}) as stream:
+            assert stream.read()["created"]
+            return stream.read()
+
+    assert watch(revision - 1)["compact_revision"] == str(revision)
+    assert [(event["type"], decode(event["kv"]["key"])) for event in watch(revision)["events"]] == [("DELETE", "/gone")]
+
+
+def test_the_members_are_those_in_the_data(start_etcd):
+    """`initial-cluster` names a removed member, and neither the added voter nor the learner."""
+    cluster = start_etcd(size=2)
+    kept, removed = cluster.members
+    added, learner = (Member(cluster, name) for name in ("added", "learner"))
+
+    def change(path, message):
+        return wait_for(lambda: kept.gateway.try_call(f"cluster/member/{path}", message), f"etcd accepts member {path}")
+
+    for member in added, learner:
+        change("add", {"peerURLs": [f"http://{member.peer_address}"], "isLearner": member is learner})
+        cluster.members.append(member)
+        member.options = ["--initial-cluster-state", "existing"]
+        member.start()
+        wait_for(lambda member=member: member.gateway.try_call("kv/range", {**EVERYTHING, "serializable": True}), "it joins")
+    ids = {one["name"]: one["ID"] for one in kept.gateway.call("cluster/member/list")["members"]}
+    change("remove", {"ID": ids.pop(removed.name)})
+    kept.gateway.put("/key", "1")
+    cluster.kill()
+    cluster.members = [kept, removed]
+    for member in kept, learner:
+        cluster.start_ours(member)
+    cluster.wait_for_our_log(kept, f"1 of 2 voters run oxetcd; added (http://{added.peer_address}) does not respond")
+    cluster.switch(added)
+    assert added.gateway.list("/key") == {"/key": "1"}
+
+    def list_started():
+        members = kept.gateway.call("cluster/member/list")["members"]
+        return {one["name"]: (one["ID"], one.get("isLearner", False)) for one in members if one.get("clientURLs")}
+
+    wanted = {name: (number, name == "learner") for name, number in ids.items()}
+    wait_for(lambda: list_started() == wanted, "the members have their ids and roles")
+
+
+def test_a_minority_goes_on_only_by_force(start_etcd):
+    cluster = start_etcd()
+    member = cluster.members[0]
+    member.gateway.call("lease/grant", {"ID": 7, "TTL": 2})
+    member.gateway.call("kv/put", {"key": encode("/leased"), "lease": 7})
+    cluster.kill()
+    cluster.start_ours(member)
+    cluster.wait_for_our_log(member, "waiting for a majority: 1 of 3 voters run oxetcd")
+    time.sleep(2)
+    with pytest.raises(NoAnswer):
+        member.gateway.list("/")
+    member.kill()
+    cluster.start_ours(member, "-force-new-cluster")
+    wait_until_serving([member])
+    assert member.gateway.list("/") == {"/leased": ""}
+    wait_for(lambda: not member.gateway.list("/"), "the lease expires")
+    assert len(member.gateway.call("cluster/member/list")["members"]) == 1
+
+
+def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
+    cluster = start_etcd()
+    first, second, third = cluster.members
+    cluster.kill()
+    cluster.switch(first, second)
+    first.gateway.put("/ours", "1")
+
+    cluster.go_back(second, third)
+    assert second.gateway.list("/") == {}
+    cluster.kill()
+    cluster.switch(first, second)
+    assert second.gateway.list("/") == {"/ours": "1"}
+
+    cluster.go_back(second, third)
+    for _ in range(3):
+        second.gateway.put("/theirs", "1")
+    third.stop()
+    second.kill()
+    assert_refused(cluster, second, "etcd has written to", "To keep etcd's", "to keep oxetcd's")
+    cluster.start_ours(first)
+    cluster.start_ours(third)
+    assert third.process.wait(TIMEOUT) == DATA_ERROR
+    assert "so each has writes that the other may lack" in cluster.read_our_log(third)
+
+    shutil.move(second.directory / "member", second.directory / "member.old")
+    cluster.switch(second)
+    assert second.gateway.list("/") == {"/ours": "1"}
+    cluster.kill()
+    shutil.move(second.directory / "member.old", second.directory / "member")
+    for member in cluster.members:
+        remove_ours(member)
+    cluster.switch(*cluster.members)
+    assert first.gateway.list("/") == {"/theirs": "1"}

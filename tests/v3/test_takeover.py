@@ -334,7 +334,8 @@ def test_v2_keys_keep_their_indexes_unless_their_protection_would_change(start_e
             node["nodes"] = sorted(map(describe, node.get("nodes", [])))
             return json.dumps({**node, "ttl": "ttl" in node, "expiration": node.get("expiration", "")[:19]}, sort_keys=True)
 
-        return [describe(member.request("GET", f"/v2/keys/{key}?recursive=true")[1]["node"]) for key in ("", "a/_hidden")]
+        root, hidden = (member.request("GET", f"/v2/keys/{key}?recursive=true")[1]["node"] for key in ("", "a/_hidden"))
+        return sorted(map(describe, [*root["nodes"], hidden]))
 
     tree = read_tree()
     member.kill()
@@ -373,7 +374,8 @@ def test_watches_list_again_or_miss_nothing(start_etcd):
 
 def test_the_members_are_those_in_the_data(start_etcd):
     """`initial-cluster` names a removed member, and neither the added voter nor the learner."""
-    cluster = start_etcd(size=2)
+    # Otherwise etcd changes no member until its links are 5 s old.
+    cluster = start_etcd(size=2, options=["--strict-reconfig-check=false"])
     kept, removed = cluster.members
     added, learner = (Member(cluster, name) for name in ("added", "learner"))
 
@@ -391,6 +393,7 @@ def test_the_members_are_those_in_the_data(start_etcd):
     kept.gateway.put("/key", "1")
     cluster.kill()
     cluster.members = [kept, removed]
+    cluster.options.pop()
     for member in kept, learner:
         cluster.start_ours(member)
     cluster.wait_for_our_log(kept, f"1 of 2 voters run oxetcd; added (http://{added.peer_address}) does not respond")

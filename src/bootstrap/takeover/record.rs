@@ -70,3 +70,21 @@ impl Record {
         Ok(removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::election::Phase;
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_written() {
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/old_etcd/3.5");
+        let record = Record::load(&recorded).expect("valid").expect("a record");
+        assert_eq!(record.state.phase, Phase::Serving);
+        assert_eq!(record.state.data.writes.revision, 8);
+        let directory = tempfile::tempdir().expect("a directory");
+        record.save(directory.path()).expect("saved");
+        let read = |directory: &Path| std::fs::read(directory.join(TAKEOVER_FILE)).expect("a file");
+        assert_eq!(read(directory.path()), read(&recorded));
+    }
+}

@@ -110,7 +110,13 @@ impl Answer {
         let invalid = |error: serde_json::Error| Error::InvalidResponse {
             member: self.member.clone(),
             status: self.status,
-            cause: format!("not a response of the v2 keys API ({error})"),
+            cause: if self.is_oxetcd && self.status == 404 {
+                String::from(
+                    "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2",
+                )
+            } else {
+                format!("not a response of the v2 keys API ({error})")
+            },
         };
         if self.is_success() {
             return parse(&self.body).map_err(invalid);

@@ -52,7 +52,13 @@ pub(crate) fn is_claimed(directory: &Path) -> bool {
 /// Tells whether a release that ignored the variables of etcd 3 has left data here, and the operator has not opted in.
 pub(crate) fn is_of_earlier_release(directory: &Path) -> bool {
     let files = ["member", "member.copy", "members", "standby"];
-    let is_aside = |entry: DirEntry| entry.file_name().to_string_lossy().starts_with("aside-");
+    let folders = ["aside-", "before-upgrade", "upgrade.partial"];
+    let is_aside = |entry: DirEntry| {
+        let name = entry.file_name();
+        folders
+            .iter()
+            .any(|start| name.to_string_lossy().starts_with(start))
+    };
     let has_data =
         files.iter().any(|name| directory.join(name).is_file()) || list(directory).any(is_aside);
     has_data && !directory.join(ETCD3_MARKER).exists()

@@ -439,7 +439,12 @@ async fn reserve_ports(
         links: None,
         lanes,
     };
-    let client = Port::reserve(inherited, listen, "-addr", here, spoken, budget).await?;
+    let [client_flag, peer_flag] = if config.is_etcd3 {
+        ["-listen-client-urls", "-listen-peer-urls"]
+    } else {
+        ["-addr", "-peer-addr"]
+    };
+    let client = Port::reserve(inherited, listen, client_flag, here, spoken, budget).await?;
     let budget = limits::peer_port(files);
     let (listen, inherited) = (&config.peer.listen, sockets.peer);
     let spoken = Protocols {
@@ -447,7 +452,7 @@ async fn reserve_ports(
         links: Some(tls.access.port.clone()),
         lanes: None,
     };
-    let peer = Port::reserve(inherited, listen, "-peer-addr", there, spoken, budget).await?;
+    let peer = Port::reserve(inherited, listen, peer_flag, there, spoken, budget).await?;
     Ok((
         client.for_clients(config),
         peer.without_tls_at(listen, &config.etcd3.plain_peers),

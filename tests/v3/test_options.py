@@ -203,7 +203,7 @@ def test_a_cluster_forms_from_flags_variables_and_yaml(new_host, etcdctl, progra
         return subprocess.run([programs / "etcdctl", "-C", endpoint, *arguments], capture_output=True, text=True, check=False, **options)
 
     assert ours(f"unix://{unix_socket}", "set", "/k", "v").stdout == "v\n"
-    assert ours(by_flags.url, "get", "/k").returncode != 0
+    assert "enable-v2" in ours(by_flags.url, "get", "/k").stderr
     for endpoint in (f"unix://{unix_socket}", by_flags.url):
         wait_for(lambda endpoint=endpoint: ours(endpoint, "cluster-health").stdout.count("healthy") == 4, "all are healthy")
         assert "no answer" not in ours(endpoint, "doctor").stdout
@@ -302,13 +302,15 @@ def test_peers_need_an_allowed_certificate(new_host, etcdctl, folder):
     for protocols in (["http/1.1"], ["oxetcd-peer"]):
         accepted = [is_accepted(identity, protocols) for identity in (caller, None, stranger, revoked)]
         assert accepted == [True, False, False, False], protocols
+    assert status(hosts[0].peer_port, "/name", authority.context(caller, ssl.TLSVersion.TLSv1_2)) == 200
 
 
-def test_a_cluster_with_generated_certificates_compacts_and_ends_tokens(new_host, etcdctl):
+def test_a_cluster_with_generated_certificates_compacts_and_ends_tokens(new_host, etcdctl, programs, folder):
     hosts = [new_host(name, scheme="https", peer_scheme="https") for name in ("a", "b")]
     for host in hosts:
         host.launch(*host.flags(), "--initial-cluster", list_members(hosts), "--auto-tls", "--peer-auto-tls", "--log-level=warn",
-                    "--auto-compaction-retention=1s", "--experimental-watch-progress-notify-interval=200ms", "--auth-token-ttl=1")
+                    "--auto-compaction-retention=1s", "--experimental-watch-progress-notify-interval=200ms", "--auth-token-ttl=1",
+                    "-unix-socket", folder / f"{host.name}.sock")
     for host in hosts:
         host.wait_until_open()
     assert "INFO" not in hosts[0].read_log()
@@ -317,6 +319,8 @@ def test_a_cluster_with_generated_certificates_compacts_and_ends_tokens(new_host
     assert status(hosts[0].port, "/version") is None
     assert status(hosts[0].peer_port, "/name", unverified) == 200
     etcdctl(hosts[0].url, "--insecure-transport=false", "--insecure-skip-tls-verify", "put", "k", "1")
+    health = [programs / "etcdctl", "-C", f"unix://{folder}/a.sock", "cluster-health"]
+    wait_for(lambda: subprocess.run(health, capture_output=True, check=False).returncode == 0, "both are healthy")
     gateway = Gateway(hosts[1].port, unverified)
     revision = get_revision(gateway.put("k", "2"))
     wait_for(lambda: not gateway.try_call("kv/range", {"key": encode("k"), "revision": revision - 1}), "it is compacted")

@@ -129,10 +129,10 @@ pub(super) fn etcd(node: &Node, variables: &mut Variables, report: &mut Report) 
             variables.set(&option.variable, value, entry.position);
         } else if let Some(option) = etcd2::find(&entry.name) {
             let (name, use_instead) = (&entry.name, option.use_instead());
-            let message = format!("{name} is an option of etcd 2; {use_instead}");
-            if option.is_decisive {
-                report.no_start(entry.position, message);
-            } else if !etcd2::HONOURED.contains(&option.name) {
+            if !etcd2::HONOURED.contains(&option.name) {
+                let message = format!(
+                    "{name} is an option of etcd 2 or 3, and has its meaning in etcd 3; otherwise {use_instead}"
+                );
                 report.warning(entry.position, message);
             }
             let value = value(&entry, "coreos.etcd", Kind::Text, report);

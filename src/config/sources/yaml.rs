@@ -13,6 +13,7 @@ use crate::config::values::InvalidValue;
 use crate::user_file::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::read::read_first;
+use crate::yaml::report::escape_controls;
 
 /// The two sections, in the order of the columns of [`SECTION_KEYS`].
 const SECTIONS: [&str; 2] = ["client-transport-security", "peer-transport-security"];
@@ -113,16 +114,18 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn parse(&mut self, text: &str) -> Result<(), ConfigError> {
+        let hint = if text.contains('\u{a0}') {
+            " (the file has a non-breaking space)"
+        } else if text.contains("\n\t") {
+            " (YAML is indented with spaces, not tabs)"
+        } else {
+            ""
+        };
         let (root, has_more) = read_first(text).map_err(|error| ConfigError::Syntax {
             path: self.path.to_owned(),
             line: error.position.line.max(1),
             column: error.position.column.max(1),
-            message: error
-                .cause
-                .escape_debug()
-                .to_string()
-                .replace("\\\"", "\"")
-                .replace("\\'", "'"),
+            message: escape_controls(&error.cause) + hint,
         })?;
         if has_more {
             return Err(self.error(
@@ -135,6 +138,11 @@ impl Parser<'_> {
                 &root,
                 "expected YAML with the options of etcd, such as \"name: n1\"",
             ));
+        }
+        if root.pairs().is_empty() {
+            // As a template that failed leaves it.
+            self.layer
+                .add_misspelled(format!("{} has no options", self.path));
         }
         self.read_mapping(&root, None)
     }

@@ -135,6 +135,15 @@ fn addresses_that_are_not_given_are_those_of_etcd() {
 }
 
 #[test]
+fn the_flags_of_a_recovery_override_the_static_list() {
+    let config = config(&format!("--name=a {CLUSTER} -force -peers=10.0.0.9:2380"));
+    assert!(
+        addresses(&config).ends_with("(127.0.0.1:2380) [10.0.0.9:2380]")
+            && config.cluster_size.is_none()
+    );
+}
+
+#[test]
 fn the_data_of_etcd_alone_gives_its_defaults() {
     let files = [("d/member/snap/db", "")];
     let line = "OXETCD_V3_ADDR_DEFAULT=127.0.0.1:3379 ETCD_WAL_DIR=/wal --name n --data-dir DIR/d";
@@ -210,7 +219,7 @@ fn each_refusal_names_its_option_and_the_cause() {
             "cannot be combined with -bind-addr",
         ),
         (
-            "--election-timeout=900 -peer-election-timeout=800",
+            "ETCD_ELECTION_TIMEOUT=900 ETCD_PEER_ELECTION_TIMEOUT=800",
             "cannot be combined",
         ),
         (
@@ -281,6 +290,7 @@ fn a_misspelled_name_never_founds_a_cluster() {
             .is_empty()
     );
     for text in [
+        "# name: a",
         "initial_cluster: a",
         "etcd:\n  initial-cluster: a",
         "peer-transport-security:\n  initial-cluster: a",

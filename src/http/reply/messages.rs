@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use hyper::StatusCode;
 
 use super::causes::{BUSY_PASSWORDS, denied_status, explain, refusal_status};
-use super::{JSON, Reply, ask_to_retry, whole};
+use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, number, whole};
 use crate::access;
 use crate::cluster::{Refusal, RefusalKind};
 use crate::http::auth::denied::Denied;
@@ -35,6 +35,14 @@ pub(in crate::http) fn refused_member(refusal: &Refusal, id: &str) -> Reply {
 /// Returns the refusal of a change of members that 2.x makes. Its clients show the message with this status only.
 pub(in crate::http) fn refused_member_change(why: &str) -> Reply {
     message(StatusCode::CONFLICT, why)
+}
+
+/// Reports that the v2 API is off. A worker reads the index from it.
+pub(in crate::http) fn v2_disabled(index: u64) -> Reply {
+    let text = "404 page not found: the v2 API is off at this address (see enable-v2)";
+    let mut reply = message(StatusCode::NOT_FOUND, text);
+    reply.headers_mut().insert(ETCD_INDEX, number(index));
+    reply
 }
 
 /// Refuses a request because of its caller.

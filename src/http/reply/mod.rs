@@ -26,7 +26,7 @@ pub(super) use errors::{
 pub(super) use malformed::malformed;
 pub(super) use messages::{
     bad_gateway, busy_passwords_message, denied_message, refused_access, refused_member,
-    refused_member_change, refused_message,
+    refused_member_change, refused_message, v2_disabled,
 };
 
 /// A response.
@@ -185,14 +185,6 @@ pub(super) fn empty() -> Reply {
 /// Reports that there is no such endpoint.
 pub(super) fn not_found() -> Reply {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
-}
-
-/// Reports that the v2 API is off. A worker reads the index from it.
-pub(super) fn v2_disabled(index: u64) -> Reply {
-    let text = "404 page not found: the v2 API is off at this address (see enable-v2)\n";
-    let mut reply = plain(StatusCode::NOT_FOUND, text);
-    reply.headers_mut().insert(ETCD_INDEX, number(index));
-    reply
 }
 
 /// Reports that the host of a request is not in etcd's `host-whitelist`.

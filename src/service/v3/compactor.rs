@@ -19,8 +19,8 @@ const PERIOD_MAX: Duration = Duration::from_secs(3600);
 /// The shortest time between two samples.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The time between two compactions by revision. etcd waits five minutes; here old versions are in memory.
-const REVISIONS_INTERVAL: Duration = Duration::from_secs(10);
+/// The time between two compactions by revision, as in etcd: clients with a small retention rely on it.
+const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The schedule of compactions. Pure.
 struct Schedule {
@@ -45,7 +45,11 @@ impl Schedule {
     fn sample(&mut self, now: Duration, current: Revision) -> Option<Revision> {
         let period = match self.rule {
             AutoCompaction::Periodic(period) => period,
-            AutoCompaction::Revisions(count) => return current.checked_sub(count),
+            AutoCompaction::Revisions(count) => {
+                return current
+                    .checked_sub(count)
+                    .filter(|_| now >= REVISIONS_INTERVAL);
+            }
         };
         self.samples.push_back((now, current));
         let mut aged = None;

@@ -135,6 +135,7 @@ impl Translation {
                 return Err(conflict(source, advertised.url(), other));
             }
         }
+        self.layer.remove(options.addr);
         self.derive(options.addr, source.clone(), advertised.to_string())?;
         Ok(Some(Urls {
             source,
@@ -182,6 +183,9 @@ impl Translation {
         }
         let is_own = |listed: &Address| match own {
             Some(own) => is_same_place(own, listed),
+            None if listeners.is_empty() => {
+                listed.is_loopback() && listed.port == PEER.default_port
+            }
             None => listeners.iter().any(|own| is_same_place(own, listed)),
         };
         let name = self.layer.find(OptionId::Name).map(|(_, name)| name);
@@ -219,7 +223,9 @@ impl Translation {
         self.default_name = Some(listed_name.to_owned());
         if let Some(list) = members.to_static_list(listed_name, joins, Address::url) {
             self.derive(OptionId::Peers, source.clone(), list.peers)?;
-            if !self.layer.has_value(OptionId::ClusterSize) {
+            if self.derived.contains(&OptionId::Peers)
+                && !self.layer.has_value(OptionId::ClusterSize)
+            {
                 self.derive(OptionId::ClusterSize, source.clone(), list.size.to_string())?;
             }
         }

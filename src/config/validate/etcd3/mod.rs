@@ -139,6 +139,9 @@ impl Translation {
     fn derive(&mut self, id: OptionId, source: Source, text: String) -> Result<(), ConfigError> {
         match self.layer.find(id) {
             Some((_, own)) if own == text => {}
+            // Such as `-peers` of `etcdctl recover`, beside `ETCD_INITIAL_CLUSTER`.
+            Some((Source::Flag(_), _))
+                if !matches!(source, Source::Flag(_)) || id == OptionId::Peers => {}
             Some((other, own)) if !own.is_empty() => return Err(conflict(source, text, other)),
             Some(_) | None => {
                 self.layer.set(id, source, text);

@@ -597,11 +597,9 @@ pub(super) fn client_config(
         None => builder.with_no_client_auth(),
         Some(files) => {
             let (chain, key) = identity(files)?;
-            let certified = match Version1::parse(&chain[0]) {
-                Some(old) => old
-                    .certify(&key)
-                    .map(|key| CertifiedKey::new(chain.clone(), key)),
-                None => CertifiedKey::from_der(chain.clone(), key, builder.crypto_provider()),
+            let certified = match Version1::parse(&chain[0]).and_then(|old| old.to_signer(&key)) {
+                Some(signer) => Ok(CertifiedKey::new(chain, signer)),
+                None => CertifiedKey::from_der(chain, key, builder.crypto_provider()),
             };
             let certified = certified.map_err(|error| mismatch(files, &error))?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))

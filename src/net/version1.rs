@@ -11,7 +11,7 @@ use tokio_rustls::rustls::crypto::{
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::sign::SigningKey;
-use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, InconsistentKeys};
+use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
@@ -40,12 +40,10 @@ impl<'a> Version1<'a> {
     }
 
     /// Returns the signer with this private key, if it is the certificate's.
-    pub(super) fn certify(&self, key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
-        let signer = ring::sign::any_supported_type(key)?;
-        if signer.public_key().as_deref() != Some(self.parsed.public_key().raw) {
-            return Err(InconsistentKeys::KeyMismatch.into());
-        }
-        Ok(signer)
+    pub(super) fn to_signer(&self, key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
+        let signer = ring::sign::any_supported_type(key).ok()?;
+        let is_own = signer.public_key().as_deref() == Some(self.parsed.public_key().raw);
+        is_own.then_some(signer)
     }
 
     /// Checks its dates, and that one of `authorities` has signed it.

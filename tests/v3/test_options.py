@@ -35,6 +35,10 @@ def status(*arguments, **options):
     return (request(*arguments, **options) or [None])[0]
 
 
+def connect(port, tls):
+    return tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="127.0.0.1")
+
+
 def listening_ports(process):
     inodes = {entry.readlink().name for entry in Path(f"/proc/{process.pid}/fd").iterdir() if entry.exists()}
     rows = [row.split() for name in ("tcp", "tcp6") for row in Path("/proc/net", name).read_text().splitlines()[1:]]
@@ -204,6 +208,7 @@ def test_a_cluster_forms_from_flags_variables_and_yaml(new_host, etcdctl, progra
 
     assert ours(f"unix://{unix_socket}", "set", "/k", "v").stdout == "v\n"
     assert "enable-v2" in ours(by_flags.url, "get", "/k").stderr
+    assert "v2 API is off" in ours(by_flags.url, "export", "--prefix", "k").stderr
     for endpoint in (f"unix://{unix_socket}", by_flags.url):
         wait_for(lambda endpoint=endpoint: ours(endpoint, "cluster-health").stdout.count("healthy") == 4, "all are healthy")
         assert "no answer" not in ours(endpoint, "doctor").stdout
@@ -234,6 +239,8 @@ def test_the_tls_options_are_enforced(new_host, etcdctl, folder):
 
     assert is_accepted(root) and is_accepted(revoked) and is_accepted(root, port=host.spare_port)
     assert status(plain_port, "/metrics") == 200
+    not_a_list = [*host.flags(), f"--client-crl-file={authority.cert}"]
+    assert "not a certificate revocation list" in run(host.program, "-check", *not_a_list, status=CONFIG_ERROR)
     assert not is_accepted() and not is_accepted(port=host.spare_port) and not is_accepted(stranger)
     assert not is_accepted(root, ssl.TLSVersion.TLSv1_3)
     assert not is_accepted(root, ciphers="ECDHE-ECDSA-AES128-GCM-SHA256")
@@ -262,9 +269,8 @@ def test_the_tls_options_are_enforced(new_host, etcdctl, folder):
     authority.issue("server", names="IP:127.0.0.1,DNS:renewed.example")
 
     def is_renewed():
-        with socket.create_connection(("127.0.0.1", host.port)) as connection:
-            with authority.context(root).wrap_socket(connection, server_hostname="127.0.0.1") as stream:
-                return ("DNS", "renewed.example") in stream.getpeercert()["subjectAltName"]
+        with connect(host.port, authority.context(root)) as stream:
+            return ("DNS", "renewed.example") in stream.getpeercert()["subjectAltName"]
 
     wait_for(is_renewed, "the new certificate is used without a reload")
 
@@ -290,11 +296,10 @@ def test_peers_need_an_allowed_certificate(new_host, etcdctl, folder):
         context = authority.context(identity)
         context.set_alpn_protocols(protocols)
         try:
-            with socket.create_connection(("127.0.0.1", hosts[0].peer_port)) as connection:
-                with context.wrap_socket(connection, server_hostname="127.0.0.1") as stream:
-                    stream.sendall(b"GET /name HTTP/1.0\r\n\r\n")
-                    # With TLS 1.3 the alert follows the handshake.
-                    stream.recv(1)
+            with connect(hosts[0].peer_port, context) as stream:
+                stream.sendall(b"GET /name HTTP/1.0\r\n\r\n")
+                # With TLS 1.3 the alert follows the handshake.
+                stream.recv(1)
         except ssl.SSLError as error:
             return "ALERT" not in (error.reason or "")
         return True

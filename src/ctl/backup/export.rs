@@ -256,6 +256,11 @@ async fn read(
             }
             Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
             Err(Error::InvalidResponse { status: 404, .. }) if is_etcd_3 && apis.v3 => {}
+            Err(Error::InvalidResponse { status: 404, .. }) if apis.v3 && version.is_oxetcd => {
+                stderr::line(format_args!(
+                    "the v2 API is off at this address, so its keys are left out; the unix socket has them"
+                ));
+            }
             Err(Error::Api(error)) if error.error_code == UNAUTHORIZED && apis.v3 => {
                 stderr::line(format_args!(
                     "the tree may not be read; --api v3 exports only the v3 keys"

@@ -11,6 +11,7 @@ pub mod member_list;
 pub mod member_spec;
 mod permit;
 pub mod quorum;
+pub(crate) mod reconfiguration;
 pub mod refusal;
 pub mod secret;
 pub mod settings;

@@ -31,4 +31,6 @@ pub(crate) enum PermitChange {
     Hold(MemberId),
     /// Ends the permit or the hold of a learner that the same entry makes a voter.
     Promote(MemberId),
+    /// Marks a cluster of one member as formed from etcd 3's options.
+    Mark,
 }

@@ -73,8 +73,8 @@ impl Liveness {
         }
     }
 
-    /// Whether the member counts as alive for the cost of a removal.
-    fn is_confirmed(&self, id: MemberId) -> bool {
+    /// Returns whether the member is alive, and was heard from since a change was requested.
+    pub(crate) fn is_confirmed(&self, id: MemberId) -> bool {
         let heard = self.last_heard.get(&id);
         id == self.leader
             || self.is_alive(id) && heard.is_some_and(|ago| *ago < self.confirmed_within)

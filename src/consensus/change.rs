@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::cluster::reconfiguration::{
+    ChangeError, ListedMember, MemberChange, check_addition, check_peer_urls, check_promotion,
+};
 use crate::cluster::{
-    Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, PermitChange,
-    Refusal, Settings, admit, check_permit,
+    Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, Permit,
+    PermitChange, Refusal, RefusalKind, Settings, admit, check_permit,
 };
 use crate::store::{Command, Store};
 use crate::wal::Configuration;
@@ -29,6 +32,10 @@ pub(crate) enum ClusterChange {
     MayStop(MemberId),
     /// Set the cluster's settings.
     Configure(Settings),
+    /// Carry out an operator's request of the v3 API.
+    Requested(MemberChange),
+    /// Mark the cluster as formed from etcd 3's options, if it has one member. The cluster version must be 4 or above.
+    MarkAsEtcd3,
 }
 
 /// One step of a change of Raft's configuration.
@@ -50,6 +57,8 @@ pub(super) enum Plan {
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
+    /// Wait until the members on which the change depends respond or time out.
+    AwaitResponses,
 }
 
 /// Returns the cluster's settings.
@@ -87,16 +96,27 @@ pub(super) fn plan(
             decide_admission(request, cluster, store, liveness).map(|_| Plan::Nothing)
         }
         ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration)),
-        ClusterChange::Remove(id) if *id == liveness.leader => {
+        ClusterChange::Requested(MemberChange::Add(permit)) => {
+            plan_addition(permit, store, liveness)
+        }
+        ClusterChange::Requested(MemberChange::Update(id, urls)) => plan_update(*id, urls, store),
+        ClusterChange::Requested(MemberChange::Promote(id)) => plan_promotion(*id, store, liveness),
+        ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id))
+            if *id == liveness.leader =>
+        {
             liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
             Ok(Plan::TransferLeadership)
         }
-        ClusterChange::Remove(id) => {
+        ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id)) => {
             let name = find_name(*id, store, configuration)?;
             liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
             let command = Command::RemoveMember { id: *id, name };
             Ok(Plan::Propose(command, removal(*id, configuration)))
         }
+        ClusterChange::MarkAsEtcd3 if store.is_etcd3() || store.members().count() > 1 => {
+            Ok(Plan::Nothing)
+        }
+        ClusterChange::MarkAsEtcd3 => Ok(Plan::ChangePermits(PermitChange::Mark, Vec::new())),
         ClusterChange::MayStop(id) => {
             liveness.check_absence(*id).map_err(Refusal::CannotRemove)?;
             Ok(Plan::Nothing)
@@ -157,6 +177,71 @@ fn plan_join(member: &Member, admission: Admission, configuration: &Configuratio
             Plan::Propose(Command::ReplaceMember { old, member }, steps)
         }
     }
+}
+
+/// Plans the addition of a member. Repeating it changes nothing.
+fn plan_addition(permit: &Permit, store: &Store, liveness: &Liveness) -> Result<Plan, Refusal> {
+    let members = store.listed_members();
+    if store.is_removed(permit.id) || members.iter().any(|member| member.id == permit.id) {
+        return Ok(Plan::Nothing);
+    }
+    let voters = check_addition(permit, &members, liveness)?;
+    let size = read_settings(store).active_size();
+    if !store.is_etcd3() && members.len() as u64 >= size {
+        return Err(Refusal::Reported {
+            kind: RefusalKind::Conflict,
+            message: format!(
+                "the cluster is full: remove a member, or run etcdctl config set activeSize {}",
+                members.len() + 1
+            ),
+        });
+    }
+    Ok(if voters.into_iter().all(|id| liveness.is_confirmed(id)) {
+        Plan::ChangePermits(PermitChange::Put(permit.clone()), Vec::new())
+    } else {
+        Plan::AwaitResponses
+    })
+}
+
+/// Plans a change of peer URLs. A member that has joined has one: it keeps its own if that is among them.
+fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Refusal> {
+    let members = store.listed_members();
+    find_listed(id, &members)?;
+    check_peer_urls(id, urls, &members)?;
+    Ok(match (store.member(id), store.permit(id), urls.first()) {
+        (Some(member), _, Some(first)) if !urls.contains(&member.peer_url) => {
+            let peer_url = first.clone();
+            let moved = Member {
+                peer_url,
+                ..member.clone()
+            };
+            Plan::Propose(Command::PutMember(moved), Vec::new())
+        }
+        (None, Some(permit), _) => {
+            let peer_urls = urls.to_vec();
+            let moved = Permit {
+                peer_urls,
+                ..permit.clone()
+            };
+            Plan::ChangePermits(PermitChange::Put(moved), Vec::new())
+        }
+        _ => Plan::Nothing,
+    })
+}
+
+/// Plans the promotion of a member that was added as a learner. The caller has checked that it has caught up.
+fn plan_promotion(id: MemberId, store: &Store, liveness: &Liveness) -> Result<Plan, Refusal> {
+    check_promotion(find_listed(id, &store.listed_members())?, liveness)?;
+    Ok(if liveness.is_confirmed(id) {
+        Plan::ChangePermits(PermitChange::Promote(id), vec![Step::AddVoter(id.get())])
+    } else {
+        Plan::AwaitResponses
+    })
+}
+
+fn find_listed(id: MemberId, members: &[ListedMember]) -> Result<&ListedMember, ChangeError> {
+    let found = members.iter().find(|member| member.id == id);
+    found.ok_or(ChangeError::NotFound)
 }
 
 /// Returns the step that removes a member from Raft's configuration, if it is there.

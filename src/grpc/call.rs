@@ -9,6 +9,7 @@ use tonic::Status;
 use crate::access::Caller;
 use crate::cluster::{ClusterId, MemberId};
 use crate::limits::{Client, Exceeded, Resource, Share};
+use crate::membership::Administration;
 use crate::proto::ResponseHeader;
 use crate::service::Service;
 
@@ -19,6 +20,7 @@ const UNSENT_BYTES_MAX: u32 = 16 << 20;
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) service: Arc<Service>,
+    pub(crate) administration: Arc<Administration>,
     pub(crate) caller: Caller,
     pub(crate) cluster_id: ClusterId,
     pub(crate) member_id: MemberId,

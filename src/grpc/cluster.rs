@@ -1,32 +1,135 @@
-//! The service Cluster. Members are not changed through it, since they join with keys.
+//! The service Cluster.
 
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Call;
-use crate::proto::{Member, MemberListRequest, MemberListResponse};
-use crate::service::v3::{Restriction, client_url};
+use crate::cluster::reconfiguration::{ChangeError, MemberChange, parse_peer_urls};
+use crate::cluster::{MemberId, Refusal};
+use crate::proto::{
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
+    MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
+};
+use crate::service::v3::{Restriction, list_client_urls};
+
+impl From<ChangeError> for Status {
+    fn from(error: ChangeError) -> Self {
+        let code = match error {
+            ChangeError::BadUrls => Code::InvalidArgument,
+            ChangeError::NotFound => Code::NotFound,
+            ChangeError::Unhealthy => Code::Unavailable,
+            ChangeError::PeerUrlExists
+            | ChangeError::NotLearner
+            | ChangeError::NotInSync
+            | ChangeError::TooManyLearners
+            | ChangeError::NotEnoughStarted => Code::FailedPrecondition,
+        };
+        Self::new(code, error.to_string())
+    }
+}
 
 pub(super) async fn list_members(
     call: &Call,
     request: MemberListRequest,
 ) -> Result<MemberListResponse, Status> {
     let header = call.respond(if request.linearizable {
-        call.admit_current(Restriction::User).await?
+        call.admit_current(Restriction::Anyone).await?
     } else {
-        call.admit(Restriction::User).await?
+        call.admit(Restriction::Anyone).await?
     });
-    let (applied, local) = (
-        call.service.applied(),
-        call.is_local.then_some(call.member_id),
-    );
-    let members = applied.store.members().map(|member| Member {
-        id: member.id.get(),
-        name: member.name.clone(),
-        peer_urls: vec![member.peer_url.clone()],
-        client_urls: vec![client_url(&applied.store, member, local).to_owned()],
-        is_learner: !applied.is_voter(member.id),
-    });
-    let mut members: Vec<Member> = members.collect();
-    members.sort_by_key(|member| member.id);
+    let members = list(call);
     Ok(MemberListResponse { header, members })
+}
+
+pub(super) async fn add_member(
+    call: &Call,
+    request: MemberAddRequest,
+) -> Result<MemberAddResponse, Status> {
+    call.admit_administrator().await?;
+    let added = call
+        .administration
+        .add_member(&request.peer_urls, request.is_learner);
+    let permit = added.await.map_err(|refusal| to_status(&refusal))?;
+    let member = Member {
+        id: permit.id.get(),
+        peer_urls: permit.peer_urls,
+        is_learner: permit.is_learner,
+        ..Member::default()
+    };
+    Ok(MemberAddResponse {
+        header: call.respond(call.service.header()),
+        member: Some(member),
+        members: list(call),
+    })
+}
+
+pub(super) async fn remove_member(
+    call: &Call,
+    request: MemberRemoveRequest,
+) -> Result<MemberRemoveResponse, Status> {
+    let (header, mut members) = change(call, request.id, |id| Ok(MemberChange::Remove(id))).await?;
+    // A member may never apply its own removal.
+    members.retain(|member| member.id != request.id);
+    Ok(MemberRemoveResponse { header, members })
+}
+
+pub(super) async fn update_member(
+    call: &Call,
+    request: MemberUpdateRequest,
+) -> Result<MemberUpdateResponse, Status> {
+    let update = |id| {
+        Ok(MemberChange::Update(
+            id,
+            parse_peer_urls(&request.peer_urls)?,
+        ))
+    };
+    let (header, members) = change(call, request.id, update).await?;
+    Ok(MemberUpdateResponse { header, members })
+}
+
+pub(super) async fn promote_member(
+    call: &Call,
+    request: MemberPromoteRequest,
+) -> Result<MemberPromoteResponse, Status> {
+    let (header, members) = change(call, request.id, |id| Ok(MemberChange::Promote(id))).await?;
+    Ok(MemberPromoteResponse { header, members })
+}
+
+/// Authorizes and carries out a change of the member `id`. Returns the members after it.
+async fn change(
+    call: &Call,
+    id: u64,
+    to_change: impl FnOnce(MemberId) -> Result<MemberChange, ChangeError>,
+) -> Result<(Option<ResponseHeader>, Vec<Member>), Status> {
+    call.admit_administrator().await?;
+    let change = to_change(MemberId::new(id).ok_or(ChangeError::NotFound)?)?;
+    let changed = call.administration.change_member(&change).await;
+    changed.map_err(|refusal| to_status(&refusal))?;
+    Ok((call.respond(call.service.header()), list(call)))
+}
+
+fn list(call: &Call) -> Vec<Member> {
+    let applied = call.service.applied();
+    let (store, local) = (&applied.store, call.is_local.then_some(call.member_id));
+    let members = store.listed_members().into_iter().map(|listed| {
+        let id = listed.id;
+        // A host that joined without a permit is a learner until it has caught up.
+        let is_joining = store.permit(id).is_none() && !applied.is_voter(id);
+        Member {
+            id: id.get(),
+            name: listed.name,
+            peer_urls: listed.peer_urls,
+            client_urls: list_client_urls(store, id, local),
+            is_learner: listed.is_learner || is_joining,
+        }
+    });
+    members.collect()
+}
+
+fn to_status(refusal: &Refusal) -> Status {
+    match ChangeError::of(refusal) {
+        Some(error) => error.into(),
+        None if refusal.is_temporary() => Status::unavailable(refusal.to_string()),
+        None => Status::failed_precondition(refusal.to_string()),
+    }
 }

@@ -111,7 +111,7 @@ pub struct MemberDescription {
 pub struct ApiState {
     service: Arc<Service>,
     member: MemberDescription,
-    administration: Administration,
+    administration: Arc<Administration>,
     policy: ConnectionPolicy,
     last_event: v2::nodes::LastEvent,
     survey: ops::status::Survey,
@@ -155,7 +155,7 @@ impl ApiState {
         policy: ConnectionPolicy,
     ) -> Arc<Self> {
         Arc::new(Self {
-            administration,
+            administration: Arc::new(administration),
             service,
             member,
             policy,

@@ -29,10 +29,12 @@ pub struct Administration {
     pub(super) local: Arc<Local>,
     /// Held while the settings are read, changed and written.
     settings: Arc<Mutex<()>>,
+    /// Whether this member is configured with etcd 3's options.
+    pub(super) is_etcd3: bool,
 }
 
 /// The member that carries out a request.
-enum Leader {
+pub(super) enum Leader {
     ThisMember,
     Other(Member),
 }
@@ -44,7 +46,13 @@ impl Administration {
             handle,
             local: Arc::new(local),
             settings: Arc::default(),
+            is_etcd3: false,
         }
+    }
+
+    /// Sets whether this member is configured with etcd 3's options.
+    pub(crate) fn with_etcd3(self, is_etcd3: bool) -> Self {
+        Self { is_etcd3, ..self }
     }
 
     /// Removes the member called `name`; returns once that is applied here. `is_forwarded` says that another member
@@ -137,7 +145,11 @@ impl Administration {
 
     /// Repeats an attempt while its refusal is temporary and the time is not over. A forwarded request gets one
     /// attempt: the member that forwarded it repeats it.
-    async fn retry<T, F>(&self, is_forwarded: bool, attempt: impl Fn() -> F) -> Result<T, Refusal>
+    pub(super) async fn retry<T, F>(
+        &self,
+        is_forwarded: bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Refusal>
     where
         F: Future<Output = Result<T, Refusal>>,
     {
@@ -158,7 +170,7 @@ impl Administration {
         }
     }
 
-    fn find_leader(&self, is_forwarded: bool) -> Result<Leader, Refusal> {
+    pub(super) fn find_leader(&self, is_forwarded: bool) -> Result<Leader, Refusal> {
         let (role, leader) = {
             let applied = self.handle.applied();
             (applied.raft_status.role, applied.raft_status.leader)
@@ -194,7 +206,7 @@ impl Administration {
     }
 
     /// Waits until a change is applied here. A member that removed itself does not wait any longer.
-    async fn wait_until_applied(&self) {
+    pub(super) async fn wait_until_applied(&self) {
         let _ = tokio::time::timeout(scaled(LEADER_TIMEOUT), self.handle.barrier()).await;
     }
 }

@@ -11,6 +11,7 @@ use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
 use super::join::Membership;
+use super::reconfiguration::CHANGE_MEMBER;
 use super::requests::{
     AdminRequest, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
 };
@@ -195,6 +196,9 @@ impl Answers {
 
     /// Responds to an administrative request of another member.
     async fn handle_administration(&self, request: &Request) -> Result<Bytes, Refusal> {
+        if let [CHANGE_MEMBER, json @ ..] = &request.body[..] {
+            return self.administration.handle_member_change(json).await;
+        }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {
                 self.administration.remove(&name, true).await?;

@@ -453,6 +453,15 @@ pub(super) async fn ask_leader(
     leader: &Member,
     request: &AdminRequest,
 ) -> Result<Bytes, Refusal> {
+    send_to_leader(local, leader, &request.encode()).await
+}
+
+/// Sends an encoded request, as [`ask_leader`] does.
+pub(super) async fn send_to_leader(
+    local: &Local,
+    leader: &Member,
+    request: &[u8],
+) -> Result<Bytes, Refusal> {
     let unavailable = |error: &dyn fmt::Display| {
         Refusal::Unavailable(format!("leader {} unavailable: {error}", leader.name))
     };
@@ -460,7 +469,7 @@ pub(super) async fn ask_leader(
     let expected = Some((leader.id, leader.key));
     let link = dial(local, expected, &address, Purpose::Administration).await;
     let link = link.map_err(|error| unavailable(&error))?;
-    let response = link.ask(&request.encode(), FORWARD_TIMEOUT).await;
+    let response = link.ask(request, FORWARD_TIMEOUT).await;
     let response = response.map_err(|error| unavailable(&error))?;
     let (json, _) = decode_response(&response).ok_or_else(|| unavailable(&"not a valid answer"))?;
     match json {

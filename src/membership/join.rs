@@ -165,6 +165,18 @@ impl Membership {
     ///
     /// A refusal of the kind [`RefusalKind::Conflict`]: another member has the name or the peer address.
     pub async fn announce(self, member: Member) -> Result<(), Refusal> {
+        // Checked as early as possible, so that a later `member update` is not undone.
+        let is_unchanged = async {
+            self.handle.barrier().await.is_ok()
+                && self.handle.applied().store.member(member.id) == Some(&member)
+        };
+        tokio::select! {
+            true = is_unchanged => Ok(()),
+            recorded = self.record(&member) => recorded,
+        }
+    }
+
+    async fn record(&self, member: &Member) -> Result<(), Refusal> {
         let mut last_reason = String::new();
         loop {
             sleep(ANNOUNCE_INTERVAL).await;
@@ -173,10 +185,10 @@ impl Membership {
             let Some(recorded) = list.members.iter().find(|other| other.id == member.id) else {
                 continue;
             };
-            if *recorded == member {
+            if recorded == member {
                 return Ok(());
             }
-            let reason = match self.send_announcement(&list, &member).await {
+            let reason = match self.send_announcement(&list, member).await {
                 Ok(()) => {
                     info!(
                         client_url = member.client_url,

@@ -5,7 +5,7 @@
 //! - [`client`]: what a host asks members: to join, to change the membership, and for the member list.
 //! - [`answer`]: handles such requests. [`admission_policy`] says which proofs count.
 //! - [`join`]: the server side of joining.
-//! - [`admin`]: removing members and changing the settings.
+//! - [`admin`]: removing members and changing the settings. `reconfiguration`: the changes of the v3 API.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - [`status`]: the status of one member, and how another member requests it.
@@ -20,6 +20,7 @@ pub mod join;
 pub mod members_file;
 mod permit;
 pub(crate) mod probe;
+mod reconfiguration;
 pub mod requests;
 pub mod secrets;
 mod static_list;

@@ -122,7 +122,8 @@ impl Member {
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
-        let administration = Administration::new(handle.clone(), local.clone());
+        let administration =
+            Administration::new(handle.clone(), local.clone()).with_etcd3(config.is_etcd3);
         let answers = Answers::new(
             local.clone(),
             membership.clone(),
@@ -177,11 +178,16 @@ impl Member {
         self.membership.takeover = Some(state);
     }
 
-    /// Has the cluster record this URL of `-v3-addr`, or that there is none.
-    pub(super) fn announce_v3_url(&mut self, url: Option<String>) {
-        let service = Service::new(self.handle(), V3Limits::default());
+    /// Has the cluster record the URL of `-v3-addr`, and the client URLs if there are several.
+    pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
+        let (service, id) = (
+            Service::new(self.handle(), V3Limits::default()),
+            self.identity.id,
+        );
         self.tasks
-            .spawn(service.announce_v3_url(self.identity.id, url));
+            .spawn(service.clone().announce_v3_url(id, v3_url));
+        self.tasks
+            .spawn(service.announce_client_urls(id, client_urls));
     }
 
     /// The handle on its driver and its store.
@@ -293,6 +299,12 @@ impl Member {
         }
         // Without a server there are no connections.
         let _ = self.stop.send(true);
+    }
+
+    /// Waits briefly until the call that has removed this member has its response.
+    pub(super) async fn wait_for_last_response(&self) {
+        let waiting = self.handle.wait_for_stop_delays();
+        let _ = tokio::time::timeout(WITHDRAWAL_WAIT_MAX, waiting).await;
     }
 
     /// Waits briefly until the lock calls that [`Member::end_requests`] has ended have left their queues.

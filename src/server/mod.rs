@@ -35,7 +35,7 @@ use crate::config::hostname;
 use crate::config::{Console, MemberConfig};
 use crate::consensus;
 use crate::host::Failure;
-use crate::host::systemd::Sockets;
+use crate::host::systemd::{self, Sockets};
 use crate::http::{
     self, AllowedHosts, ConnectionPolicy, Cors, Endpoint, Lanes, Limits, PeerNames, Protocols,
     ServerMetrics,
@@ -90,6 +90,8 @@ enum Role {
     Standby(Box<Standby>),
     /// A standby was admitted; clients are redirected until the data of the cluster is here.
     Joining(Box<Member>, Box<Standby>),
+    /// A member that was removed for good, as in etcd 3; the server stops.
+    Removed(Box<Member>),
     /// A change of roles failed, and the server stops.
     None,
 }
@@ -180,6 +182,9 @@ impl Server {
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));
                 server.step().await?;
+                if matches!(server.role, Role::Removed(_)) {
+                    return Err(Failure::Directory(describe_removal(&server.config)));
+                }
             }
             Started::Standby(prepared) => server.stand_by(prepared)?,
         }
@@ -208,7 +213,7 @@ impl Server {
         shutdown: impl Future<Output = &'static str>,
     ) -> Result<(), Failure> {
         let mut shutdown = std::pin::pin!(shutdown);
-        loop {
+        while !matches!(self.role, Role::Removed(_)) {
             tokio::select! {
                 stepped = self.step() => stepped?,
                 signal = &mut shutdown => {
@@ -220,6 +225,8 @@ impl Server {
         if let Some(registering) = &self.registering {
             registering.abort();
         }
+        // It keeps the directory locked until the end.
+        let mut removed = None;
         let member = match self.role {
             Role::Member(member) => Some(member),
             Role::Joining(member, standby) => {
@@ -228,6 +235,14 @@ impl Server {
             }
             Role::Standby(standby) => {
                 standby.end_requests();
+                None
+            }
+            Role::Removed(member) => {
+                warn!("{}", describe_removal(&self.config));
+                systemd::stopping("removed from the cluster");
+                member.wait_for_last_response().await;
+                member.end_requests();
+                removed = Some(member);
                 None
             }
             Role::None => None,
@@ -250,6 +265,7 @@ impl Server {
             Some(member) => member.stop().await,
             None => Ok(()),
         };
+        drop(removed);
         info!("stopped");
         stopped
     }
@@ -278,7 +294,9 @@ impl Server {
                 }
                 Ok(())
             }
-            Role::None => Err("the server is neither a member nor a standby".into()),
+            Role::Removed(_) | Role::None => {
+                Err("the server is neither a member nor a standby".into())
+            }
         }
     }
 
@@ -299,10 +317,10 @@ impl Server {
                 standby.end_requests();
                 Role::Member(member)
             }
-            other @ (Role::Standby(_) | Role::None) => other,
+            other @ (Role::Standby(_) | Role::Removed(_) | Role::None) => other,
         };
         if let Role::Member(member) = &mut self.role {
-            member.announce_v3_url(self.v3_url.clone());
+            member.announce_urls(self.v3_url.clone(), self.config.etcd3.client_urls.clone());
             let condition = Condition::Member(member.handle());
             self.condition.send_replace(condition);
         }
@@ -310,7 +328,7 @@ impl Server {
         Ok(())
     }
 
-    /// Become a standby: the member was removed, and its data is set aside.
+    /// Turns a member that was removed into a standby, and sets its data aside. One that behaves as etcd 3 keeps it, and stops.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,
@@ -318,8 +336,12 @@ impl Server {
                 standby.end_requests();
                 member
             }
-            Role::Standby(_) | Role::None => return Ok(()),
+            Role::Standby(_) | Role::Removed(_) | Role::None => return Ok(()),
         };
+        if self.config.is_etcd3 || member.handle().applied().store.is_etcd3() {
+            self.role = Role::Removed(member);
+            return Ok(());
+        }
         let (directory, identity, list) = member.into_remains();
         info!(name = %identity.name, "removed from the cluster: becoming a standby");
         let limits = HistoryLimits::from(&self.config);
@@ -392,6 +414,16 @@ impl Server {
             .send_replace(Condition::Standby(standby.leader()));
         Ok(())
     }
+}
+
+fn describe_removal(config: &MemberConfig) -> String {
+    let own = &config.data_dir;
+    let etcd = config.etcd_files.as_ref();
+    format!(
+        "this member was removed from its cluster. To use the host again, empty {}, run etcdctl member add on a member's \
+         host, and start with the options that it prints",
+        etcd.map_or(own, |files| &files.data_dir).display()
+    )
 }
 
 /// Log the version, and where the server keeps its data and listens.

@@ -291,6 +291,13 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: PermitChange,
     },
+    /// The client URLs of a member that advertises several.
+    ClientUrls {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        member: MemberId,
+        urls: Vec<String>,
+    },
 }
 
 impl LogEntry {
@@ -300,7 +307,8 @@ impl LogEntry {
             Self::Command(Stamped { id, .. })
             | Self::Raise { id, .. }
             | Self::V3 { id, .. }
-            | Self::Permits { id, .. } => *id,
+            | Self::Permits { id, .. }
+            | Self::ClientUrls { id, .. } => *id,
         }
     }
 }

@@ -165,6 +165,14 @@ impl Store {
         self.members.entries().map(|entry| &entry.member)
     }
 
+    /// Returns the client URLs of a member that advertises several; none for any other.
+    pub(crate) fn client_urls(&self, id: MemberId) -> &[String] {
+        self.members
+            .client_urls()
+            .get(&id)
+            .map_or(&[], Vec::as_slice)
+    }
+
     /// Whether this id is that of a removed member, which is never used again. About the last thousand are
     /// remembered.
     pub fn is_removed(&self, id: MemberId) -> bool {

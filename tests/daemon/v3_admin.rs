@@ -286,12 +286,21 @@ fn changes_of_users_and_roles_have_the_results_of_etcd() {
     );
     alice.call("auth/role/get", &json!({"role": "web"}));
     alice.call("cluster/member/list", &json!({}));
-    open.fail("cluster/member/list", &json!({}), 3, "user name is empty");
+    // Patroni lists the members before it logs in.
+    assert_eq!(
+        open.call("cluster/member/list", &json!({}))["members"][0]["name"],
+        "m0"
+    );
+    open.fail("cluster/member/add", &json!({}), 3, "user name is empty");
     for path in [
         "auth/user/get",
         "auth/role/get",
         "auth/status",
         "auth/disable",
+        "cluster/member/add",
+        "cluster/member/promote",
+        "cluster/member/remove",
+        "cluster/member/update",
         "maintenance/hash",
     ] {
         alice.fail(path, &json!({}), 7, "etcdserver: permission denied");

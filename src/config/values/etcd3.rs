@@ -14,6 +14,8 @@ use crate::cluster::Address;
 pub(crate) struct Etcd3Settings {
     pub(crate) client_tls: TlsPolicy,
     pub(crate) peer_tls: TlsPolicy,
+    /// The advertised client URLs, sorted, if there are several.
+    pub(crate) client_urls: Vec<String>,
     /// The listen addresses of the client port that have no TLS, even if the port has a certificate.
     pub(crate) plain_clients: Vec<Address>,
     /// The same for the peer port.
@@ -39,6 +41,7 @@ impl Default for Etcd3Settings {
         Self {
             client_tls: TlsPolicy::default(),
             peer_tls: TlsPolicy::default(),
+            client_urls: Vec::new(),
             plain_clients: Vec::new(),
             plain_peers: Vec::new(),
             has_certificate_users: true,

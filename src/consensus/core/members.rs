@@ -9,9 +9,10 @@ use tracing::{debug, info, warn};
 
 use super::Core;
 use crate::cluster::quorum::is_removal_confirmed;
+use crate::cluster::reconfiguration::{ChangeError, MemberChange};
 use crate::cluster::{Liveness, Member, MemberId, Refusal, Settings};
 use crate::consensus::change::{self, ClusterChange};
-use crate::consensus::pending::member_changes::{self, Next};
+use crate::consensus::pending::member_changes::{self, ChangeResponder, Next, not_leader};
 use crate::store::{Store, codec};
 
 /// The time between two checks whether a member is to be removed; each check removes one member at most.
@@ -33,9 +34,10 @@ pub(super) struct PeerActivity {
     last_tick: Duration,
     /// The last check whether a member is to be removed.
     last_removal_check: Duration,
-    /// The peer URLs of members that moved, where they differ from those on record: without a connection to them
-    /// there may be no leader that could record them.
-    new_addresses: BTreeMap<MemberId, String>,
+    /// The peer URL with which each member last connected. It overrides the record: without a connection to a member that
+    /// moved there may be no leader that could record its URL, and one whose URL an operator has changed moves only when it
+    /// restarts.
+    announced_urls: BTreeMap<MemberId, String>,
     /// When this leader first saw each learner; its silence counts from then.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
@@ -51,7 +53,7 @@ impl PeerActivity {
             leads_since: now,
             last_tick: now,
             last_removal_check: now,
-            new_addresses: BTreeMap::new(),
+            announced_urls: BTreeMap::new(),
             learners_since: BTreeMap::new(),
             silent: BTreeSet::new(),
             transfers_since: None,
@@ -205,6 +207,28 @@ impl Core {
         self.changes.add(ClusterChange::Remove(id), None, now);
     }
 
+    /// Queues a change of the membership, if this member leads.
+    pub(super) fn request_change(
+        &mut self,
+        change: ClusterChange,
+        response: ChangeResponder,
+        now: Duration,
+    ) {
+        if !self.leads() {
+            let leader = self.leader().and_then(|id| self.applier.member(id));
+            let _ = response.send(Err(not_leader(leader.as_ref())));
+        } else if let ClusterChange::Requested(MemberChange::Promote(id)) = change
+            && self.applier.with_store(|store| store.stays_learner(id))
+            && !self.has_caught_up(id)
+        {
+            let _ = response.send(Err(ChangeError::NotInSync.into()));
+        } else {
+            self.changes.add(change, Some(response), now);
+            // The responses to this heartbeat show which members are reachable.
+            self.raft.ping();
+        }
+    }
+
     /// Proposes the next change of the membership, unless one is in progress.
     pub(super) fn propose_change(&mut self, now: Duration) {
         // The raft crate drops proposals while leadership is being transferred.
@@ -260,25 +284,23 @@ impl Core {
     /// Records the peer URL that a member gave when it connected. It may connect before this member has applied the
     /// entry or the snapshot that names it, and that may have an older address.
     pub fn address_changed(&mut self, from: MemberId, peer_url: String) {
-        let new_addresses = &mut self.peer_activity.new_addresses;
+        let before = self
+            .peer_activity
+            .announced_urls
+            .insert(from, peer_url.clone());
         let Some(member) = self.applier.member(from) else {
-            new_addresses.insert(from, peer_url);
             return;
         };
-        self.has_new_address |= if member.peer_url == peer_url {
-            new_addresses.remove(&from).is_some()
-        } else {
-            let is_new = new_addresses.insert(from, peer_url.clone()).as_ref() != Some(&peer_url);
-            if is_new {
-                info!(
-                    name = member.name,
-                    peer_url,
-                    recorded = member.peer_url,
-                    "member has a new peer address"
-                );
-            }
-            is_new
-        };
+        let is_new = *before.as_ref().unwrap_or(&member.peer_url) != peer_url;
+        self.has_new_address |= is_new;
+        if is_new && member.peer_url != peer_url {
+            info!(
+                name = member.name,
+                peer_url,
+                recorded = member.peer_url,
+                "member has a new peer address"
+            );
+        }
     }
 
     /// Returns the members with their current peer URLs.
@@ -286,15 +308,15 @@ impl Core {
         let mut members = self.applier.members();
         let PeerActivity {
             last_heard,
-            new_addresses,
+            announced_urls,
             ..
         } = &mut self.peer_activity;
         let is_member = |id: &MemberId| members.iter().any(|member| member.id == *id);
         last_heard.retain(|id, _| is_member(id));
         self.applier
-            .with_store(|store| new_addresses.retain(|id, _| !store.is_removed(*id)));
+            .with_store(|store| announced_urls.retain(|id, _| !store.is_removed(*id)));
         for member in &mut members {
-            if let Some(peer_url) = new_addresses.get(&member.id) {
+            if let Some(peer_url) = announced_urls.get(&member.id) {
                 member.peer_url.clone_from(peer_url);
             }
         }

@@ -40,7 +40,7 @@ use super::error::StartError;
 use super::input::{DriverRequest, WatchTask, WatchTasks};
 use super::message::{Body, Message, RaftKind};
 use super::metrics::Metrics;
-use super::pending::member_changes::{Changes, not_leader};
+use super::pending::member_changes::Changes;
 use super::pending::reads::PendingReads;
 use super::pending::ready::PendingReadies;
 use super::pending::subscriptions::Subscriptions;
@@ -213,14 +213,7 @@ impl Core {
             }
             DriverRequest::TransferLeadership(member) => self.request_leader(member),
             DriverRequest::Change { change, response } => {
-                if self.leads() {
-                    self.changes.add(change, Some(response), now);
-                    // The responses to this heartbeat show which members are reachable.
-                    self.raft.ping();
-                } else {
-                    let leader = self.leader().and_then(|id| self.applier.member(id));
-                    let _ = response.send(Err(not_leader(leader.as_ref())));
-                }
+                self.request_change(change, response, now)
             }
         }
     }

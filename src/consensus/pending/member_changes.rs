@@ -154,6 +154,10 @@ impl Changes {
                     self.put_back(change, responder, waiting.since);
                     return Next::TransferLeadership;
                 }
+                Ok(Plan::AwaitResponses) => {
+                    self.put_back(change, responder, waiting.since);
+                    return Next::Wait;
+                }
                 Err(refusal) if waited < liveness.silence_max && depends_on_liveness(&refusal) => {
                     self.put_back(change, responder, waiting.since);
                     return Next::Wait;

@@ -233,14 +233,18 @@ impl Session {
         if requires_leader(head) && api.service.leaderless_for().is_some() {
             return Err(no_leader());
         }
-        // A client whose token has expired still sends it when it asks for a new one.
-        let caller = if method.path == "/etcdserverpb.Auth/Authenticate" {
+        // A client whose token has expired still sends it with the calls that need none.
+        let caller = if matches!(
+            method.path,
+            "/etcdserverpb.Auth/Authenticate" | "/etcdserverpb.Cluster/MemberList"
+        ) {
             Caller::Anonymous
         } else {
             token::identify(&head.headers, &self.source, &api.service).await?
         };
         let call = Call {
             service: api.service.clone(),
+            administration: api.administration.clone(),
             caller,
             cluster_id: api.member.cluster,
             member_id: api.member.id,

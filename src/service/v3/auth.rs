@@ -12,6 +12,8 @@ use crate::store::mvcc::{Error, KeyRange, Operation, Permission};
 /// The callers that a call is restricted to.
 #[derive(Clone, Copy)]
 pub(crate) enum Restriction {
+    /// All callers, also without a login.
+    Anyone,
     /// With access control, any user.
     User,
     /// With access control, the role `root`.
@@ -23,9 +25,14 @@ pub(crate) enum Restriction {
 impl Restriction {
     /// Fails unless `caller` is admitted and the cluster serves the v3 API.
     pub(crate) fn check(self, store: &Store, caller: &Caller) -> Result<(), Error> {
+        let caller = if matches!(self, Self::Anyone) {
+            &Caller::Root
+        } else {
+            caller
+        };
         let is_root = store.rights(caller)?.is_all();
         let is_admitted = match self {
-            Self::User => true,
+            Self::Anyone | Self::User => true,
             Self::Root => is_root,
             Self::Administrator { is_local } => is_root && (is_local || store.access().enabled),
         };

@@ -6,20 +6,28 @@ use std::time::Duration;
 use tracing::{debug, info};
 
 use crate::access::Caller;
-use crate::cluster::{Address, Member, MemberId};
+use crate::cluster::{Address, ClusterVersion, Member, MemberId};
 use crate::service::Service;
-use crate::store::Store;
 use crate::store::mvcc::Operation;
+use crate::store::{Store, codec};
 
 /// The time between two checks whether the cluster has this member's v3 URL.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the URL of a member for a v3 client. `local` is the serving member, if the client is on its host.
-pub(crate) fn client_url<'a>(
-    store: &'a Store,
-    member: &'a Member,
+/// Returns the URLs of a member for a v3 client; none for one that has not joined. `local` is the serving member, if the client
+/// is on its host.
+pub(crate) fn list_client_urls(
+    store: &Store,
+    id: MemberId,
     local: Option<MemberId>,
-) -> &'a str {
+) -> Vec<String> {
+    match (store.member(id), store.client_urls(id)) {
+        (Some(member), []) => vec![choose_client_url(store, member, local).to_owned()],
+        (_, urls) => urls.to_vec(),
+    }
+}
+
+fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
     // A member that peers reach on loopback is on their host.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
@@ -50,6 +58,25 @@ impl Service {
                         "v3 address recorded"
                     ),
                     Err(error) => debug!(%error, "v3 address not recorded yet"),
+                }
+            }
+            tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+        }
+    }
+
+    /// Keeps the recorded client URLs of this member equal to `urls`, in the same way.
+    pub(crate) async fn announce_client_urls(self: Arc<Self>, member: MemberId, urls: Vec<String>) {
+        let differs = || {
+            let store = &self.applied().store;
+            store.version() >= ClusterVersion::V4
+                && store.client_urls(member) != urls
+                && store.member(member).is_some()
+        };
+        loop {
+            if differs() && self.barrier().await.is_ok() && differs() {
+                let command = codec::encode_client_urls(member, &urls);
+                if let Err(refused) = self.handle.write_encoded(command).await {
+                    debug!(?refused, "client URLs not recorded yet");
                 }
             }
             tokio::time::sleep(ANNOUNCE_INTERVAL).await;

@@ -22,7 +22,7 @@ mod withdrawal;
 
 pub(crate) use admin_error::AdminError;
 pub(crate) use auth::Restriction;
-pub(crate) use cluster::client_url;
+pub(crate) use cluster::list_client_urls;
 pub(crate) use concurrency::Observer;
 pub(crate) use error::V3Error;
 pub(crate) use queue::First;

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
 use super::create::Existing;
-use crate::cluster::{Member, MemberId};
+use crate::cluster::{ClusterVersion, Member, MemberId};
 use crate::store::state::counters::Counter;
 use crate::store::state::members::Entry;
 use crate::store::tree::reserved::{CONFIG, MACHINES};
@@ -77,6 +77,13 @@ impl Store {
             self.publish(event, events);
         }
         self.put_member(member, events)
+    }
+
+    pub(super) fn set_client_urls(&mut self, id: MemberId, urls: &[String]) -> Event {
+        if self.version >= ClusterVersion::V4 {
+            self.members.set_client_urls(id, urls.to_vec());
+        }
+        self.answer_without_change(Action::Update)
     }
 
     /// Write the cluster's settings.

@@ -96,6 +96,15 @@ impl Store {
                 }
                 Ok(None)
             }
+            LogEntry::ClientUrls {
+                stamp,
+                id,
+                member,
+                urls,
+            } => {
+                let is_new = self.begin_entry(*stamp, *id);
+                Ok(is_new.then(|| self.set_client_urls(*member, urls).into()))
+            }
         }
     }
 

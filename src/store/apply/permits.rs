@@ -1,5 +1,6 @@
 //! Join permits, held learners, and the mark of a cluster that was formed from etcd 3's options or data.
 
+use crate::cluster::reconfiguration::ListedMember;
 use crate::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};
 use crate::store::Store;
 use crate::store::state::permits::{Origin, Permits};
@@ -58,6 +59,25 @@ impl Store {
             .filter(|permit| self.member(permit.id).is_none())
     }
 
+    /// Returns the members and the unused permits, by id.
+    pub(crate) fn listed_members(&self) -> Vec<ListedMember> {
+        let list = |id, name: &str, peer_urls| ListedMember {
+            id,
+            name: name.to_owned(),
+            peer_urls,
+            is_learner: self.stays_learner(id),
+        };
+        let joined = self
+            .members()
+            .map(|member| list(member.id, &member.name, vec![member.peer_url.clone()]));
+        let expected = self
+            .unused_permits()
+            .map(|permit| list(permit.id, &permit.name, permit.peer_urls.clone()));
+        let mut members: Vec<ListedMember> = joined.chain(expected).collect();
+        members.sort_by_key(|member| member.id);
+        members
+    }
+
     /// Returns whether `id` was added as a learner, and has not been promoted.
     pub(crate) fn stays_learner(&self, id: MemberId) -> bool {
         self.permits.held.contains(&id) || self.permit(id).is_some_and(|permit| permit.is_learner)
@@ -80,6 +100,7 @@ impl Store {
                 self.permits.remove(*id);
                 self.update_origin();
             }
+            PermitChange::Mark => self.permits.origin = Origin::Etcd3,
         }
     }
 

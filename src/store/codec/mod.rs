@@ -5,7 +5,7 @@
 
 pub(super) mod access_codec;
 pub(super) mod field_codec;
-pub(super) mod permit_codec;
+pub(super) mod member_codec;
 pub(super) mod transaction_codec;
 pub(super) mod v3_entry;
 
@@ -21,8 +21,8 @@ use super::{
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
-use permit_codec::decode_permit_change;
-pub(crate) use permit_codec::encode_permit_change;
+use member_codec::{decode_client_urls, decode_permit_change};
+pub(crate) use member_codec::{encode_client_urls, encode_permit_change};
 use transaction_codec::{put_transaction, transaction};
 
 /// The longest stamp and id, in bytes.
@@ -78,9 +78,10 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     match decode_entry(bytes)? {
         LogEntry::Command(stamped) => Ok(stamped),
-        LogEntry::Raise { .. } | LogEntry::V3 { .. } | LogEntry::Permits { .. } => {
-            Err(Malformed("not a command of cluster version 1"))
-        }
+        LogEntry::Raise { .. }
+        | LogEntry::V3 { .. }
+        | LogEntry::Permits { .. }
+        | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
     }
 }
 
@@ -101,6 +102,15 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
         [kind::V3, ..] => {
             mvcc::codec::decode(reader).map(|command| LogEntry::V3 { stamp, id, command })
         }
+        [kind::SET_CLIENT_URLS, fields @ ..] => {
+            let (member, urls) = decode_client_urls(fields)?;
+            Ok(LogEntry::ClientUrls {
+                stamp,
+                id,
+                member,
+                urls,
+            })
+        }
         [kind::CHANGE_PERMITS, fields @ ..] => {
             decode_permit_change(fields).map(|change| LogEntry::Permits { stamp, id, change })
         }
@@ -116,6 +126,7 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
 pub(crate) fn is_forwardable(body: &[u8]) -> bool {
     match body {
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
+        [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),
         _ => decode_command(body).is_ok_and(|command| command.is_from_client()),

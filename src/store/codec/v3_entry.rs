@@ -9,6 +9,9 @@ use crate::store::{ClusterTime, CommandId, LogEntry};
 pub fn decode_entry(entry: &Bytes) -> Option<(ClusterTime, Option<CommandId>, Command)> {
     match super::decode_entry(entry).ok()? {
         LogEntry::V3 { stamp, id, command } => Some((stamp, id, command)),
-        LogEntry::Command(_) | LogEntry::Raise { .. } | LogEntry::Permits { .. } => None,
+        LogEntry::Command(_)
+        | LogEntry::Raise { .. }
+        | LogEntry::Permits { .. }
+        | LogEntry::ClientUrls { .. } => None,
     }
 }

@@ -10,7 +10,7 @@ use super::hash::hash_request;
 use super::idempotency::{receipt, request};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
-use crate::store::codec::permit_codec::permits;
+use crate::store::codec::member_codec::{permits, read_client_urls};
 use crate::store::encoding::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
 use crate::store::state::counters::COUNTERS;
@@ -168,6 +168,7 @@ impl Decoder {
                 let receipts = if has_receipts { reader.length()? } else { 0 };
                 if self.store.version >= ClusterVersion::V4 {
                     self.store.permits = permits(&mut reader)?;
+                    read_client_urls(&mut reader, &mut self.store.members)?;
                 }
                 after_receipts(receipts, requests, nodes)
             }

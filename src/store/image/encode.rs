@@ -9,7 +9,7 @@ use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::put_rules;
-use crate::store::codec::permit_codec::put_permits;
+use crate::store::codec::member_codec::{put_client_urls, put_permits};
 use crate::store::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::{Receipt, Receipts};
@@ -153,5 +153,6 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
     }
     if store.version >= ClusterVersion::V4 {
         put_permits(out, &store.permits);
+        put_client_urls(out, &store.members);
     }
 }

@@ -8,6 +8,8 @@ use crate::cluster::{Member, MemberId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     by_id: OrdMap<MemberId, Entry>,
+    /// The client URLs of the members that advertise several, from cluster version 4.
+    client_urls: OrdMap<MemberId, Vec<String>>,
 }
 
 /// A member, and the index at which its key was written; the key belongs to this member as long as it has that
@@ -36,6 +38,23 @@ impl Members {
 
     /// Remove a member.
     pub(crate) fn remove(&mut self, id: MemberId) -> Option<Entry> {
+        self.client_urls.remove(&id);
         self.by_id.remove(&id)
+    }
+
+    /// Returns the lists of client URLs, by member.
+    pub(crate) fn client_urls(&self) -> &OrdMap<MemberId, Vec<String>> {
+        &self.client_urls
+    }
+
+    /// Sets the client URLs of `id`. Returns false, and keeps none, if there are none or it is no member.
+    pub(crate) fn set_client_urls(&mut self, id: MemberId, urls: Vec<String>) -> bool {
+        let is_kept = !urls.is_empty() && self.by_id.contains_key(&id);
+        if is_kept {
+            self.client_urls.insert(id, urls);
+        } else {
+            self.client_urls.remove(&id);
+        }
+        is_kept
     }
 }

@@ -83,3 +83,53 @@ fn a_recovered_cluster_keeps_the_mark_and_waits_for_nobody() {
     assert!(run.store.is_etcd3() && !run.store.is_forming());
     assert_eq!(run.store.join_permits().count(), 0);
 }
+
+#[test]
+fn a_stored_image_of_version_4_opens_whole() {
+    let file = include_bytes!("../../../tests/data/cluster-version-4/image");
+    let store = image::decode(file, HistoryLimits::default()).expect("valid");
+    assert_eq!(image::encode(&store).collect::<Vec<_>>().concat(), file);
+    assert!(store.is_etcd3() && !store.is_forming());
+    let listed = store.listed_members().into_iter().map(|member| {
+        let client_urls = store.client_urls(member.id).join(",");
+        let peer_urls = member.peer_urls.join(",");
+        format!(
+            "{} {} {peer_urls} {client_urls} {}",
+            member.id, member.name, member.is_learner
+        )
+    });
+    assert_eq!(
+        listed.collect::<Vec<_>>(),
+        [
+            "4fd77011ab5584c6  https://127.0.0.1:3,https://127.0.0.1:4  false",
+            "c9302f056a571f66 m0 http://127.0.0.1:11204 http://10.0.0.1:2379,http://127.0.0.1:2379 false",
+            "cea67b448263b48f m1 http://127.0.0.1:11207  true",
+        ]
+    );
+}
+
+#[test]
+fn the_commands_of_version_4_keep_their_bytes() {
+    let (two, urls) = (b"\x02\0\0\0\0\0\0\0", b"\x02\x0ahttp://a:2\x0ahttp://b:2");
+    for (change, bytes) in [
+        (
+            PermitChange::Put(permit(2, true)),
+            [&b"\x17\x01"[..], two, b"\x02m2", urls, b"\x01"].concat(),
+        ),
+        (PermitChange::Hold(id(2)), [&b"\x17\x02"[..], two].concat()),
+        (
+            PermitChange::Promote(id(2)),
+            [&b"\x17\x03"[..], two].concat(),
+        ),
+        (PermitChange::Mark, b"\x17\x04".to_vec()),
+    ] {
+        assert_eq!(codec::encode_permit_change(&change), bytes);
+        assert!(!codec::is_forwardable(&bytes));
+    }
+    let bytes = [&b"\x18"[..], two, urls].concat();
+    assert_eq!(
+        codec::encode_client_urls(id(2), &permit(2, true).peer_urls),
+        bytes
+    );
+    assert!(codec::is_forwardable(&bytes));
+}

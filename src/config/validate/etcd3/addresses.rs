@@ -239,6 +239,12 @@ impl Translation {
         notes: &mut Vec<String>,
     ) -> Result<(), ConfigError> {
         let settings = &mut config.etcd3;
+        if let Some((_, urls)) = self.read("advertise-client-urls", parse_urls)?
+            && urls.len() > 1
+        {
+            settings.client_urls = urls.iter().map(Address::url).collect();
+            settings.client_urls.sort();
+        }
         let has_client_files = config.client_tls.is_some();
         if let Some(urls) = &self.addresses.client {
             urls.check_schemes(has_client_files, settings.client_tls.is_generated, "")?;

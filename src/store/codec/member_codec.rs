@@ -1,15 +1,17 @@
-//! The encoding of join permits, in the log and in images.
+//! The encoding of join permits and client URLs, in the log and in images.
 
 use bytes::Bytes;
 
-use crate::cluster::{Permit, PermitChange};
+use crate::cluster::{MemberId, Permit, PermitChange};
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_member_id};
 use crate::store::encoding::kind;
+use crate::store::state::members::Members;
 use crate::store::state::permits::{Origin, Permits};
 
 const PUT: u8 = 1;
 const HOLD: u8 = 2;
 const PROMOTE: u8 = 3;
+const MARK: u8 = 4;
 
 /// Encodes the body of the command that changes the permits.
 pub(crate) fn encode_permit_change(change: &PermitChange) -> Bytes {
@@ -18,6 +20,7 @@ pub(crate) fn encode_permit_change(change: &PermitChange) -> Bytes {
         PermitChange::Put(permit) => put_permit(super::begin(&mut out, PUT), permit),
         PermitChange::Hold(id) => put_member_id(super::begin(&mut out, HOLD), *id),
         PermitChange::Promote(id) => put_member_id(super::begin(&mut out, PROMOTE), *id),
+        PermitChange::Mark => out.push(MARK),
     }
     Bytes::from(out)
 }
@@ -28,6 +31,7 @@ pub(super) fn decode_permit_change(fields: &[u8]) -> Result<PermitChange, Malfor
         PUT => PermitChange::Put(permit(&mut reader)?),
         HOLD => PermitChange::Hold(reader.member_id()?),
         PROMOTE => PermitChange::Promote(reader.member_id()?),
+        MARK => PermitChange::Mark,
         _ => return Err(Malformed("an unknown change of the permits")),
     };
     reader.end()?;
@@ -62,6 +66,43 @@ pub(in crate::store) fn permits(reader: &mut Reader<'_>) -> Result<Permits, Malf
         by_id: all.into_iter().map(|permit| (permit.id, permit)).collect(),
         held: held.into_iter().collect(),
     })
+}
+
+/// Encodes the body of the command that sets the client URLs of a member.
+pub(crate) fn encode_client_urls(member: MemberId, urls: &[String]) -> Bytes {
+    let mut out = vec![kind::SET_CLIENT_URLS];
+    put_member_id(&mut out, member);
+    put_urls(&mut out, urls);
+    Bytes::from(out)
+}
+
+pub(super) fn decode_client_urls(fields: &[u8]) -> Result<(MemberId, Vec<String>), Malformed> {
+    let mut reader = Reader::new(fields);
+    let decoded = (reader.member_id()?, urls(&mut reader)?);
+    reader.end()?;
+    Ok(decoded)
+}
+
+pub(in crate::store) fn put_client_urls(out: &mut Vec<u8>, members: &Members) {
+    put_length(out, members.client_urls().len());
+    for (id, urls) in members.client_urls() {
+        put_member_id(out, *id);
+        put_urls(out, urls);
+    }
+}
+
+pub(in crate::store) fn read_client_urls(
+    reader: &mut Reader<'_>,
+    members: &mut Members,
+) -> Result<(), Malformed> {
+    let mut last = None;
+    for _ in 0..reader.length()? {
+        let id = reader.member_id()?;
+        if last.replace(id) >= Some(id) || !members.set_client_urls(id, urls(reader)?) {
+            return Err(Malformed("client URLs are out of order, or of no member"));
+        }
+    }
+    Ok(())
 }
 
 fn put_permit(out: &mut Vec<u8>, permit: &Permit) {

@@ -150,9 +150,12 @@ fn unreachable(answered: &[Answered]) -> Finding {
 /// Checks how many members the cluster can lose.
 fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
     let check = "quorum";
-    let voters = answered.len();
+    let is_learner =
+        |(_, report): &&Member<'_>| report.metrics.number_or_0("etcd_server_is_learner") > 0.0;
+    let learners = members.iter().filter(is_learner).count();
+    let voters = answered.len() - learners;
     let needed = voters / 2 + 1;
-    let living = members.len();
+    let living = members.len() - learners;
     let verb = if living == 1 { "is" } else { "are" };
     let up = format!(
         "{living} of {} {verb} up",

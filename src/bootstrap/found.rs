@@ -14,12 +14,26 @@ use crate::consensus;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
 use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
-use crate::wal::{DataDir, Founding, SnapshotMeta, random_number, write_snapshot};
+use crate::wal::{DataDir, Founding, SnapshotMeta, draw_member, random_number, write_snapshot};
 
 /// The origin and the initial settings of a new cluster.
 pub(super) struct InitialCluster {
     pub(super) founding: Founding,
     pub(super) settings: Settings,
+    /// The other initial members of a cluster that is formed from etcd 3's options; `None` for any other cluster.
+    pub(super) permits: Option<Vec<Permit>>,
+}
+
+impl InitialCluster {
+    /// Describes the cluster that `config` founds, with this `activeSize` if one is given. It lists no other members.
+    pub(super) fn new(config: &MemberConfig, founding: Founding, size: Option<u64>) -> Self {
+        let settings = config.settings;
+        Self {
+            founding,
+            settings: size.map_or(settings, |size| settings.with_active_size(size)),
+            permits: config.is_etcd3.then(Vec::new),
+        }
+    }
 }
 
 /// Found a cluster of one member.
@@ -35,7 +49,11 @@ pub(super) fn found_cluster(
     limits: HistoryLimits,
 ) -> Result<PreparedMember, Failure> {
     systemd::check_environment()?;
-    let InitialCluster { founding, settings } = initial;
+    let InitialCluster {
+        founding,
+        settings,
+        permits,
+    } = initial;
     // An id that claimed its token may have been stopped before it founded the cluster; any other id with a cluster
     // was admitted there.
     if let Some(identity) = directory.identity()
@@ -52,7 +70,10 @@ pub(super) fn found_cluster(
     get_or_create_id(&mut directory, &spec.name, founding)?;
     let member = identify(&directory, spec)?;
     let empty = Store::new(limits).at_latest_version();
-    let store = add_founder(empty, &member, &settings)?;
+    let mut store = add_founder(empty, &member, &settings)?;
+    if let Some(permits) = permits {
+        store.mark_as_etcd3(permits);
+    }
     write_first_snapshot(directory, member, store)
 }
 
@@ -162,21 +183,28 @@ pub(super) async fn found_or_join(
         required: &contacts.peers,
         founder: founder_of_list(config),
     };
-    if let Verdict::Join(peers) = survey.run(&directory).await? {
-        contacts.peers = peers;
-        let retry = RetryPolicy::FOREVER;
-        return join_or_stand_by(directory, spec, contacts, retry, limits).await;
-    }
+    let others = match survey.run(&directory).await? {
+        Verdict::Found(others) => others,
+        Verdict::Join(peers) => {
+            contacts.peers = peers;
+            let retry = RetryPolicy::FOREVER;
+            return join_or_stand_by(directory, spec, contacts, retry, limits).await;
+        }
+    };
     info!(name = %spec.name, "no listed host has a cluster, and this one has the lowest address: founding it");
     // The founder gets an id of its own: this one may have been shown to another cluster.
     directory.retire_member()?;
-    let settings = config
-        .cluster_size
-        .map(|size| config.settings.with_active_size(size));
-    let initial = InitialCluster {
-        founding: Founding::Alone,
-        settings: settings.unwrap_or(config.settings),
-    };
+    let mut initial = InitialCluster::new(config, Founding::Alone, config.cluster_size);
+    if let Some(permits) = &mut initial.permits {
+        for address in others {
+            permits.push(Permit {
+                id: draw_member()?,
+                name: String::new(),
+                peer_urls: vec![address.url()],
+                is_learner: false,
+            });
+        }
+    }
     let member = found_cluster(directory, spec, initial, limits)?;
     Ok(Started::Member(Box::new(member)))
 }

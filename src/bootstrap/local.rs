@@ -401,7 +401,11 @@ pub(super) fn describe(
             events.clear();
         }
     }
-    let has_changed = entries.iter().any(|e| e.kind == EntryKind::Membership);
+    // An operator has added or removed members, or those of the first list have come and gone.
+    let is_managed = store.is_etcd3()
+        && !store.is_forming()
+        && (store.join_permits().next().is_some() || store.removed_ids().next().is_some());
+    let has_changed = is_managed || entries.iter().any(|e| e.kind == EntryKind::Membership);
     Ok(LocalState::Member {
         founding: identity.founding,
         members: store.members().count() + usize::from(has_changed),

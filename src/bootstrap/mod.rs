@@ -27,16 +27,18 @@ mod discovery {
     pub(super) mod token;
 }
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use futures_util::future::join_all;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
-use crate::config::MemberConfig;
+use crate::config::{Listen, MemberConfig};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
+use crate::membership::members_file::read_own_record;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
 use crate::store::HistoryLimits;
@@ -106,7 +108,10 @@ pub(crate) async fn start_host(
     };
     let local_state = describe(&directory, state.as_ref(), config.force)?;
     let name = choose_name(config, &directory, &local_state)?;
-    let spec = spec_of(name);
+    let mut spec = spec_of(name);
+    if config.is_etcd3 && !config.force {
+        follow_update(config, &directory, &mut spec)?;
+    }
     if force_new_cluster || !config.force && is_unfinished(&directory, state.as_ref()) {
         let member = force_new_cluster::force_new_cluster(directory, state, spec, limits)?;
         return started_by_force(member);
@@ -240,6 +245,38 @@ fn list_peers(
     Ok(peers)
 }
 
+/// Uses the peer URL that `member update` has recorded, if the member listens there and not at the URL in its options: etcd
+/// reads `initial-advertise-peer-urls` only at its first start.
+fn follow_update(
+    config: &MemberConfig,
+    directory: &DataDir,
+    spec: &mut MemberSpec,
+) -> Result<(), Failure> {
+    let is_served = |url: &str| {
+        peer_address(url).is_ok_and(|address| match &config.peer.listen {
+            Listen::Everywhere { port } => *port == address.port,
+            Listen::At(all) => all.iter().any(|own| {
+                // A name may stand for any of them.
+                let is_name = address.host.parse::<IpAddr>().is_err();
+                own.port == address.port
+                    && (is_name || own.is_unspecified() || own.host == address.host)
+            }),
+        })
+    };
+    if let Some(recorded) = read_own_record(directory)?
+        && is_served(&recorded.peer_url)
+        && !is_served(&spec.peer_url)
+    {
+        let (configured, used) = (&spec.peer_url, &recorded.peer_url);
+        warn!(
+            configured,
+            used, "the advertised peer URL is outdated: using the one in the member list"
+        );
+        spec.peer_url = recorded.peer_url;
+    }
+    Ok(())
+}
+
 /// Check that no option is misspelled: a member without data might found a cluster of its own.
 fn check_spelling(config: &MemberConfig) -> Result<(), Failure> {
     let advice = "correct or remove it; a first start would otherwise found the wrong cluster";
@@ -294,7 +331,9 @@ impl Executor<'_> {
         let others = spec.list_others([], &peers);
         let plan = match plan_start(local_state, &inputs) {
             Err(PlanError::WouldLoseKeys { .. })
-                if self.has_founded_list(spec, state)
+                // etcd reads `initial-cluster` only at its first start.
+                if config.is_etcd3 && state.is_some_and(|state| state.store.is_etcd3())
+                    || self.has_founded_list(spec, state)
                     && self
                         .find_clusters(spec, &others)
                         .await?
@@ -364,10 +403,7 @@ impl Executor<'_> {
                 Ok(Started::Member(Box::new(member)))
             }
             (Start::Restart | Start::Found, _) => {
-                let initial = InitialCluster {
-                    founding: Founding::Alone,
-                    settings: config.settings,
-                };
+                let initial = InitialCluster::new(config, Founding::Alone, None);
                 let member = found_cluster(directory, spec, initial, limits)?;
                 Ok(Started::Member(Box::new(member)))
             }

@@ -4,6 +4,9 @@
 //! 2. no address that it knows from any source has a cluster;
 //! 3. every listed or registered host responds that it waits for one, since a silent host may be a stopped member;
 //! 4. no member of a cluster dials its peer port meanwhile.
+//!
+//! With etcd 3's options a majority of the list is enough, as in etcd, and the first of those founds. Two hosts that cannot see
+//! each other may both do so, but only the cluster that a majority joins serves clients.
 
 use std::time::Duration;
 
@@ -33,8 +36,8 @@ const LISTEN_TIME_LOOPBACK: Duration = Duration::from_millis(300);
 
 /// The outcome of a [`Survey`].
 pub(super) enum Verdict {
-    /// No cluster exists, and this host founds it.
-    Found,
+    /// No cluster exists, and this host founds it. These are the addresses of the other hosts.
+    Found(Vec<Address>),
     /// A cluster exists at some of these addresses.
     Join(Vec<Address>),
 }
@@ -67,6 +70,7 @@ impl Survey<'_> {
         let local = self.access.identify(directory, self.spec)?;
         self.access.port.join_as(local.clone());
         let (mut backoff, mut reported) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), String::new());
+        let mut has_listened = false;
         loop {
             let states = join_all(addresses.iter().map(|address| probe(&local, address))).await;
             let has_cluster =
@@ -75,8 +79,21 @@ impl Survey<'_> {
                 return Ok(Verdict::Join(addresses));
             }
             let Some(waiting_for) = self.find_obstacle(&addresses, &states) else {
-                break;
+                if !has_listened
+                    && let Some(caller) = listen_for_members(self.config, self.access, None).await?
+                {
+                    addresses.insert(0, caller);
+                    return Ok(Verdict::Join(addresses));
+                }
+                // A host that was silent may have started meanwhile.
+                if self.needs_majority() && !std::mem::replace(&mut has_listened, true) {
+                    continue;
+                }
+                let others = addresses.into_iter().zip(states);
+                let others = others.filter(|(_, state)| *state != PeerState::Own);
+                return Ok(Verdict::Found(others.map(|(address, _)| address).collect()));
             };
+            has_listened = false;
             if waiting_for != reported {
                 info!(
                     waiting_for,
@@ -87,16 +104,37 @@ impl Survey<'_> {
             }
             sleep(backoff.next_delay()).await;
         }
-        let Some(caller) = listen_for_members(self.config, self.access, None).await? else {
-            return Ok(Verdict::Found);
+    }
+
+    /// Returns whether a majority of the static list is enough.
+    fn needs_majority(&self) -> bool {
+        self.config.is_etcd3 && self.founder.is_some()
+    }
+
+    /// Returns the first address of the static list at which this host or another one waits.
+    fn first_waiting(&self, addresses: &[Address], states: &[PeerState]) -> Option<&Address> {
+        let is_waiting = |listed: &&Address| {
+            let mut responses = addresses.iter().zip(states);
+            self.spec.is_at(listed)
+                || responses.any(|(address, state)| {
+                    address == *listed && matches!(state, PeerState::Waiting | PeerState::Own)
+                })
         };
-        addresses.insert(0, caller);
-        Ok(Verdict::Join(addresses))
+        self.config
+            .peers
+            .iter()
+            .filter(is_waiting)
+            .min_by_key(|address| address.to_string())
     }
 
     /// Describes the hosts that this one must still wait for.
     fn find_obstacle(&self, addresses: &[Address], states: &[PeerState]) -> Option<String> {
-        let mut founder = self.founder.filter(|first| !self.spec.is_at(first));
+        let founder = if self.needs_majority() {
+            self.first_waiting(addresses, states)
+        } else {
+            self.founder
+        };
+        let mut founder = founder.filter(|first| !self.spec.is_at(first));
         let mut silent = Vec::new();
         for (address, state) in addresses.iter().zip(states) {
             if *state == PeerState::Own && founder == Some(address) {
@@ -107,7 +145,11 @@ impl Survey<'_> {
                 silent.push((address.clone(), reason));
             }
         }
-        if silent.is_empty() {
+        let waiting = 1 + states
+            .iter()
+            .filter(|state| **state == PeerState::Waiting)
+            .count();
+        if silent.is_empty() || self.needs_majority() && waiting > silent.len() {
             founder.map(|first| format!("{first}, which founds it"))
         } else {
             Some(list_reasons(&silent))
@@ -137,8 +179,16 @@ pub(super) async fn listen_for_members(
             caller.clone_from(&*found);
         }
     }
+    // A listed host would be joined without a call too.
+    let is_listed = |caller: &ForeignMember| {
+        config.is_etcd3
+            && config
+                .peers
+                .iter()
+                .any(|listed| listed.is_same_endpoint(&caller.address))
+    };
     match caller {
-        Some(caller) if can_authenticate(config, access) => {
+        Some(caller) if can_authenticate(config, access) || is_listed(&caller) => {
             info!("{caller} expects a member at this address: joining instead of founding a cluster");
             Ok(Some(caller.address))
         }

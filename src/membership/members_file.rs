@@ -30,6 +30,22 @@ pub fn keep_members(
     }
 }
 
+/// Returns the directory's own member, by the last record; none if there is no such record.
+///
+/// # Errors
+///
+/// [`StorageError::Io`]: the disk failed.
+pub(crate) fn read_own_record(directory: &DataDir) -> Result<Option<Member>, StorageError> {
+    let json = Note::Members.load(&directory.disk())?;
+    let list = json.and_then(|json| api::decode_member_list(&json).ok());
+    let id = directory.identity().map(|identity| identity.id);
+    Ok(list.and_then(|list| {
+        list.members
+            .into_iter()
+            .find(|member| Some(member.id) == id)
+    }))
+}
+
 /// Returns the other members of the cluster to which the directory belongs, by the last record; none if there is no such record.
 ///
 /// # Errors

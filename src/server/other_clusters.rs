@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::bootstrap::{can_authenticate, listen_time};
-use crate::cluster::{Address, Member, MemberSpec};
+use crate::cluster::{Address, Member, MemberSpec, peer_address};
 use crate::config::MemberConfig;
 use crate::consensus::Handle;
 use crate::host::Failure;
@@ -69,7 +69,36 @@ impl OtherClusters {
         tokio::select! {
             failure = dialling => failure,
             Some(failure) = self.watch_callers() => failure,
+            Some(failure) = self.watch_rivals() => failure,
         }
+    }
+
+    /// Ends a cluster of a static list that nobody has joined, if another listed host has founded one at the same time. The
+    /// one with more members stays, or else the one with the lower address.
+    async fn watch_rivals(&self) -> Option<Failure> {
+        let others = self.spec.list_others([], &self.config.peers);
+        let own = peer_address(&self.spec.peer_url).ok()?.to_string();
+        let is_unused = || {
+            let store = &self.handle.applied().store;
+            store.is_forming() && store.members().count() == 1 && store.client_keys() == 0
+        };
+        while self.founding == Some(Founding::Alone) && is_unused() {
+            sleep(RECHECK_INTERVAL).await;
+            let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
+            for (address, state) in others.iter().zip(&states) {
+                if let PeerState::Member(cluster) = state
+                    && Some(*cluster) != self.local.cluster
+                    && (address.to_string() < own
+                        || states.iter().filter(|other| *other == state).count() > 1)
+                    && is_unused()
+                {
+                    return Some(Failure::Other(format!(
+                        "{address} has founded the cluster too: stopping this empty one; the next start joins the other"
+                    )));
+                }
+            }
+        }
+        None
     }
 
     /// Lists the token's other hosts for a member that was restored or recovered: they may have been restored too.

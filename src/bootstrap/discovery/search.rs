@@ -72,7 +72,7 @@ impl Search<'_> {
                 founder: None,
             };
             match survey.run(&directory).await? {
-                Verdict::Found => return self.found(directory, size),
+                Verdict::Found(_) => return self.found(directory, size),
                 Verdict::Join(peers) => known = peers,
             }
         }
@@ -139,11 +139,7 @@ impl Search<'_> {
     }
 
     fn found(self, directory: DataDir, size: Option<u64>) -> Result<Started, Failure> {
-        let settings = self.config.settings;
-        let initial = InitialCluster {
-            founding: Founding::Discovery,
-            settings: size.map_or(settings, |size| settings.with_active_size(size)),
-        };
+        let initial = InitialCluster::new(self.config, Founding::Discovery, size);
         info!(name = %self.spec.name, "first member with its discovery token");
         let limits = HistoryLimits::from(self.config);
         let member = found_cluster(directory, self.spec, initial, limits)?;

@@ -20,8 +20,9 @@ pub(super) fn check(directory: &Path) -> Result<(), Failure> {
     let list = std::env::var_os(LIST);
     match list.and_then(|list| find_replaced(directory, is_default, Path::new(&list))) {
         Some(other) => Err(Failure::Directory(format!(
-            "{other} holds the data of etcd, which oxetcd does not take over. Nothing was changed. Export its keys to \
-             go on, or remove oxetcd to go back; for the commands, run /usr/libexec/oxetcd/other-etcd steps"
+            "{other} holds the data of etcd, which this start would not take over: ETCD_DATA_DIR does not name it, or the \
+             user of the service cannot read it. Nothing was changed; see \"Data that is not taken over\" in \
+             /usr/share/doc/oxetcd/docs/install.md"
         ))),
         None => Ok(()),
     }

@@ -55,6 +55,16 @@ case_first_boot() {
   is etcd.peer-secret host_run h1 ls /etc/credstore
 }
 
+# repack_with_conffiles VERSION FILE: write a package of that version in which the options are conffiles, as in 0.1.0.
+repack_with_conffiles() {
+  dpkg-deb -R "$SYSTEM_DEB" "$2.files"
+  sed -i "s/^Version: .*/Version: $1/" "$2.files/DEBIAN/control"
+  command install -D -m 644 packaging/etc/default.etcd "$2.files/etc/default/etcd"
+  command install -D -m 644 packaging/etc/etcd.conf "$2.files/etc/etcd/etcd.conf"
+  printf '%s\n' /etc/default/etcd /etc/etcd/etcd.conf >>"$2.files/DEBIAN/conffiles"
+  dpkg-deb -Znone -b "$2.files" "$2" >/dev/null
+}
+
 # The packages are ordered after the previous release, and apt upgrades it.
 case_upgrade() {
   local work=$HOSTS_STATE/h1 version previous before old=${SYSTEM_PREVIOUS_DEB-}
@@ -68,11 +78,11 @@ case_upgrade() {
   is true rpm --eval "%{lua:print(rpm.ver('$version-1') > rpm.ver('$previous'))}"
 
   boot_new h1
-  [ -n "$old" ] || { old=$work/old.deb && repack "$previous" "$old"; }
+  [ -n "$old" ] || { old=$work/old.deb && repack_with_conffiles "$previous" "$old"; }
   install h1 "$old"
   is "$previous" print_version h1
   within 20 is_active h1 etcd
-  host_run h1 'etcdctl set /kept v2 && etcdctl v3 put kept v3' >/dev/null
+  host_run h1 'etcdctl set /kept v2 && etcdctl v3 put kept v3 && echo ETCD_SNAPSHOT_COUNT=12345 >>/etc/default/etcd' >/dev/null
   before=$(print_property h1 etcd InvocationID)
 
   mkdir "$work/repository"
@@ -90,6 +100,9 @@ case_upgrade() {
   host_run h1 "etcdctl status | grep -wF $version"
   is 4 host_run h1 "for name in etcd etcdctl etcd-cloudinit etcd-discovery; do \$name --help; done | grep -cF '(oxetcd $version)'"
   is "etcd version 0.4.6" host_run h1 etcd --version
+
+  is ETCD_SNAPSHOT_COUNT=12345 host_run h1 tail -n 1 /etc/default/etcd
+  host_run h1 'test -f /etc/etcd/etcd.conf && dpkg -P oxetcd && test ! -e /etc/default/etcd && test ! -e /etc/etcd' >/dev/null
 }
 
 # Debian's etcd replaces oxetcd, which is then purged.

@@ -2,25 +2,22 @@
 #
 # shellcheck shell=bash
 
-# boot_with_debian HOST [PACKAGE...]: boot a host with Debian's etcd, a key in it, and our packages in /root/target/package.
-# Since it has no network, apt gets Debian's packages from a folder.
-boot_with_debian() {
-  local disk
-  host_make "$1"
-  disk=$(host_disk "$1")
-  install_debian "$1" etcd-server etcd-client "${@:2}"
-  mkdir -p "$disk/srv/debian" "$disk/root/target/package"
-  cp "${SYSTEM_DEB%/*}"/{etcd-server_*.deb,oxetcd-*.rpm} "$SYSTEM_DEB" "$disk/root/target/package"
-  chroot "$disk" sh -ec 'cd /srv/debian && apt-get -qq download etcd-server etcd-client
-    apt-cache show --no-all-versions etcd-server etcd-client | sed "s,^Filename: .*/,Filename: ./," >Packages
-    echo "deb [trusted=yes] file:/srv/debian ./" >/etc/apt/sources.list && apt-get -qq update' 2>/dev/null
-  echo 'APT::Get::Assume-Yes "true";' >"$disk/etc/apt/apt.conf.d/yes"
-  echo 'ETCD_ADVERTISE_CLIENT_URLS=http://127.0.0.1:2379' >>"$disk/etc/default/etcd"
-  host_boot "$1"
-  within 30 host_run "$1" etcdctl put old value
+# make_with_debian HOST: make a host with Debian's etcd, which has not run yet.
+make_with_debian() {
+  HOSTS_BASE=$(hosts_etcd_base) host_make "$1"
+  rm "$(host_disk "$1")/etc/credstore/etcd.peer-secret"
 }
 
-# succeeds COMMANDS: run commands in /root of h1, and keep their output for has_said.
+# boot_with_debian: boot h1 with Debian's etcd, a key in it, and our packages in /root.
+boot_with_debian() {
+  make_with_debian h1
+  cp "${SYSTEM_DEB%/*}"/{etcd-server_*.deb,oxetcd-*.rpm} "$SYSTEM_DEB" "$(host_disk h1)/root"
+  echo 'APT::Get::Assume-Yes "true";' >"$(host_disk h1)/etc/apt/apt.conf.d/yes"
+  host_boot h1
+  within 30 host_run h1 etcdctl put old value
+}
+
+# succeeds COMMANDS: run commands in /root of h1, and keep their output for has_said. A question of dpkg is a failure.
 succeeds() {
   host_run h1 "set -e; cd /root; $1" </dev/null >"$HOSTS_STATE/h1/said" 2>&1 ||
     { cat "$HOSTS_STATE/h1/said" >&2; fail "failed: $1"; }
@@ -35,88 +32,122 @@ is_refused() {
 has_said() { grep -qF -- "$1" "$HOSTS_STATE/h1/said" || { cat "$HOSTS_STATE/h1/said" >&2; fail "not said: $1"; }; }
 # print_advice PATTERN: print the rest of the last output's line that matches.
 print_advice() { tr -d '\r' <"$HOSTS_STATE/h1/said" | sed -n "s/^oxetcd: .*$1: //p"; }
-# print_steps WAY: print the commands that the package gives for the way `on` or `back`.
-print_steps() {
-  host_run h1 /usr/libexec/oxetcd/other-etcd steps | awk -v way="$1" '!/^ / { inside = $0 ~ "^To go " way; next } inside'
-}
 # print_files PATH...: print the names, owners, modes and checksums of files.
 print_files() { host_run h1 "{ find $* -printf '%p %U %G %m\n' && find $* -type f -exec sha256sum {} +; } | sort"; }
 print_old_key() { host_run h1 "${@:-etcdctl}" get --print-value-only old; }
 
-# check_stopped FOLDER: check that oxetcd has refused to start because of etcd's data, and that nothing listens.
+# check_serves [ETCDCTL...]: check that oxetcd runs, and has the key of etcd.
+check_serves() {
+  within 30 is_active h1 etcd
+  has_voters h1 1 || fail "oxetcd does not lead"
+  is value print_old_key "$@"
+}
+
+# check_stopped TEXT: check that oxetcd has refused to start because of etcd's data, and that nothing listens.
 check_stopped() {
   within 20 has_state h1 etcd failed
   is 65 print_property h1 etcd ExecMainStatus
-  is_refused 'systemctl status --full etcd' "$1 holds the data of etcd"
+  is_refused 'systemctl status --full etcd' "$1"
   is "" print_listeners h1
 }
 
-# Both packages replace Debian's: the purge, a reboot, the way back, a second installation, the way on, and back again.
+# Debian's default configuration: the switch, a reboot, the way back, a second switch, and the purge of both packages.
 case_debian() {
-  local before options
-  boot_with_debian h1
-  succeeds 'etcdctl user add root:secret; etcdctl auth enable'
-  options=$(print_files /etc/default/etcd)
+  local before options listeners ctl=(etcdctl --user root:secret) member=/var/lib/etcd/default/member
+  boot_with_debian
+  succeeds 'etcdctl user add root:secret; etcdctl auth enable; echo "# edited" >>/etc/default/etcd'
+  options=$(print_files /etc/default/etcd) listeners=$(print_listeners h1)
   succeeds "$(print_block docs/install.md "Replacing etcd" 1)"
-  has_said "To go back"
-  check_stopped /var/lib/etcd/default
-  before=$(print_files /var/lib/etcd)
-  succeeds "apt-get purge etcd-server; apt-get purge '~c'; apt autoremove --purge; id etcd"
+  has_said "wrote /etc/etcd/default-api"
+  check_serves "${ctl[@]}"
+  is "$listeners" print_listeners h1
+  is_refused 'curl -s 127.0.0.1:2379/v3/kv/range -d "{\"key\":\"b2xk\"}"; false' "user name is empty"
+  is h1 host_run h1 "${ctl[*]} member list | cut -d, -f3 | xargs"
+  before=$(print_files "$member")
+  succeeds "${ctl[*]} put new ours; systemctl start etcd-backup"
   host_reboot h1
-  check_stopped /var/lib/etcd/default
-  is "$before" print_files /var/lib/etcd
+  check_serves "${ctl[@]}"
+  is ours host_run h1 "${ctl[@]}" get --print-value-only new
+  is "$before" print_files "$member"
   is "$options" print_files /etc/default/etcd
-  succeeds "$(print_steps back)"
-  is value print_old_key etcdctl --user root:secret
-
-  succeeds "$(print_block docs/install.md "Replacing etcd" 1)"
-  check_stopped /var/lib/etcd/default
-  before=$(print_files /var/lib/etcd/default)
-  is_refused "$(print_steps on)" "append -u root"
-  succeeds "$(print_steps on | sed '/export-etcd/s/$/ -u root:secret/')"
-  succeeds 'etcdctl set /new ours; dpkg -P etcd-server'
-  host_reboot h1
-  within 20 is_active h1 etcd
-  is value print_old_key etcdctl v3
-  is "$before" print_files /var/lib/etcd/default
-  succeeds '/usr/libexec/oxetcd/other-etcd steps'
-  has_said "oxetcd has its own data"
-  is "  /usr/libexec/oxetcd/export-etcd /var/lib/etcd/default /root/etcd-keys.json
-  /usr/bin/etcdctl import /root/etcd-keys.json" print_steps on
 
   succeeds "$(print_block docs/install.md "Replacing etcd" 2)"
   is "$options" print_files /etc/default/etcd
-  is value print_old_key etcdctl --user root:secret
-  # Our data outlives the removal, and is protected until it is purged.
-  is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
-  succeeds "$(print_block docs/install.md "Replacing etcd" 1)"
-  has_said "oxetcd uses its own data"
-  within 20 is_active h1 etcd
-  is ours host_run h1 etcdctl get /new
+  is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
+  is enabled host_run h1 systemctl is-enabled etcd
+  is value print_old_key "${ctl[@]}"
+  is "" host_run h1 "${ctl[@]}" get new
+  # The data that was taken over outlives the removal, and is protected.
+  is_refused 'dpkg -P etcd-server oxetcd' "apt-get purge oxetcd"
+
+  # Both have written since the first switch, so the operator has to choose. This time with the transitional package.
+  succeeds "${ctl[*]} put new theirs; apt-get install ./oxetcd_*.deb ./etcd-server_*.deb"
+  check_stopped /var/lib/etcd/default/oxetcd
+  succeeds 'mv /var/lib/etcd/default/oxetcd /root/first; systemctl start etcd'
+  succeeds "apt-get purge etcd-server; apt-get purge '~c'; id etcd; systemctl restart etcd"
+  is "$options" print_files /etc/default/etcd
+  is theirs host_run h1 "${ctl[@]}" get --print-value-only new
+  succeeds 'systemctl stop etcd'
   before=$(print_files /var/lib/etcd/default)
-  succeeds "rm /root/etcd-keys.json; $(print_steps on | sed '/export-etcd/s/$/ -u root:secret/')"
-  is ours host_run h1 etcdctl get /new
   # apt works without the hook.
-  succeeds 'rm /etc/apt/oxetcd-refuse-purge; apt-get purge oxetcd'
-  is default host_run h1 ls /var/lib/etcd
+  succeeds 'rm /etc/apt/oxetcd-refuse-purge; apt-get purge oxetcd; id etcd; test ! -e /etc/etcd'
   is "$before" print_files /var/lib/etcd/default
   is "$options" print_files /etc/default/etcd
+}
+
+# switch_and_return ETCD_FILES ETCDCTL...: restart etcd with a new configuration, switch, and go back.
+switch_and_return() {
+  local before listeners
+  succeeds "systemctl daemon-reload; systemctl restart etcd; ${*:2} put old value"
+  listeners=$(print_listeners h1)
+  succeeds 'systemctl stop etcd'
+  before=$(print_files "$1" /etc/default/etcd /etc/etcd/etcd.conf)
+  succeeds 'apt-get install ./oxetcd_*.deb'
+  check_serves "${@:2}"
+  is "$listeners" print_listeners h1
+  succeeds "systemctl reload etcd; systemctl restart etcd; ETCDCTL_DEFAULT_API=2 etcdctl -C unix:///run/etcd/client.sock set /a 1"
+  is "$before" print_files "$1" /etc/default/etcd /etc/etcd/etcd.conf
+  succeeds 'apt-get install --purge etcd-server etcd-client'
+  is value print_old_key "${@:2}"
+}
+
+# What Debian's unit can use, and ours hides or protects on other hosts. Stale data is in Debian's directory.
+case_etcd_paths() {
+  boot_with_debian
+  mkdir -p "$(host_disk h1)"/{home/admin,etc/etcd,etc/systemd/system/etcd.service.d}
+  (cd "$(host_disk h1)/home/admin" && create_authority h1)
+  succeeds 'etcdctl put old stale; groupadd keys; usermod -aG keys etcd; chgrp keys /home/admin/h1.key; chmod 640 /home/admin/h1.key
+    install -d -o etcd -m 700 /data/etcd /srv/wal; echo "a file that etcd does not read" >/etc/etcd/etcd.conf'
+  cat >>"$(host_disk h1)/etc/default/etcd" <<'END'
+ETCD_DATA_DIR=/data/etcd
+ETCD_WAL_DIR=/srv/wal/log
+DAEMON_ARGS="--listen-client-urls https://127.0.0.1:12379 --advertise-client-urls https://127.0.0.1:12379"
+END
+  cat >"$(host_disk h1)/etc/systemd/system/etcd.service.d/override.conf" <<'END'
+[Service]
+Environment=ETCD_CERT_FILE=/home/admin/h1.crt ETCD_KEY_FILE=/home/admin/h1.key
+ExecStartPre=/bin/touch /root/started
+END
+  switch_and_return "/data/etcd/member /srv/wal" etcdctl --endpoints https://127.0.0.1:12379 --cacert /home/admin/ca.crt
+
+  # As root, with a YAML file at the path of our TOML file.
+  printf '%s\n' 'name: yaml' 'data-dir: /usr/local/etcd' 'listen-client-urls: http://127.0.0.1:22379' \
+    'advertise-client-urls: http://127.0.0.1:22379' >"$(host_disk h1)/etc/etcd/etcd.conf"
+  printf '%s\n' '[Service]' User=root ExecStart= 'ExecStart=/usr/bin/etcd --config-file /etc/etcd/etcd.conf' \
+    >"$(host_disk h1)/etc/systemd/system/etcd.service.d/override.conf"
+  succeeds "sed -i '/^[A-Z]/d' /etc/default/etcd"
+  switch_and_return /usr/local/etcd/member etcdctl --endpoints http://127.0.0.1:22379
 }
 
 # Without the transitional package, Debian's removal script stays on the host.
 case_old_script() {
-  local before command install='apt-get install -o Dpkg::Options::=--force-confold ./target/package/oxetcd_*.deb'
-  boot_with_debian h1
-  succeeds 'systemctl stop etcd'
-  before=$(print_files /var/lib/etcd)
-  is_refused "$install --purge" "refused to purge etcd-server"
+  local command options
+  boot_with_debian
+  options=$(print_files /etc/default/etcd)
+  is_refused "apt-get install --purge ./oxetcd_*.deb" "refused to purge etcd-server"
   succeeds 'apt-get purge curl'
-  check_stopped /var/lib/etcd/default
-  is "$before" print_files /var/lib/etcd
+  check_serves
 
-  # The state in which an earlier release left a host, and its upgrade.
-  succeeds "mv /var/lib/etcd/default /var/lib/etcd-before-oxetcd; cp /etc/default/etcd options; : >/etc/default/etcd
-    systemctl start etcd; etcdctl set /new ours; $install --reinstall"
   for command in 'dpkg -P etcd-server' 'dpkg --purge etcd-server:amd64' 'apt-get purge etcd-server' \
     'apt autoremove --purge etcd-server' "apt-get purge '~c'"; do
     is_refused "$command" "refused to purge etcd-server"
@@ -125,13 +156,21 @@ case_old_script() {
   for command in 'dpkg -Pa' 'dpkg -aP' 'dpkg -ra' 'dpkg --remove --pending'; do
     is_refused "echo etcd-server purge | dpkg --set-selections; $command" "refused to purge etcd-server"
   done
-  succeeds "$(print_advice 'an empty package'); apt-get purge '~c' etcd-server; id etcd; test -f /etc/default/etcd"
+  succeeds "$(print_advice 'an empty package'); apt-get purge '~c' etcd-server; id etcd"
+  is "$options" print_files /etc/default/etcd
   is enabled host_run h1 systemctl is-enabled etcd
   succeeds 'systemctl restart etcd'
-  is ours host_run h1 etcdctl get /new
+  check_serves
 
-  succeeds "cp options /etc/default/etcd; $(print_block docs/install.md "Replacing etcd" 3)"
+  # The state in which an earlier release left a host, its upgrade, and the way back from there.
+  succeeds 'systemctl stop etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd/default-api /etc/systemd/system/etcd.service.d/00-*
+    mv /var/lib/etcd/default /var/lib/etcd-before-oxetcd; systemctl daemon-reload; systemctl start etcd; etcdctl set /new ours
+    dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
+  within 20 is_active h1 etcd
+  is ours host_run h1 etcdctl get /new
+  succeeds "$(print_block docs/install.md "Replacing etcd" 3)"
   is value print_old_key
+  is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
   succeeds 'apt-get purge oxetcd; systemctl restart etcd'
   is value print_old_key
 }
@@ -139,9 +178,9 @@ case_old_script() {
 # Upstream's programs run as root, from a unit of the operator.
 case_upstream() {
   local before change process files='/var/lib/etcd /etc/etcd/etcd.yml /etc/etcd/etcd.conf /etc/default/etcd /etc/systemd/system/etcd.service'
-  local install='apt-get install -o Dpkg::Options::=--force-confold ./target/package/oxetcd_*.deb'
-  boot_with_debian h1 rpm
-  succeeds 'cp /usr/bin/etcd /usr/bin/etcdctl /usr/local/bin; apt-get purge etcd-server etcd-client
+  local install='apt-get install ./oxetcd_*.deb'
+  boot_with_debian
+  succeeds 'cp /usr/bin/etcd /usr/bin/etcdctl /usr/local/bin; dpkg -P etcd-server etcd-client
     mkdir -m 700 /var/lib/etcd /etc/etcd; echo "data-dir: /var/lib/etcd" >/etc/etcd/etcd.yml
     echo ETCD_DEBUG=false | tee /etc/default/etcd >/etc/etcd/etcd.conf
     printf "%s\n" [Service] Type=notify "ExecStart=/usr/local/bin/etcd --config-file /etc/etcd/etcd.yml" \
@@ -152,12 +191,12 @@ case_upstream() {
 
   succeeds 'echo theirs >/usr/bin/etcdctl'
   is_refused "$install" "would overwrite /usr/bin/etcdctl"
-  is_refused 'rpm -i --nodeps target/package/*.rpm' "would overwrite /usr/bin/etcdctl"
+  is_refused 'rpm -i --nodeps ./*.rpm' "would overwrite /usr/bin/etcdctl"
   succeeds 'grep -x theirs /usr/bin/etcdctl; rm /usr/bin/etcdctl'
-  succeeds 'rpm -i --nodeps target/package/*.rpm; rpm -U --nodeps --replacepkgs target/package/*.rpm; rpm -e oxetcd'
+  succeeds 'rpm -i --nodeps ./*.rpm; rpm -U --nodeps --replacepkgs ./*.rpm; rpm -e oxetcd'
   has_said "/etc/systemd/system/etcd.service overrides"
   is "$before" print_files "$files"
-  succeeds "$install; $install --reinstall; apt-get purge oxetcd"
+  succeeds "$install; $install --reinstall; test ! -e /etc/etcd/default-api; apt-get purge oxetcd"
   has_said "/etc/systemd/system/etcd.service overrides"
   is "$process" print_property h1 etcd MainPID
   is enabled host_run h1 systemctl is-enabled etcd
@@ -165,12 +204,10 @@ case_upstream() {
   is 700 host_run h1 stat -c %a /etc/etcd
 
   # Our unit, beside files that its user cannot read.
-  succeeds "$install"
-  is_refused '/usr/libexec/oxetcd/export-etcd /var/lib/etcd keys.json' "an etcd is running"
-  succeeds 'systemctl disable --now etcd; mv /etc/systemd/system/etcd.service .; chmod 755 /etc/etcd; systemctl enable etcd'
+  succeeds "$install; systemctl disable --now etcd; mv /etc/systemd/system/etcd.service .; chmod 755 /etc/etcd; systemctl daemon-reload"
   before=$(print_files /var/lib/etcd)
-  host_reboot h1
-  check_stopped /var/lib/etcd
+  is_refused 'systemctl start etcd' etcd.service
+  check_stopped "/var/lib/etcd holds the data of etcd"
   is "$before" print_files /var/lib/etcd
 
   # An etcd under another name, with only its log in our directory.
@@ -178,25 +215,35 @@ case_upstream() {
     printf "%s\n" [Service] Type=notify "ExecStart=/usr/local/bin/etcd --data-dir /srv/etcd --wal-dir /var/lib/etcd/wal" \
       >/etc/systemd/system/etcd3.service
     systemctl start etcd3; systemctl stop etcd3; ls /var/lib/etcd/wal/*-*.wal'
-  for change in : 'touch ignore-etcd' 'rm ignore-etcd; mv wal log'; do
+  for change in : 'touch ignore-etcd' 'mv wal log' 'rm ignore-etcd'; do
     succeeds "cd /var/lib/etcd; $change"
     before=$(print_files /var/lib/etcd)
     succeeds 'USER=etcd /usr/libexec/oxetcd/other-etcd prepare'
     is "$before" print_files /var/lib/etcd
   done
   is_refused 'systemctl restart etcd' etcd.service
-  check_stopped /srv/etcd
-  succeeds 'rm -r /etc/systemd/system/etcd3.service /srv/etcd /var/lib/etcd; mv /var/lib/kept /var/lib/etcd'
+  check_stopped "/srv/etcd holds the data of etcd"
+  succeeds 'rm -r /var/lib/etcd/log; touch /var/lib/etcd/ignore-etcd; systemctl start etcd; systemctl stop etcd
+    rm -r /etc/systemd/system/etcd3.service /srv/etcd /var/lib/etcd; mv /var/lib/kept /var/lib/etcd'
 
-  # On and back, with a directory that does not belong to root.
-  succeeds 'systemctl disable etcd; mv etcd.service /etc/systemd/system; systemctl enable --now etcd; chown daemon: /var/lib/etcd'
-  succeeds "$(print_steps on)"
-  is value print_old_key etcdctl v3
-  succeeds '/usr/libexec/oxetcd/other-etcd steps'
-  has_said "are in /var/lib/etcd-of-etcd"
-  succeeds "$(print_block docs/install.md "Replacing etcd" 4)
-    mv /etc/systemd/system/etcd.service.before-oxetcd /etc/systemd/system/etcd.service
-    systemctl daemon-reload; systemctl start etcd; test -f /var/lib/etcd-of-oxetcd/member"
-  is daemon:daemon host_run h1 stat -c %U:%G /var/lib/etcd
-  is value print_old_key /usr/local/bin/etcdctl
+  # The switch of the operator's unit.
+  succeeds 'mv etcd.service /etc/systemd/system; systemctl daemon-reload; systemctl start etcd'
+  succeeds "$(print_block docs/install.md "Replacing etcd" 4)"
+  check_serves /usr/bin/etcdctl
+}
+
+# The .rpm on a host as Fedora's etcd leaves it: its options are in /etc/etcd/etcd.conf.
+case_rpm_switch() {
+  local before
+  boot_with_debian
+  succeeds 'systemctl stop etcd; mv /var/lib/etcd /var/lib/kept; rm /var/lib/dpkg/info/etcd-server.postrm; dpkg -P etcd-server etcd-client
+    mv /var/lib/kept /var/lib/etcd; mv /var/lib/etcd/default /var/lib/etcd/default.etcd; mkdir /etc/etcd
+    printf "%s\n" ETCD_NAME=h1 "ETCD_DATA_DIR=\"/var/lib/etcd/default.etcd\"" "ETCD_LISTEN_CLIENT_URLS=\"http://localhost:2379\"" \
+      "ETCD_ADVERTISE_CLIENT_URLS=\"http://localhost:2379\"" >/etc/etcd/etcd.conf'
+  before=$(print_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf)
+  succeeds 'rpm -i --nodeps ./*.rpm; systemctl enable --now etcd'
+  has_said "wrote /etc/etcd/default-api"
+  check_serves
+  succeeds 'rpm -e oxetcd; test -f /var/lib/etcd/default.etcd/oxetcd/member; test ! -e /etc/systemd/system/etcd.service.d'
+  is "$before" print_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf
 }

@@ -27,9 +27,11 @@ hosts_missing() {
 }
 
 # hosts_base: create the minimal Debian once, from the archive of the local apt, and print its path.
-hosts_base() {
+hosts_base() (
   # The name changes with the list of packages, so that an older one is not used.
   local base=$HOSTS_CACHE/$HOSTS_SUITE-3 mirror
+  mkdir -p "$HOSTS_CACHE"
+  exec 9>"$base.lock" && flock 9
   if [ ! -e "$base/.done" ]; then
     mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' 'Created-By: Packages' |
       awk -v suite="$HOSTS_SUITE" '$1 == suite { print $2; exit }')
@@ -41,28 +43,44 @@ hosts_base() {
     touch "$base/.done"
   fi
   echo "$base"
-}
+)
 
-# hosts_cloud_base: create a copy of the minimal Debian with cloud-init and nginx once, and print its path. Hosts are
-# made of it if HOSTS_BASE is that path. cloud-init reads local seeds only.
-hosts_cloud_base() (
+# hosts_derive NAME COMMANDS PACKAGE...: create a copy of the minimal Debian with these packages once, run the commands in
+# it, and print its path. Hosts are made of it if HOSTS_BASE is that path. NAME changes with the other arguments.
+hosts_derive() (
   minimal=$(hosts_base) || exit 1
-  base=$minimal-cloud-1
+  base=$minimal-$1
   exec 9>"$base.lock" && flock 9
-  if [ ! -e "$base/.cloud" ]; then
+  if [ ! -e "$base/.derived" ]; then
     rm -rf "$base"
     cp -a "$minimal" "$base"
     printf '#!/bin/sh\nexit 101\n' | command install /dev/stdin "$base/usr/sbin/policy-rc.d"
-    chroot "$base" sh -ec 'apt-get update -q
-      DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends cloud-init nginx-light
-      apt-get clean; systemctl disable nginx; rm /usr/sbin/policy-rc.d' >"$base.log" 2>&1 ||
-      { tail -n 5 "$base.log" >&2; exit 1; }
-    printf '%s\n' 'datasource_list: [NoCloud]' 'network: {config: disabled}' 'cloud_init_modules: [write-files]' \
-      'cloud_config_modules: [runcmd]' 'cloud_final_modules: [scripts-user]' >"$base/etc/cloud/cloud.cfg.d/99-test.cfg"
-    touch "$base/.cloud"
+    chroot "$base" sh -ec "apt-get update -q
+      DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends -o Dpkg::Options::=--force-unsafe-io ${*:3}
+      $2
+      apt-get clean; rm /usr/sbin/policy-rc.d" >"$base.log" 2>&1 || { tail -n 5 "$base.log" >&2; exit 1; }
+    touch "$base/.derived"
   fi
   echo "$base"
 )
+
+# hosts_cloud_base: the same with cloud-init and nginx. cloud-init reads local seeds only.
+hosts_cloud_base() {
+  hosts_derive cloud-1 "systemctl disable nginx
+    printf '%s\n' 'datasource_list: [NoCloud]' 'network: {config: disabled}' 'cloud_init_modules: [write-files]' \
+      'cloud_config_modules: [runcmd]' 'cloud_final_modules: [scripts-user]' >/etc/cloud/cloud.cfg.d/99-test.cfg" \
+    cloud-init nginx-light
+}
+
+# hosts_etcd_base: the same with Debian's etcd, Patroni, PostgreSQL and rpm. Since hosts have no network, apt gets etcd's
+# packages from a folder.
+hosts_etcd_base() {
+  hosts_derive etcd-1 'systemctl disable patroni postgresql; rm -rf /etc/postgresql/* /var/lib/postgresql/*
+    mkdir /srv/debian; cd /srv/debian; apt-get download etcd-server etcd-client
+    apt-cache show --no-all-versions etcd-server etcd-client | sed "s,^Filename: .*/,Filename: ./," >Packages
+    echo "deb [trusted=yes] file:/srv/debian ./" >/etc/apt/sources.list; apt-get update -q' \
+    etcd-server etcd-client patroni python3-etcd postgresql rpm
+}
 
 # host_disk NAME: print the path of its root.
 host_disk() { echo "$HOSTS_STATE/$1/root"; }

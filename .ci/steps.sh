@@ -50,6 +50,15 @@ start_jobs_before() {
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
       cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
   fi
+  # The images of the booted hosts. A suite that needs one sooner waits for its lock.
+  if [ "$1" = faults ] && is_selected packages; then
+    start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_etcd_base'
+  fi
+  if [ "$1" = clients ] && is_selected packages; then
+    await_release
+    start_job_after tools packages packaging/build --programs "$programs"
+    start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
+  fi
   # After the last use of the debug programs, which this moves away.
   if [ "$1" = discovery ] && is_selected install; then
     start_job install cargo install --quiet --locked --git "file://$PWD" --debug --root "$work/installed" --target-dir "$target"
@@ -169,10 +178,11 @@ define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-gene
 step_packages() {
   await_release
   await_job tools
-  packaging/build --programs "$programs"
-  counted lintian --fail-on error,warning target/package/oxetcd_*.deb target/package/etcd-server_*.deb
+  await_job packages
+  await_job hosts
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   counted env SYSTEM_DEB="$(echo target/package/oxetcd_*.deb)" tests/system/run
+  await_job lintian || { echo "FAILED: lintian" && failed=$((failed + 1)); }
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'

@@ -115,7 +115,8 @@ impl Member {
         let local = access.identify(&directory, &member.clone().into())?;
         let policy = admission_policy(config, &directory, access);
         let members: Vec<_> = store.members().chain(&named_members).cloned().collect();
-        let start = Start::new(store, &recovered);
+        let mut start = Start::new(store, &recovered);
+        start.keeps_history = config.etcd3.auto_compaction.is_some();
         let (handle, inputs) = (start.handle(), start.input_sender());
         let inbox = inbox(inputs.clone(), disk.clone(), HistoryLimits::from(config));
         let known = KnownMembers::new(start.removed_ids());

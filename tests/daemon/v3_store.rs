@@ -99,12 +99,30 @@ fn a_damaged_member_gets_its_versions_and_leases_back() {
 }
 
 #[test]
-fn old_versions_fill_the_quota_of_both_keyspaces_until_they_are_compacted() {
-    let cluster = Cluster::start_with(1, &["-quota-backend-bytes=100000"]);
+fn old_versions_are_compacted_before_the_quota_refuses_a_write() {
+    let cluster = Cluster::start_with(1, &["-quota-backend-bytes=400000"]);
+    let (keys, member) = (keys_at(&cluster, 0), &cluster.members[0]);
+    for _ in 0..100 {
+        keys.put("a", &"x".repeat(60_000));
+    }
+    let size = || keys.call("maintenance/status", &json!({}))["dbSize"].clone();
+    let size = || size().as_str().and_then(|size| size.parse::<u64>().ok());
+    cluster.wait_for(0, |_| size().is_some_and(|size| size < 400_000));
+    let log = member.log();
+    assert!(log.contains("compacting automatically") && !log.contains("ALARM"));
+}
+
+#[test]
+fn retained_versions_fill_the_quota_of_both_keyspaces_until_they_are_compacted() {
+    let options = [
+        "-quota-backend-bytes=170000",
+        "-auto-compaction-retention=72h",
+    ];
+    let cluster = Cluster::start_with(1, &options);
     let keys = keys_at(&cluster, 0);
     keys.grant(7, 600);
     let v2_status = |member: &Member| member.put("/v2/keys/d/", "dir=true").map(|it| it.status);
-    for _ in 0..2 {
+    for _ in 0..3 {
         keys.put("a", &"x".repeat(60_000));
     }
     let ready = |member: &Member| member.get("/readyz").expect("a response");
@@ -114,11 +132,14 @@ fn old_versions_fill_the_quota_of_both_keyspaces_until_they_are_compacted() {
         Err("etcdserver: mvcc: database space exceeded".to_owned())
     );
     assert_eq!(v2_status(&cluster.members[0]).ok(), Some(507));
+    let alarms = cluster.members[0].get("/v2/alarms").expect("a response");
+    let remedy = "66 % of it are old v3 versions: run 'etcdctl v3 compact 4'";
+    assert!(alarms.body.contains(remedy), "{}", alarms.body);
     assert_eq!(
         keys.call("lease/keepalive", &json!({"ID": 7}))["result"]["TTL"],
         "600"
     );
-    keys.call("kv/compaction", &json!({"revision": 3}));
+    keys.call("kv/compaction", &json!({"revision": 4}));
     cluster.wait_for(0, |member| ready(member).status == 200);
     keys.put("b", "");
 }

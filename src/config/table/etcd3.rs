@@ -143,7 +143,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     switch("enable-grpc-gateway", Honoured("On by default.")),
     value("max-txn-ops", Honoured("Checked by the member that receives the request.")),
     value("auto-compaction-mode", Honoured("`periodic` or `revision`.")),
-    value("auto-compaction-retention", Honoured("Applied by the leader. Beyond 64 MiB of old versions, only 10 minutes are kept.")),
+    value("auto-compaction-retention", Honoured("Applied by the leader, in place of the default compaction.")),
     value("experimental-watch-progress-notify-interval", Honoured("At least 100 ms.")),
     value("log-level", Honoured("`debug`, `info`, `warn` or `error`; `panic` and `fatal` are `error`.")),
 

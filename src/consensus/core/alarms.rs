@@ -68,7 +68,7 @@ impl Core {
         let (bytes, active) = self.applier.with_store(|store| {
             let own = store.alarms().filter(|(member, _)| *member == me);
             let own: Vec<Alarm> = own.map(|(_, alarm)| alarm).collect();
-            (store.size().bytes as u64, own)
+            (self.count_quota_bytes(store), own)
         });
         let is_active = |alarm| active.contains(&alarm);
         if self.alarms.was_corrupt && !is_active(Alarm::Corrupt) {
@@ -116,6 +116,7 @@ impl Core {
         let commands = changes.iter().map(|&(alarm, is_active)| {
             let (name, reason) = (alarm.name(), alarm.reason());
             if is_active {
+                let reason = self.applier.with_store(|store| store.explain_alarm(alarm));
                 warn!("ALARM {name}: {reason}")
             } else {
                 info!("alarm {name} ended: {reason}")

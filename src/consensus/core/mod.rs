@@ -10,6 +10,7 @@ mod commit_notifier;
 mod disk;
 mod elections;
 pub(super) mod hashes;
+mod history;
 mod lost_entries;
 mod members;
 mod pipeline;
@@ -91,6 +92,8 @@ pub struct Core {
     clock_proposed: Option<ClusterTime>,
     /// The stamp of the last proposed maintenance of the v3 state, until it is applied.
     maintenance_proposed: Option<ClusterTime>,
+    /// Whether a retention is configured for old v3 versions.
+    keeps_history: bool,
     /// The wall time at the origin of this process's monotonic time, if it is known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
@@ -165,6 +168,7 @@ impl Core {
             installing: None,
             clock_proposed: None,
             maintenance_proposed: None,
+            keeps_history: false,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
             has_new_address: false,

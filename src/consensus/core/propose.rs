@@ -176,15 +176,20 @@ impl Core {
 
     /// Queues a step of the v3 state's maintenance if one is due, and the last one is applied.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
+        if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
+            return;
+        }
         let (term, reading) = (self.term(), self.stamp(now));
-        let is_due = (self.applier).with_store(|store| store.needs_maintenance(term, reading));
-        if is_due && self.maintenance_proposed.is_none() && self.has_log_space(0) {
+        let compaction = self.choose_compaction(reading).map(Operation::Compact);
+        // The step after a compaction begins to free its versions.
+        let is_due = compaction.is_some()
+            || (self.applier).with_store(|store| store.needs_maintenance(term, reading));
+        for operation in compaction
+            .into_iter()
+            .chain(is_due.then_some(Operation::Maintain))
+        {
             self.maintenance_proposed = Some(reading);
-            self.queue(
-                reading,
-                None,
-                &mvcc::encode(&Caller::Root, &Operation::Maintain),
-            );
+            self.queue(reading, None, &mvcc::encode(&Caller::Root, &operation));
         }
     }
 

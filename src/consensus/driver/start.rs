@@ -35,6 +35,8 @@ pub struct Start {
     origin: Instant,
     removed_ids: watch::Sender<BTreeSet<MemberId>>,
     shared: Arc<Shared>,
+    /// Whether a retention is configured for old v3 versions.
+    pub(crate) keeps_history: bool,
 }
 
 /// The running driver. Dropping this does not stop it.
@@ -57,6 +59,7 @@ impl Start {
             origin,
             removed_ids: watch::Sender::default(),
             shared: Arc::default(),
+            keeps_history: false,
         }
     }
 
@@ -98,7 +101,7 @@ impl Start {
         let tick = settings.heartbeat;
         let inputs = self.inputs.clone();
         let metrics = self.handle().metrics();
-        let core = Core::new(
+        let mut core = Core::new(
             settings,
             recovered,
             self.applied,
@@ -106,6 +109,7 @@ impl Start {
             watch_tasks(inputs.clone()),
             self.origin.elapsed(),
         )?;
+        core.keep_history(self.keeps_history);
         let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
             .map_err(StartError::Thread)?;
         let driver = Driver {

@@ -351,10 +351,19 @@ fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
         "CORRUPT" => {
             "compare /hash of all members, and restart the one that differs with an empty data directory"
         }
+        "NOSPACE" if is_mostly_history(metrics) => {
+            "most of the store is old v3 versions; etcdctl alarm list has the command that compacts them"
+        }
         "NOSPACE" => "make room on the disk, or delete keys; etcdctl alarm list has the reason",
         _ => "docs/monitoring.md describes it",
     };
     Some((Level::Problem, format!("alarm {name}"), advice))
+}
+
+/// Returns whether the store is near its quota, and mostly by old v3 versions.
+fn is_mostly_history(metrics: &Metrics) -> bool {
+    let history = metrics.number_or_0("oxetcd_v3_history_size_bytes");
+    quota_used(metrics).is_some() && history > metrics.number_or_0("oxetcd_store_size_bytes") / 2.0
 }
 
 fn disk_latency(metrics: &Metrics) -> Option<(Level, String, &'static str)> {

@@ -100,7 +100,7 @@ pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
             view.store
                 .write_stop_ignoring(|alarm| is_excluded(query, alarm.name()))
                 .map(|alarm| {
-                    let (name, reason) = (alarm.name(), alarm.reason());
+                    let (name, reason) = (alarm.name(), view.store.explain_alarm(alarm));
                     format!("writes are refused, {name}: {reason}")
                 }),
         ),

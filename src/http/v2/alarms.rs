@@ -23,7 +23,7 @@ struct Active {
     member_id: String,
     name: String,
     alarm: &'static str,
-    reason: &'static str,
+    reason: String,
 }
 
 /// Returns the active alarms. With DELETE they are ended first; a member whose alarm still has its cause raises it again.
@@ -35,7 +35,7 @@ pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
             member_id: id.to_string(),
             name: member_by_id(&view, id).map_or_else(String::new, |member| member.name),
             alarm: alarm.name(),
-            reason: alarm.reason(),
+            reason: view.store.explain_alarm(alarm),
         });
         let list = List {
             alarms: active.collect(),

@@ -13,6 +13,20 @@ impl Store {
         self.answer_without_change(Action::Update)
     }
 
+    /// Returns the reason of an alarm, with the remedy if old v3 versions are its cause.
+    pub(crate) fn explain_alarm(&self, alarm: Alarm) -> String {
+        let (total, keyspace) = (self.size().bytes, self.keyspace());
+        if alarm != Alarm::Quota || keyspace.past_bytes() <= total / 2 {
+            return alarm.reason().to_owned();
+        }
+        format!(
+            "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', or shorten auto-compaction-retention",
+            alarm.reason(),
+            keyspace.past_bytes() as u64 * 100 / total as u64,
+            keyspace.revision()
+        )
+    }
+
     /// Fails if an alarm stops the command.
     pub(super) fn check_space(&self, command: &Command) -> Result<(), Error> {
         let Some(mut alarm) = self.write_stop().filter(|_| command.needs_space()) else {
@@ -27,7 +41,7 @@ impl Store {
         }
         Err(Error {
             code: Code::Alarm,
-            cause: format!("{}: {}", alarm.name(), alarm.reason()),
+            cause: format!("{}: {}", alarm.name(), self.explain_alarm(alarm)),
             index: self.index,
         })
     }

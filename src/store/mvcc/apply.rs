@@ -6,10 +6,8 @@ use super::{
     Command, Error, KeyRange, LeaseId, Op, OpResult, Operation, Permission, Reply, Revision,
 };
 use crate::access::{Caller, GUEST, ROOT};
+use crate::cluster::ClusterVersion;
 use crate::store::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
-
-/// Bytes of old versions above which the leader compacts.
-const PAST_BYTES_MAX: usize = 64 << 20;
 
 /// The bounds on the ranges of one role.
 const GRANTS_MAX: usize = 1000;
@@ -127,12 +125,16 @@ impl Store {
         }
     }
 
-    /// Returns the revision to compact at, if old versions take too much memory or the quota is reached.
+    /// Returns the revision at which a step of maintenance compacts. From cluster version 4 only the leader decides that.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
-        let past_bytes = self.v3.keyspace.past_bytes();
-        let is_needed = past_bytes > PAST_BYTES_MAX
-            || past_bytes > 0 && self.write_stop() == Some(Alarm::Quota);
-        is_needed.then(|| self.v3.keyspace.aged_revision(now))?
+        let keyspace = &self.v3.keyspace;
+        if self.version >= ClusterVersion::V4 {
+            None
+        } else if keyspace.past_bytes() > 0 && self.write_stop() == Some(Alarm::Quota) {
+            keyspace.aged_revision(now)
+        } else {
+            keyspace.aged_compaction(now)
+        }
     }
 
     fn set_permission(

@@ -40,7 +40,7 @@ pub enum Operation {
         member: MemberId,
         url: Option<String>,
     },
-    /// Expires leases, compacts automatically, and frees compacted versions, each in a bounded step. Only the leader proposes it.
+    /// Expires leases, compacts automatically (below cluster version 4), and frees compacted versions, each in a bounded step. Only the leader proposes it.
     Maintain,
 }
 

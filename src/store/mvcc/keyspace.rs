@@ -23,6 +23,9 @@ const SWEEP_CHANGES: usize = 4096;
 /// Minimum age of the versions that automatic compaction drops.
 const RETENTION: Duration = Duration::from_secs(600);
 
+/// Bytes of old versions above which they are dropped at that age.
+const PAST_BYTES_MAX: usize = 64 << 20;
+
 /// The precision of that age.
 const MARK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -268,6 +271,11 @@ impl Keyspace {
         self.check_readable(revision)?;
         self.compacted = revision;
         Ok(())
+    }
+
+    /// Returns the revision to compact at, if old versions take much memory and some have reached their age.
+    pub(crate) fn aged_compaction(&self, now: ClusterTime) -> Option<Revision> {
+        (self.past_bytes > PAST_BYTES_MAX).then(|| self.aged_revision(now))?
     }
 
     /// Returns the last revision that is older than [`RETENTION`], unless it is compacted.

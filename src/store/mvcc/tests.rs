@@ -219,8 +219,13 @@ fn a_compaction_frees_memory_in_steps() {
 }
 
 #[test]
-fn old_versions_are_compacted_when_they_are_large_and_old() {
+fn maintenance_compacts_large_and_old_versions_only_below_version_4() {
     let (mut run, value) = (Run::new(), "v".repeat(1 << 20));
+    (0..70).for_each(|_| run.ok(put("a", &value, 0)));
+    assert_eq!(run.pass(3_600), 0);
+    assert_eq!(run.store.keyspace().aged_compaction(run.now), Some(71));
+    let mut run = Run::new();
+    run.store.version = crate::cluster::ClusterVersion::V3;
     (0..60).for_each(|_| run.ok(put("a", &value, 0)));
     assert_eq!(run.pass(3_600), 0, "they are too small");
     (0..10).for_each(|_| run.ok(put("a", &value, 0)));

@@ -73,14 +73,21 @@ fn list(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
+/// Tells whether an entry is etcd's folder `member` under another name, or the folder with the certificates of its `auto-tls`.
+fn is_leftover(entry: DirEntry) -> bool {
+    entry.file_name() == "fixtures" || entry.path().join("snap/db").is_file()
+}
+
 fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLocation {
-    let nested = |directory: &Path| {
+    let nested = |directory: &Path, is_of_etcd: bool| {
         let (member, own) = (directory.join(ETCD_FOLDER), directory.join(OWN_FOLDER));
         let etcd_files = member.is_dir().then(|| EtcdFiles {
             data_dir: directory.to_owned(),
             wal_dir: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
         });
-        let is_nested = etcd_files.is_some() || own.is_dir() && !member.exists();
+        let was_of_etcd =
+            || !is_claimed(directory) && (is_of_etcd || list(directory).any(is_leftover));
+        let is_nested = etcd_files.is_some() || !member.exists() && (own.is_dir() || was_of_etcd());
         is_nested.then_some(DataLocation {
             own,
             is_nested,
@@ -89,9 +96,10 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
     };
     let of_debian = || {
         let may_be_debian = configured == of_unit && !is_claimed(configured);
-        nested(&configured.join(DEBIAN_FOLDER)).filter(|_| may_be_debian)
+        let folder = configured.join(DEBIAN_FOLDER);
+        nested(&folder, folder.is_dir()).filter(|_| may_be_debian)
     };
-    nested(configured)
+    nested(configured, false)
         .or_else(of_debian)
         .unwrap_or_else(|| DataLocation {
             own: configured.to_owned(),
@@ -134,7 +142,10 @@ mod tests {
 
     #[test]
     fn our_files_are_nested_only_where_etcd_was() {
-        let cases: [(&[&str], bool, &str, Option<&str>); 10] = [
+        let cases: [(&[&str], bool, &str, Option<&str>); 13] = [
+            (&["fixtures/"], false, "oxetcd", None),
+            (&["old/snap/", "old/snap/db"], false, "oxetcd", None),
+            (&["default/"], true, "default/oxetcd", None),
             (&[], true, "", None),
             (&["member"], true, "", None),
             (&["member", "oxetcd/"], true, "", None),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use tracing::warn;
 
 use super::access;
 use super::message::{Sender, V3Change, V3Request};
@@ -130,7 +131,7 @@ impl Replay {
                 || self.store.permits_lease(&rights, Permission::Write, *id);
         }
         match operation {
-            Operation::Kv(Op::Txn(txn)) => self.permits_txn(&rights, txn),
+            Operation::Kv(Op::Txn(txn)) => self.permits_txn(&rights, txn, false),
             Operation::Kv(op) => self.store.permits(&rights, op),
             Operation::Compact(_)
             | Operation::Grant { .. }
@@ -142,15 +143,25 @@ impl Replay {
         }
     }
 
-    /// Authorizes a transaction. Patch releases of etcd differ, and the data does not name one. Like the earlier ones, this asks only for
-    /// the key of a put, so that no acknowledged write is dropped. Like the later ones, it checks nested transactions, which could
-    /// otherwise write any key.
-    fn permits_txn(&self, rights: &Rights<'_>, txn: &Txn) -> bool {
-        let may_read = |compare: &Compare| rights.permits(Permission::Read, &compare.range);
+    /// Authorizes a transaction. Patch releases of etcd differ, and the data does not name one. Like the earlier ones, this asks only
+    /// for the key of a put and ignores nested reads, so that no acknowledged write is dropped. Like the later ones, it checks nested
+    /// writes, which could otherwise change any key.
+    fn permits_txn(&self, rights: &Rights<'_>, txn: &Txn, is_nested: bool) -> bool {
+        let may_read = |one: &Compare| is_nested || rights.permits(Permission::Read, &one.range);
         let may_run = |op: &Op| match op {
+            Op::Range(_) => true,
             Op::Put(put) => rights.permits_key(Permission::Write, &put.key),
-            Op::Txn(nested) => self.permits_txn(rights, nested),
-            Op::Range(_) | Op::Delete(_) => self.store.permits(rights, op),
+            Op::Delete(delete) if is_nested => rights.permits(Permission::Write, &delete.range),
+            Op::Delete(_) => self.store.permits(rights, op),
+            Op::Txn(nested) => {
+                let is_permitted = self.permits_txn(rights, nested, true);
+                if !is_permitted {
+                    warn!(
+                        "a nested transaction in etcd's log writes keys that its user may not write, and is left out"
+                    );
+                }
+                is_permitted
+            }
         };
         txn.compare.iter().all(may_read) && txn.success.iter().chain(&txn.failure).all(may_run)
     }

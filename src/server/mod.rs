@@ -177,7 +177,9 @@ impl Server {
                     &server.tls.access,
                 )?;
                 if let Some(takeover) = &server.takeover {
-                    member.show_takeover(takeover.subscribe());
+                    let guard = takeover.guard(&server.tls.access, member.handle());
+                    guard.check().await?;
+                    member.follow_takeover(takeover.subscribe(), guard.run());
                 }
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));

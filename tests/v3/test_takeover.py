@@ -97,6 +97,8 @@ def send_random_request(member, passwords, choices):
     def txn():
         compare = {"key": span()["key"], "target": "VERSION", "result": pick(["LESS", "GREATER"]), "version": pick([1, 3])}
         puts = [{"request_put": put(key)} for key in choices.sample("abcdef", 2)]
+        # A nested read needs no permission in these versions.
+        puts.append({"request_txn": {"success": [{"request_range": span()}]}})
         return {"compare": [compare], "success": puts, "failure": [{"request_delete_range": span()}]}
 
     granted = {"permType": pick(["READ", "WRITE", "READWRITE"]), **span()}
@@ -430,10 +432,14 @@ def test_a_minority_goes_on_only_by_force(start_etcd):
 def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
     cluster = start_etcd()
     first, second, third = cluster.members
+    cluster.go_back(first, third)
+    first.gateway.put("/before", "1")
+    first.gateway.call("kv/deleterange", EVERYTHING)
     cluster.kill()
     cluster.switch(first, second)
     first.gateway.put("/ours", "1")
 
+    # In etcd, the second host only catches up.
     cluster.go_back(second, third)
     assert second.gateway.list("/") == {}
     cluster.kill()
@@ -454,9 +460,47 @@ def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
     shutil.move(second.directory / "member", second.directory / "member.old")
     cluster.switch(second)
     assert second.gateway.list("/") == {"/ours": "1"}
-    cluster.kill()
     shutil.move(second.directory / "member.old", second.directory / "member")
-    for member in cluster.members:
+    # Host by host: the first one finds the old cluster, which does not admit it.
+    for member, awaited in [(first, "joining the new cluster"), (second, "the new cluster has etcd's data from m1")]:
+        member.kill()
         remove_ours(member)
-    cluster.switch(*cluster.members)
+        cluster.start_ours(member)
+        cluster.wait_for_our_log(member, awaited)
+    wait_until_serving([first, second])
     assert first.gateway.list("/") == {"/theirs": "1"}
+
+
+def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd):
+    cluster = start_etcd(size=5)
+    switched, returning = cluster.members[:2], cluster.members[2]
+    switched[0].kill()
+    cluster.start_ours(switched[0], "-force-new-cluster")
+    assert switched[0].process.wait(TIMEOUT) == CONFIGURATION_ERROR
+    assert "would found a second cluster, since etcd has a quorum" in cluster.read_our_log(switched[0])
+    for member in switched[1], returning:
+        member.kill()
+    cluster.switch(*switched, returning)
+    returning.kill()
+    returning.start()
+    for member in switched:
+        assert member.process.wait(TIMEOUT) == 1
+        cluster.start_ours(member)
+        assert member.process.wait(TIMEOUT) == 1
+        log = cluster.read_our_log(member)
+        assert (log.count("so this member does not serve"), log.count("serving clients")) == (2, 1)
+
+
+def test_a_damaged_host_joins_without_its_data_and_later_keys_go_back(start_etcd, programs, folder):
+    cluster = start_etcd()
+    *sound, damaged = cluster.members
+    cluster.kill()
+    cluster.switch(*sound)
+    sound[0].gateway.put("/later", "1")
+    (damaged.directory / "member").rename(damaged.directory / "member.old")
+    damaged.options = ["--initial-cluster-state", "existing"]
+    cluster.switch(damaged)
+    run(programs / "etcdctl", "--endpoints", damaged.url, "export", folder / "keys.json")
+    cluster.go_back(*sound)
+    run(programs / "etcdctl", "--endpoints", sound[0].url, "import", folder / "keys.json")
+    assert sound[1].gateway.list("/") == {"/later": "1"}

@@ -25,7 +25,7 @@ pub(super) struct State {
 pub(super) enum Phase {
     /// No founder is known.
     Waiting,
-    /// Another host has founded the cluster.
+    /// The cluster of another host has admitted this one.
     Joining,
     /// This host founds the cluster.
     Founding,
@@ -67,12 +67,19 @@ impl State {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
+    /// Returns whether etcd, which has run here again, has writes that the founder's data lacks.
+    pub(super) fn is_overtaken_by(&self, etcd: &Summary) -> bool {
+        let is_included =
+            |founder: Founder| etcd.writes == founder.writes || etcd.last <= founder.last;
+        etcd.writes != self.data.writes && !self.founder.is_some_and(is_included)
+    }
+
     /// Returns the voters in its log.
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.data.members.iter().filter(|one| !one.is_learner)
     }
 
-    fn has_voter(&self, id: u64) -> bool {
+    pub(super) fn has_voter(&self, id: u64) -> bool {
         self.voters().any(|voter| voter.id == id)
     }
 

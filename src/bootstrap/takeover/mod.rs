@@ -1,9 +1,11 @@
 //! The first start on the data of etcd 3.4 or 3.5: the hosts of etcd's cluster choose a founder, which makes a new cluster of its
 //! data, and the others join it by their permits. etcd's files are only read, and each step can be repeated after a crash.
 //!
-//! `election` has the choice, `survey` asks the other hosts, and `record` keeps the state of this one.
+//! `election` has the choice, `survey` asks the other hosts, `record` keeps the state of this one, and `guard` watches for etcd
+//! afterwards.
 
 mod election;
+mod guard;
 mod record;
 mod survey;
 
@@ -16,6 +18,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use self::election::{Founder, Phase, State, Step, decide};
+use self::guard::Guard;
 use self::record::Record;
 use self::survey::{Survey, list_addresses, name_member};
 use super::found::found_from_etcd;
@@ -24,11 +27,11 @@ use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
 use crate::cluster::{Address, MemberId, MemberSpec, Permit};
 use crate::config::{EtcdFiles, MemberConfig};
-use crate::consensus::wall_clock;
+use crate::consensus::{Handle, wall_clock};
 use crate::etcd_data::{self, Content, Directory, Member};
 use crate::host::{Failure, systemd};
 use crate::membership::PeerAccess;
-use crate::membership::client::{JoinFailure, RetryPolicy};
+use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
 use crate::plural::counted;
 use crate::store::HistoryLimits;
 use crate::wal::{DataDir, Note};
@@ -36,11 +39,8 @@ use crate::wal::{DataDir, Note};
 /// The time between two rounds of questions to the other hosts. Once etcd has lost its quorum, clients wait for three rounds.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(300);
 
-/// The attempts to join before the other hosts are asked again.
-const JOIN_RETRY: RetryPolicy = RetryPolicy {
-    attempts: 20,
-    interval: Duration::from_millis(100),
-};
+/// The time after a refusal to join, which an operator has to resolve.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The part of this host in a takeover, which may be long over.
 pub(crate) struct Takeover {
@@ -93,12 +93,22 @@ impl Takeover {
         self.shown.subscribe()
     }
 
+    /// Returns the watch for etcd of the member behind `handle`.
+    pub(crate) fn guard(&self, access: &PeerAccess, handle: Handle) -> Guard {
+        Guard {
+            own: self.record.state.clone(),
+            tls: access.pages.clone(),
+            handle,
+        }
+    }
+
     /// Waits for a majority of etcd's voters, and founds the cluster or joins it. Returns none if the data directory has a member
     /// already.
     ///
     /// # Errors
     ///
-    /// [`Failure`]: our directory cannot be written, etcd has later writes here than the cluster has, or the cluster refuses this host.
+    /// [`Failure`]: our directory cannot be written, etcd has later writes here than the cluster has, or `-force-new-cluster` would
+    /// found a cluster beside a running one.
     pub(crate) async fn run(
         &mut self,
         config: &MemberConfig,
@@ -121,9 +131,14 @@ impl Takeover {
             peer_url,
         };
         let (mut survey, mut reported) = (Survey::default(), String::new());
-        while !config.force_new_cluster && self.record.state.phase != Phase::Founding {
+        while self.record.state.phase != Phase::Founding {
             let own = &self.record.state;
             survey = survey.repeat(&access.pages, own, &config.peers).await;
+            if config.force_new_cluster {
+                check_force(&survey, own)?;
+                break;
+            }
+            let mut interval = SURVEY_INTERVAL;
             let status = match decide(own, &survey.states()) {
                 Step::Wait => survey.describe(own),
                 Step::Vote(founder) => {
@@ -136,22 +151,27 @@ impl Takeover {
                 }
                 Step::Diverged(founder) => return Err(self.explain_divergence(config, founder)),
                 Step::Join(founder) => {
-                    self.advance(founder, Phase::Joining)?;
-                    self.etcd = None;
+                    // Until it is admitted, this is only a vote: that cluster may be about to be given up.
+                    self.advance(founder, own.phase)?;
                     let contacts = Contacts {
                         access: access.clone(),
                         peers: survey.list_decided(),
                     };
                     let limits = HistoryLimits::from(config);
-                    match try_to_join(directory, spec.clone(), contacts, JOIN_RETRY, limits).await?
+                    match try_to_join(directory, spec.clone(), contacts, RetryPolicy::ONCE, limits)
+                        .await?
                     {
-                        JoinAttempt::Started(started) => return Ok(Some(started)),
-                        JoinAttempt::Failed(back, failure @ JoinFailure::Unavailable { .. }) => {
-                            directory = *back;
-                            format!("taking over from etcd, joining the new cluster: {failure}")
+                        JoinAttempt::Started(started) => {
+                            self.etcd = None;
+                            self.advance(founder, Phase::Joining)?;
+                            return Ok(Some(started));
                         }
-                        JoinAttempt::Failed(_, failure) => {
-                            return Err(explain_refusal(&failure, &spec));
+                        JoinAttempt::Failed(back, failure) => {
+                            directory = *back;
+                            if failure.refusal().is_some() {
+                                interval = REFUSAL_INTERVAL;
+                            }
+                            explain_join(&failure, &spec)
                         }
                     }
                 }
@@ -161,7 +181,7 @@ impl Takeover {
                 systemd::status(&status);
                 reported = status;
             }
-            sleep(SURVEY_INTERVAL).await;
+            sleep(interval).await;
         }
         self.found(config, directory, spec).map(Some)
     }
@@ -198,7 +218,7 @@ impl Takeover {
         };
         let (record, etcd) = match (stored, found) {
             (Some(mut record), Some((directory, content, checksum))) if phase > Phase::Waiting => {
-                if content.summary.writes != record.state.data.writes {
+                if record.state.is_overtaken_by(&content.summary) {
                     return Err(explain_later_writes(config, &directory));
                 }
                 if std::mem::replace(&mut record.checksum, checksum) != checksum {
@@ -314,7 +334,7 @@ impl Takeover {
             .map(|files| files.data_dir.join("member"));
         Failure::Directory(format!(
             "etcd has committed entry {} on this host, but the oxetcd cluster began at entry {} of {}, so each has writes that the \
-             other may lack. To keep etcd's, stop oxetcd and remove the directory 'oxetcd' in the data directory of each host. To keep \
+             other may lack. To keep etcd's, stop all hosts and move 'oxetcd' away from the data directory of each. To keep \
              oxetcd's, move {} away and start with initial-cluster-state=existing",
             state.data.committed.index,
             founder.last.index,
@@ -396,14 +416,34 @@ fn explain_later_writes(config: &MemberConfig, etcd: &Directory) -> Failure {
     let theirs = theirs.display();
     Failure::Directory(format!(
         "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have writes that the other lacks. To \
-         keep etcd's, move {ours} away on each host; to keep oxetcd's, move {theirs} away"
+         keep etcd's, stop all hosts and move {ours} away on each; to keep oxetcd's, move {theirs} away"
     ))
 }
 
-fn explain_refusal(failure: &JoinFailure, spec: &MemberSpec) -> Failure {
-    Failure::Other(format!(
-        "the other hosts have switched from etcd, and this one cannot join: {failure}. If 'etcdctl member list' there does not show \
-         it as unstarted, remove its entry, and run 'etcdctl member add {} --peer-urls {}'",
-        spec.name, spec.peer_url
-    ))
+/// Fails if `-force-new-cluster` would found a second cluster.
+fn check_force(survey: &Survey, own: &State) -> Result<(), Failure> {
+    let serving = survey.list_serving().next();
+    let serving = serving.map(|address| format!("{address} has served since the switch"));
+    match serving.or_else(|| survey.describe_etcd_quorum(own)) {
+        None => Ok(()),
+        Some(other) => Err(Failure::Options(format!(
+            "-force-new-cluster would found a second cluster, since {other}: start without that option"
+        ))),
+    }
+}
+
+/// Returns the status of a host that the new cluster has not admitted.
+fn explain_join(failure: &JoinFailure, spec: &MemberSpec) -> String {
+    let reason = match failure {
+        JoinFailure::Unavailable { reasons, .. } => list_reasons(reasons),
+        JoinFailure::Refused { .. } | JoinFailure::NotAMember { .. } => failure.to_string(),
+    };
+    let hint = failure.refusal().map(|_| {
+        let name = &spec.name;
+        format!(". If {name} has been a member of it, run 'etcdctl member remove' for it first")
+    });
+    format!(
+        "taking over from etcd, joining the new cluster: {reason}{}",
+        hint.unwrap_or_default()
+    )
 }

@@ -84,6 +84,33 @@ impl Survey {
         decided.map(|(address, _)| address.clone()).collect()
     }
 
+    /// Returns the addresses of the hosts that have served clients.
+    pub(super) fn list_serving(&self) -> impl Iterator<Item = &Address> {
+        let serving = (self.confirmed.iter()).filter(|(_, state)| state.phase == Phase::Serving);
+        serving.map(|(address, _)| address)
+    }
+
+    /// Names the voters that run etcd, if they are a majority.
+    pub(super) fn describe_etcd_quorum(&self, own: &State) -> Option<String> {
+        let runs_etcd =
+            |voter: &&Member| matches!(self.find_reason(voter), Some(Missing::RunsEtcd));
+        let voters: Vec<_> = own
+            .voters()
+            .filter(runs_etcd)
+            .map(describe_member)
+            .collect();
+        (voters.len() > own.voters().count() / 2)
+            .then(|| format!("etcd has a quorum on {}", voters.join(", ")))
+    }
+
+    fn find_reason(&self, member: &Member) -> Option<&Missing> {
+        let addresses = list_addresses(member);
+        let is_own = |address| addresses.iter().any(|one| one.is_same_endpoint(address));
+        let found = self.missing.iter().filter(|(address, _)| is_own(address));
+        let reasons = found.map(|(_, reason)| reason);
+        reasons.min_by_key(|reason| !matches!(reason, Missing::RunsEtcd))
+    }
+
     /// Describes in one line whom this host waits for.
     pub(super) fn describe(&self, own: &State) -> String {
         let hosts = || self.confirmed.iter().map(|(_, state)| state).chain([own]);
@@ -91,14 +118,12 @@ impl Survey {
         let is_confirmed = |member: &&Member| hosts().any(|host| host.data.member == member.id);
         let (confirmed, missing): (Vec<_>, Vec<_>) = newest.voters().partition(is_confirmed);
         let missing = missing.into_iter().map(|member| {
-            let addresses = list_addresses(member);
-            let is_own = |address| addresses.iter().any(|one| one.is_same_endpoint(address));
-            let found = self.missing.iter().find(|(address, _)| is_own(address));
-            let reason =
-                found.map_or_else(|| "has not responded".to_owned(), |it| it.1.to_string());
+            let reason = self.find_reason(member);
+            let reason = reason.map_or_else(|| "has not responded".to_owned(), Missing::to_string);
             format!("; {} {reason}", describe_member(member))
         });
         let awaited = match own.founder {
+            Some(founder) if founder.member == own.data.member => String::from("votes"),
             Some(founder) => format!(
                 "{}, which founds the cluster",
                 name_member(newest, founder.member)

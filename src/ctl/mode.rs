@@ -64,7 +64,7 @@ fn read_file(path: &Path) -> Result<bool, Exit> {
         Err(_) if path.symlink_metadata().is_err() => return Ok(false),
         Err(error) => return Err(Exit::usage(format!("cannot read {shown}: {error}"))),
     };
-    let lines = text.lines().map(user_file::strip_comment);
+    let lines = text.split(['\n', '\r']).map(user_file::strip_comment);
     let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
     Ok(!words.is_empty() && is_3(&shown, &words.join(" "))?)
 }
@@ -91,6 +91,7 @@ mod tests {
         for (text, wanted) in [
             ("3", Some(true)),
             ("\u{feff}# etcd's commands\r\n\r\n 3 # or 2\r\n", Some(true)),
+            ("# etcd's commands\r3\r", Some(true)),
             ("2\n", Some(false)),
             ("# 3\n", Some(false)),
             ("2\n3\n", None),

@@ -191,13 +191,13 @@ async fn call_all<'e, C: Call>(
 }
 
 /// Returns etcd's text for a failure. The cause of a timeout, which that lacks, goes to stderr.
-fn summarize(failure: &Failure) -> &str {
+fn summarize(failure: &Failure) -> String {
     match failure.reason.split_once('\n') {
         Some((DEADLINE_EXCEEDED, cause)) => {
             stderr::line(format_args!("warning: {cause}"));
-            DEADLINE_EXCEEDED
+            String::from(DEADLINE_EXCEEDED)
         }
-        Some(_) | None => &failure.reason,
+        Some(_) | None => failure.reason.replace('\n', ": "),
     }
 }
 
@@ -207,12 +207,7 @@ async fn check_health(context: &Context, endpoints: &[Endpoint]) -> (Report, Out
         let checked = check_one(context, client).await;
         let error = checked.as_ref().err().map(summarize).unwrap_or_default();
         let took = format!("{:?}", started.elapsed());
-        [
-            name.clone(),
-            checked.is_ok().to_string(),
-            took,
-            error.to_owned(),
-        ]
+        [name.clone(), checked.is_ok().to_string(), took, error]
     });
     let rows = join_all(checks).await;
     let (mut simple, mut fields, mut objects) = (String::new(), String::new(), Vec::new());

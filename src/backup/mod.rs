@@ -138,6 +138,13 @@ impl Backup {
         !rules.users.is_empty() || rules.roles.keys().any(|role| role != "guest")
     }
 
+    /// Lets hosts join a restored snapshot of etcd by `member add` alone, as they joined etcd.
+    pub(crate) fn keep_etcd_membership(&mut self) {
+        if self.origin.is_some() {
+            self.store.mark_as_etcd3([]);
+        }
+    }
+
     /// When the backup was made, in nanoseconds since 1970.
     pub fn made_at(&self) -> u64 {
         let zero = self.store.wall_clock_zero().as_nanos();

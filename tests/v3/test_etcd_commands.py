@@ -337,7 +337,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
 
 
 def test_members(start_cluster, programs, upstream35):
-    cluster = start_cluster(size=2, election_ms=1000, is_upstream=True)
+    cluster = start_cluster(size=2, election_ms=1000)
     leader, follower = cluster.leader(), cluster.follower()
     pair = Pair(programs, upstream35, leader.url)
     ids = {one["name"]: f"{one['ID']:x}" for one in json.loads(pair.succeed("member list -w json"))["members"]}
@@ -364,6 +364,43 @@ def test_members(start_cluster, programs, upstream35):
     moved = pair.succeed(f"move-leader {ids[follower.name]}", ETCDCTL_ENDPOINTS=f"{follower.url},{leader.url}")
     assert moved == f"Leadership transferred from {ids[leader.name]} to {ids[follower.name]}\n"
     wait_for(follower.is_leader, "the other member leads")
+
+
+@pytest.mark.parametrize("is_upstream", [False, True])
+def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, start_cluster, programs, processes, folder):
+    source = start_cluster(size=1, election_ms=500, is_upstream=is_upstream).members[0]
+    pair = Pair(programs, programs, source.url)
+    pair.succeed("put k saved")
+    assert pair.succeed(f"snapshot save {folder}/saved") == f"Snapshot saved at {folder}/saved\n"
+    source.kill()
+
+    # Our members, with the options of etcd.
+    cluster = UpstreamCluster(programs / "etcd", processes, election_ms=1000)
+    everyone = ",".join(f"{one.name}=http://{one.peer_address}" for one in cluster.members)
+
+    def restore(one):
+        peer = f"--initial-advertise-peer-urls http://{one.peer_address} --initial-cluster-token new"
+        return f"snapshot restore {folder}/saved --name {one.name} --data-dir {one.directory} {peer}"
+
+    for member in cluster.members:
+        refused = pair.run(pair.ours, f"{restore(member)} --initial-cluster {everyone}")
+        assert refused.returncode == 1 and "member add" in refused.stderr and not member.directory.exists()
+    first, *others = cluster.members
+    assert pair.succeed(restore(first)) == ""
+    assert "not empty" in pair.run(pair.ours, restore(first)).stderr
+    first.start()
+    pair.variables.update(ETCDCTL_ENDPOINTS=first.url, ETCDCTL_COMMAND_TIMEOUT="30s")
+    pair.succeed("user add " + ":".join(ROOT))
+    pair.succeed("auth enable")
+    pair.variables["ETCDCTL_USER"] = ":".join(ROOT)
+    for member in others:
+        add = f"member add {member.name} --peer-urls http://{member.peer_address}"
+        wait_for(lambda add=add: pair.run(pair.ours, add).returncode == 0, "the cluster takes a member")
+        member.options = ["--initial-cluster-state=existing"]
+        member.start()
+        assert pair.succeed("get k --dial-timeout 50s", ETCDCTL_ENDPOINTS=member.url) == "k\nsaved\n"
+    statuses = [one["Status"] for one in json.loads(pair.succeed("endpoint status --cluster -w json"))]
+    assert len(statuses) == 3 and len({status["header"]["cluster_id"] for status in statuses}) == 1
 
 
 def test_the_setting_decides_on_the_keyspace(pair, processes):

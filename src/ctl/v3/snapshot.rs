@@ -11,6 +11,7 @@ use super::json::Object;
 use super::print::field;
 use super::report::{Report, format_size};
 use super::{Context, Outcome, describe, subcommand};
+use crate::backup::Backup;
 use crate::config::OWN_FOLDER;
 use crate::ctl::backup::snapshot;
 use crate::ctl::terminal::output;
@@ -170,7 +171,8 @@ fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         )));
     }
     // A member that starts there reads etcd's variables, as after a takeover.
-    let (text, _) = snapshot::restore_as(file, &data_dir.join(OWN_FOLDER), name, matches)?;
+    let own = data_dir.join(OWN_FOLDER);
+    let (text, _) = snapshot::restore_as(file, &own, name, matches, Backup::keep_etcd_membership)?;
     stderr::line(text.trim_end());
     Ok(())
 }

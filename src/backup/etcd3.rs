@@ -17,7 +17,22 @@ impl Backup {
     ///
     /// [`Error`].
     pub(crate) fn read_etcd(mut input: impl Read + Seek) -> Result<Self, Error> {
-        let database = Database::read_snapshot(&mut input)?;
+        Self::from_database(Database::read_snapshot(&mut input)?, input)
+    }
+
+    /// Does the same, and also takes a copy of `member/snap/db`, which has no checksum.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`].
+    pub(crate) fn read_etcd_copy(mut input: impl Read + Seek) -> Result<Self, Error> {
+        match Self::read_etcd(&mut input) {
+            Err(Error::NoChecksum) => Self::from_database(Database::read(&mut input)?, input),
+            read => read,
+        }
+    }
+
+    fn from_database(database: Database, mut input: impl Seek) -> Result<Self, Error> {
         let loaded = Replay::new(database, HistoryLimits::default());
         let (mut store, origin) = loaded.map_err(io::Error::other)?.finish();
         let settings = Command::PutSettings(Settings::default().to_string().into());

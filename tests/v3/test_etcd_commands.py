@@ -372,7 +372,11 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
     pair = Pair(programs, programs, source.url)
     pair.succeed("put k saved")
     assert pair.succeed(f"snapshot save {folder}/saved") == f"Snapshot saved at {folder}/saved\n"
-    source.kill()
+    source.stop()
+    if is_upstream:
+        copy = f"snapshot restore {source.directory}/member/snap/db --data-dir {folder}/copy"
+        assert "without the checksum" in pair.run(pair.ours, copy).stderr
+        assert "with 1 v3 key" in pair.run(pair.ours, f"{copy} --skip-hash-check=true").stderr
 
     # Our members, with the options of etcd.
     cluster = UpstreamCluster(programs / "etcd", processes, election_ms=1000)
@@ -399,6 +403,9 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
         member.options = ["--initial-cluster-state=existing"]
         member.start()
         assert pair.succeed("get k --dial-timeout 50s", ETCDCTL_ENDPOINTS=member.url) == "k\nsaved\n"
+    # They serve no v2 API at these URLs.
+    assert pair.succeed("v3 get k") == "k\nsaved\n"
+    assert "use the unix socket" in pair.run(pair.ours, "ls").stderr
     statuses = [one["Status"] for one in json.loads(pair.succeed("endpoint status --cluster -w json"))]
     assert len(statuses) == 3 and len({status["header"]["cluster_id"] for status in statuses}) == 1
 

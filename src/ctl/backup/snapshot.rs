@@ -264,7 +264,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .or_else(hostname)
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
-    let (text, json) = restore_as(file, data_dir, &name, matches, |_| {})?;
+    let (text, json) = restore_as(file, data_dir, &name, matches, open)?;
     Ok(format.print_result(&text, &json)?)
 }
 
@@ -274,13 +274,12 @@ pub(in crate::ctl) fn restore_as(
     data_dir: &Path,
     name: &str,
     matches: &ArgMatches,
-    prepare: fn(&mut Backup),
+    open: impl FnOnce(&Path) -> Result<Backup, Exit>,
 ) -> Result<(String, Value), Exit> {
     if name.is_empty() || name.contains('/') || name.contains(char::is_control) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
     }
     let mut backup = open(file)?;
-    prepare(&mut backup);
     let index = backup.summary().index;
     let restored = match backup.origin() {
         Some(origin) => {

@@ -91,11 +91,6 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
                 "this port serves TLS, not plain HTTP; use {}",
                 member.clone().with_tls(true).url()
             )
-        } else if *cause == Cause::NoMembers(404) {
-            format!(
-                "not an etcd server, or one without the v2 API, which this command needs: {cause}; on a member, run it as \
-                 root with -C unix:///run/etcd/client.sock"
-            )
         } else {
             format!("not an etcd server: {cause}")
         }),

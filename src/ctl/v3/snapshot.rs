@@ -1,7 +1,8 @@
 //! `etcdctl v3 snapshot`.
 
+use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, Seek, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
@@ -53,7 +54,7 @@ pub(super) fn command() -> Command {
                 args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
                     .value_parser(value_parser!(u64)),
                 args::switch("mark-compacted", "Has no effect: the history is always compacted."),
-                args::switch("skip-hash-check", "Has no effect: the checksum is always verified."),
+                args::switch("skip-hash-check", "Accept a copy of etcd's member/snap/db, which has no checksum and can lack the last writes."),
                 unused("initial-advertise-peer-urls"),
                 unused("initial-cluster-token"),
                 unused("initial-memory-map-size"),
@@ -106,22 +107,33 @@ fn save(context: &Context, path: &Path) -> Outcome {
     ))?)
 }
 
+fn invalid<E: Display>(path: &Path) -> impl Fn(E) -> Exit {
+    move |error| Exit::usage(format!("{}: {error}", path.display()))
+}
+
+/// Opens a database of etcd. Returns none for another kind of file.
+fn open_database(path: &Path) -> Result<Option<File>, Exit> {
+    if !path.is_file() {
+        return Ok(None);
+    }
+    let mut file = File::open(path).map_err(invalid(path))?;
+    let is_database = etcd3::is_database(&mut file).map_err(invalid(path))?;
+    Ok(is_database.then_some(file))
+}
+
 fn read_status(path: &Path) -> Result<Report, Exit> {
-    let invalid = |error: etcd3::Error| Exit::usage(format!("{}: {error}", path.display()));
-    let mut file = File::open(path).map_err(|error| invalid(error.into()))?;
-    let is_database = etcd3::is_database(&mut file).map_err(|error| invalid(error.into()))?;
     let etcd3::Totals {
         hash,
         revision,
         entries,
         bytes,
-    } = if is_database {
-        etcd3::read_totals(file).map_err(invalid)?
+    } = if let Some(file) = open_database(path)? {
+        etcd3::read_totals(file).map_err(invalid(path))?
     } else {
         let backup = snapshot::open(path)?;
         let (summary, v3) = (backup.summary(), backup.v3_summary().unwrap_or_default());
         etcd3::Totals {
-            hash: checksum(file).map_err(|error| invalid(error.into()))?,
+            hash: checksum(path).map_err(invalid(path))?,
             revision: v3.revision.max(1),
             entries: summary.keys as u64,
             bytes: summary.bytes,
@@ -148,10 +160,9 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
     Ok(report.fields(fields.concat()).json(json))
 }
 
-fn checksum(mut file: File) -> io::Result<u32> {
+fn checksum(path: &Path) -> io::Result<u32> {
     let mut writer = crc32c::Crc32cWriter::new(io::sink());
-    file.rewind()?;
-    io::copy(&mut file, &mut writer)?;
+    io::copy(&mut File::open(path)?, &mut writer)?;
     Ok(writer.crc32c())
 }
 
@@ -172,7 +183,16 @@ fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     }
     // A member that starts there reads etcd's variables, as after a takeover.
     let own = data_dir.join(OWN_FOLDER);
-    let (text, _) = snapshot::restore_as(file, &own, name, matches, Backup::keep_etcd_membership)?;
+    let (text, _) = snapshot::restore_as(file, &own, name, matches, |path| {
+        let mut backup = match open_database(path)? {
+            Some(copy) if matches.get_flag("skip-hash-check") => {
+                Backup::read_etcd_copy(copy).map_err(invalid(path))?
+            }
+            Some(_) | None => snapshot::open(path)?,
+        };
+        backup.keep_etcd_membership();
+        Ok(backup)
+    })?;
     stderr::line(text.trim_end());
     Ok(())
 }

@@ -497,6 +497,18 @@ fn choose_name(
         // It was started before it was configured.
         Some(_) if config.name_chosen && local_state.is_untouched() => Ok(config.name.clone()),
         Some(identity) if !config.name_chosen => Ok(identity.name.clone()),
+        // Many guides restore a snapshot without `--name`, and etcd then starts under any.
+        Some(identity)
+            if config.is_etcd3
+                && identity.name == "default"
+                && identity.founding == Founding::Forced =>
+        {
+            warn!(
+                "the data was restored without --name: this member is named default, not {}",
+                config.name
+            );
+            Ok(identity.name.clone())
+        }
         Some(identity) => Err(Failure::Directory(format!(
             "{} belongs to the member {}, not to {}: start with -name {}, or choose another -data-dir",
             directory.path().display(),

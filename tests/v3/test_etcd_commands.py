@@ -251,7 +251,7 @@ def test_writes(pair):
 def test_endpoints_that_are_down(pair):
     up, down = pair.variables["ETCDCTL_ENDPOINTS"], f"127.0.0.1:{free_ports(1)[0]}"
     lines = ["get c/a", "endpoint health -w json", "endpoint status -w table", "get c/a --user a:b --dial-timeout 200ms"]
-    assert pair.compare(lines, ETCDCTL_ENDPOINTS=down, ETCDCTL_COMMAND_TIMEOUT="200ms") == [1, 1, 1, 2]
+    assert pair.compare([f"{line} --command-timeout 200ms" for line in lines], ETCDCTL_ENDPOINTS=down) == [1, 1, 1, 2]
     lines = ["get c/a", "endpoint health", "snapshot save unused"]
     assert pair.compare(lines, ETCDCTL_ENDPOINTS=f"{down},{up}", ETCDCTL_COMMAND_TIMEOUT="2s") == [0, 1, 5]
 
@@ -311,7 +311,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
     pair.succeed("put /p/a 1 --command-timeout 50s", **files)
     pair.compare([f"get /p/a {identity} --insecure-skip-tls-verify", f"{identity} --cacert {cluster.ca} get /p/a"])
     lines = [f"get /p/a {identity}", f"get /p/a --cacert {cluster.ca}"]
-    assert pair.compare(lines, ETCDCTL_COMMAND_TIMEOUT="300ms") == [1, 1]
+    assert pair.compare([f"{line} --command-timeout 300ms" for line in lines]) == [1, 1]
 
     pair.variables.update(files, ETCDCTL_DIAL_TIMEOUT="30s")
     root = "--user " + ":".join(ROOT)
@@ -390,7 +390,8 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
         refused = pair.run(pair.ours, f"{restore(member)} --initial-cluster {everyone}")
         assert refused.returncode == 1 and "member add" in refused.stderr and not member.directory.exists()
     first, *others = cluster.members
-    assert pair.succeed(restore(first)) == ""
+    # Some guides give only the directory.
+    assert pair.succeed(restore(first) if is_upstream else f"snapshot restore {folder}/saved --data-dir {first.directory}") == ""
     assert "not empty" in pair.run(pair.ours, restore(first)).stderr
     first.start()
     pair.variables.update(ETCDCTL_ENDPOINTS=first.url, ETCDCTL_COMMAND_TIMEOUT="30s")

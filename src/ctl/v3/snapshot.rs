@@ -19,7 +19,7 @@ use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::etcd3;
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
-use crate::host::stderr;
+use crate::host::{stderr, systemd};
 
 pub(super) fn command() -> Command {
     let path = |arg: Arg| {
@@ -49,7 +49,7 @@ pub(super) fn command() -> Command {
             .args([
                 file("Backup, or snapshot of etcd 3.4 or 3.5."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
-                args::option("name", "NAME", "Name of the member.").default_value("default"),
+                args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
                 args::option("initial-cluster", "NAME=URL", "This member with its peer URL; other members are refused."),
                 args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
                     .value_parser(value_parser!(u64)),
@@ -167,13 +167,15 @@ fn checksum(path: &Path) -> io::Result<u32> {
 }
 
 fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
-    let name = args::text(matches, "name").unwrap_or_default();
+    let given = matches.get_one::<PathBuf>("data-dir");
+    let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
+    let name = args::text(matches, "name").map(String::from);
+    let name = name.or_else(|| systemd::member_name(given.as_ref()?));
+    let name = name.as_deref().unwrap_or("default");
     check_alone(
         name,
         args::text(matches, "initial-cluster").unwrap_or_default(),
     )?;
-    let given = matches.get_one::<PathBuf>("data-dir");
-    let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
     let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
     if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let shown = data_dir.display();

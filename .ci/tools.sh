@@ -24,13 +24,15 @@ has_tool() {
 }
 
 # provide_tools NAME...: install the missing tools if that is allowed, or fail with their names. Crates are compiled by
-# the job `tools`.
-# shellcheck disable=SC2154 # .ci/run sets may_install.
+# the job `tools`, unless they come from conda-forge.
+# shellcheck disable=SC2154 # .ci/run sets may_install and work.
 provide_tools() {
-  local tool packages=() crates=()
+  local tool packages=() crates=() prebuilt=()
   for tool in $(printf '%s\n' build-essential "$@" | sort -u); do
     if has_tool "$tool"; then continue; fi
     case $tool in
+      # Compiling it takes minutes.
+      cargo-deny) if $may_install && command -v micromamba >/dev/null; then prebuilt+=("$tool"); else crates+=("$tool"); fi ;;
       cargo-*) crates+=("$tool") ;;
       # Their suites install them, so that the earlier suites run without Debian's etcd and nginx.
       etcd-* | golang-* | nginx-light) $may_install || packages+=("$tool") ;;
@@ -46,6 +48,10 @@ provide_tools() {
   if [ ${#packages[@]} != 0 ]; then
     local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}")
     "${apt[@]}" || { apt-get update -q && "${apt[@]}"; }
+  fi
+  if [ ${#prebuilt[@]} != 0 ]; then
+    micromamba create --quiet --yes --prefix "$work/conda" --channel conda-forge "${prebuilt[@]}"
+    PATH=$PATH:$work/conda/bin
   fi
   [ ${#crates[@]} = 0 ] || start_job tools cargo install --debug --locked --quiet "${crates[@]}"
 }

@@ -4,7 +4,7 @@
 //! handler in `v2`, `admin` or `ops`; a standby has `standby` instead. Handlers of client operations only translate for
 //! `service`. `reply` makes the response, and names the status numbers.
 //!
-//! `v3` takes the requests of the gateway after `http1`, and those of gRPC from `conn/http2`.
+//! `v3` takes the requests of the gateway and of gRPC. Plain requests of HTTP/2 join the same path in `conn/http2_requests`.
 
 mod admin;
 mod auth;

@@ -49,12 +49,24 @@ pub struct Acceptor {
     reloads: watch::Sender<u64>,
 }
 
+/// The versions of HTTP that a server offers in the handshake.
+#[derive(Clone, Copy)]
+pub(crate) enum Alpn {
+    /// No negotiation, which means HTTP/1.
+    None,
+    /// HTTP/2 only for a client without HTTP/1, such as one of gRPC. Only HTTP/1 takes all request targets of etcd 0.4.
+    Http1First,
+    /// HTTP/2 if the client has it: a reverse proxy offers both, and may forward gRPC.
+    Http2First,
+}
+
 /// The loaded settings of a server.
 #[derive(Clone)]
 struct Accepting {
     acceptor: TlsAcceptor,
-    /// The same with ALPN, for gRPC.
-    with_h2: TlsAcceptor,
+    /// The same with each order of [`Alpn`].
+    http1_first: TlsAcceptor,
+    http2_first: TlsAcceptor,
     /// Verifies clients; none without a CA file.
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// When its certificate expires, in seconds since 1970.
@@ -273,12 +285,19 @@ impl Acceptor {
         with_timeout(self.current().acceptor.accept(stream)).await
     }
 
-    /// Performs the handshake as [`Acceptor::accept`] does, and agrees on HTTP/2 with a client that offers nothing else.
-    pub(crate) async fn accept_with_h2(
+    /// Performs the handshake as [`Acceptor::accept`] does, and agrees on a version of HTTP.
+    pub(crate) async fn accept_with(
         &self,
+        alpn: Alpn,
         stream: tokio::net::TcpStream,
     ) -> io::Result<server::TlsStream<tokio::net::TcpStream>> {
-        with_timeout(self.current().with_h2.accept(stream)).await
+        let current = self.current();
+        let acceptor = match alpn {
+            Alpn::None => current.acceptor,
+            Alpn::Http1First => current.http1_first,
+            Alpn::Http2First => current.http2_first,
+        };
+        with_timeout(acceptor.accept(stream)).await
     }
 
     /// Continue a handshake whose first message was read, within [`HANDSHAKE_TIMEOUT`].
@@ -497,11 +516,14 @@ fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, E
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    let mut with_h2 = config.clone();
-    // In this order, only clients without HTTP/1 get HTTP/2, on which the v2 API is not served.
-    with_h2.alpn_protocols = ["http/1.1", "http/1.0", "h2"].map(Vec::from).into();
+    let offering = |protocols: [&str; 3]| {
+        let mut config = config.clone();
+        config.alpn_protocols = protocols.map(Vec::from).into();
+        TlsAcceptor::from(Arc::new(config))
+    };
     Ok(Accepting {
-        with_h2: TlsAcceptor::from(Arc::new(with_h2)),
+        http1_first: offering(["http/1.1", "http/1.0", "h2"]),
+        http2_first: offering(["h2", "http/1.1", "http/1.0"]),
         acceptor: TlsAcceptor::from(Arc::new(config)),
         clients,
         expiry,

@@ -1,4 +1,4 @@
-//! Serving a connection of HTTP/2, for gRPC.
+//! Serving a connection of HTTP/2.
 //!
 //! The calls of a connection run within its task, and not as tasks of their own. So they stay on its thread, the driver wakes
 //! it once for all their results, the responses of a turn share one write, and no call outlives its connection.
@@ -23,8 +23,8 @@ use tracing::debug;
 
 use super::activity::{Activity, BodyLength, IdleEvent, RequestGuard};
 use super::authority::Received;
+use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt};
-use crate::http::v3::{Session, grpc};
 
 /// The open calls of a connection. A client queues further ones.
 const STREAMS_MAX: u32 = 4096;
@@ -78,7 +78,7 @@ struct Calls {
 pub(super) async fn serve(
     stream: Box<dyn Io>,
     early: Bytes,
-    session: Session,
+    requests: Requests,
     activity: Arc<Activity>,
     interrupts: &mut (dyn Stream<Item = Interrupt> + Unpin + Send),
 ) {
@@ -96,10 +96,10 @@ pub(super) async fn serve(
     };
     // The preface is no request whose head could time out.
     drop(calls.activity.start_request(BodyLength::Known(0)));
-    let session = Arc::new(session);
+    let requests = Arc::new(requests);
     let service = service_fn(move |request| {
-        let session = session.clone();
-        async move { Ok::<_, Infallible>(grpc::respond(&session, request).await) }
+        let requests = requests.clone();
+        async move { Ok::<_, Infallible>(requests.respond(request).await) }
     });
     let mut connection = pin!(
         http2::Builder::new(calls.new.clone())

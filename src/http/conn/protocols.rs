@@ -15,7 +15,7 @@ use tokio_rustls::server::TlsStream;
 use super::threads::ClientThreads;
 use crate::net::Guarded;
 use crate::net::links::{HANDSHAKE_BYTE, Incoming, is_link, read_client_hello};
-use crate::net::tls::{Acceptor, HANDSHAKE_TIMEOUT};
+use crate::net::tls::{Acceptor, Alpn, HANDSHAKE_TIMEOUT};
 use crate::transport::PeerPort;
 
 /// The protocols of a port.
@@ -54,7 +54,7 @@ pub(crate) enum HttpStream {
 
 impl Protocols {
     /// Finds out what an accepted connection speaks, and performs the TLS handshake for HTTP. The
-    /// client may wait for `idle_max` before it begins; zero for no limit. With `has_grpc`, TLS offers HTTP/2.
+    /// client may wait for `idle_max` before it begins; zero for no limit.
     ///
     /// # Errors
     ///
@@ -63,20 +63,14 @@ impl Protocols {
         &self,
         stream: TcpStream,
         idle_max: Duration,
-        has_grpc: bool,
+        alpn: Alpn,
     ) -> io::Result<Opened> {
         if self.links.is_none() {
             return Ok(Opened::Http(match &self.tls {
                 None => HttpStream::Plain(stream),
                 Some(tls) => {
                     let acceptor = tls.clone();
-                    let handshake = async move {
-                        if has_grpc {
-                            acceptor.accept_with_h2(stream).await
-                        } else {
-                            acceptor.accept(stream).await
-                        }
-                    };
+                    let handshake = async move { acceptor.accept_with(alpn, stream).await };
                     let stream = match &self.lanes {
                         Some(threads) => threads.offload(handshake).await?,
                         None => handshake.await?,

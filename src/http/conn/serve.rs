@@ -5,17 +5,16 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt};
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
-use hyper::{HeaderMap, Method, Request};
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -24,30 +23,26 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::accept::accept_all;
-use super::activity::{Activity, IdleEvent, RequestGuard};
+use super::activity::{Activity, IdleEvent};
+use super::connection::Connection;
+use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt, interrupts};
 use super::protocols::{HttpStream, Opened, Protocols};
 use super::{balance, http2};
-use crate::grpc;
 use crate::host::log_limit::{LogLimit, network};
-use crate::http::auth::browser::{self, Invalid};
-use crate::http::auth::{caller, cors};
 use crate::http::http1::body;
-use crate::http::http1::events::{Events, Handover};
+use crate::http::http1::events::Events;
 use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
 use crate::http::http1::socket::Socket;
-use crate::http::ops::observed::Observed;
 use crate::http::reply::Reply;
-use crate::http::v3::{self, Session};
-use crate::http::{Endpoint, ListenerOptions, Source, reply};
+use crate::http::{Endpoint, ListenerOptions, Source};
 use crate::limits::{Budget, Client, Resource};
+use crate::net::tls::Alpn;
 use crate::transport::{Ticket, UnauthenticatedConnections};
 
 /// Time without traffic before TCP keepalive probes a client, and between its three probes. Watchers on hosts
 /// that disappeared must not accumulate.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-
-const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// Serves the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the
 /// sender is dropped, no connection is accepted any more, and the function returns when the last request has ended: at most
@@ -149,12 +144,18 @@ async fn serve_stream(
     };
     let address = stream.peer_addr();
     let mut stop = endpoint.policy().stop.clone();
-    let has_grpc = endpoint.is_client_port() || options.proxy.is_some();
+    let alpn = if !endpoint.is_client_port() && options.proxy.is_none() {
+        Alpn::None
+    } else if options.has_v3_version {
+        Alpn::Http2First
+    } else {
+        Alpn::Http1First
+    };
     let opened = tokio::select! {
         biased;
         _ = stop.wait_for(|&stop| stop) => return,
         () = closed(ticket.as_ref()) => return,
-        opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read, has_grpc)) => opened,
+        opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read, alpn)) => opened,
     };
     match opened {
         Ok(Opened::Http(stream)) => {
@@ -232,136 +233,6 @@ fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
     }
 }
 
-/// State shared by the requests of a connection.
-struct Connection {
-    endpoint: Endpoint,
-    source: Source,
-    /// The id of the cluster, for the responses.
-    cluster: Option<HeaderValue>,
-    /// The host that the first valid request was for.
-    host: OnceLock<HeaderValue>,
-    handover: Handover,
-    options: ListenerOptions,
-}
-
-impl Connection {
-    /// Returns the refusal of a request without a valid host, or that a web page may have sent.
-    fn refuse(&self, request: &Request<Incoming>) -> Option<Reply> {
-        let headers = request.headers();
-        let hosts = headers.get_all(HOST).iter();
-        // Clients repeat the host, and few send an origin.
-        let is_known = self.host.get().is_some_and(|known| hosts.eq([known]));
-        if is_known && !headers.contains_key(ORIGIN) {
-            return None;
-        }
-        let (source, endpoint) = (&self.source, &self.endpoint);
-        match browser::check(source, request, endpoint.policy(), endpoint.has_users()) {
-            Ok(()) => {
-                if let Some(host) = headers.get(HOST) {
-                    // A copy: a clone would keep the whole buffer that hyper read it into.
-                    if let Ok(host) = HeaderValue::from_bytes(host.as_bytes()) {
-                        let _ = self.host.set(host);
-                    }
-                }
-                None
-            }
-            Err(Invalid::Request(rejection)) => Some(reply::rejected(rejection, endpoint.index())),
-            Err(Invalid::Denied(denied)) => {
-                denied.log(source, request);
-                Some(reply::denied(&denied, endpoint.index()))
-            }
-        }
-    }
-
-    async fn respond(&self, guard: &mut RequestGuard, request: &mut Request<Incoming>) -> Reply {
-        let endpoint = &self.endpoint;
-        let observed = Observed::new(request);
-        let policy = endpoint.policy();
-        let bytes_max = body::bytes_max(policy.limits.value_bytes);
-        let has_unknown_coding = body::has_unknown_coding(request);
-        let mut reply = if has_unknown_coding {
-            reply::unknown_coding(endpoint.index())
-        } else if let Err(exceeded) = guard.check_body(bytes_max) {
-            reply::exceeded(&exceeded, endpoint.index())
-        } else if *request.method() == Method::OPTIONS {
-            reply::empty()
-        } else if let Some(refusal) = self.refuse(request) {
-            refusal
-        } else if let Some(reply) = self.options.intercept(request, endpoint) {
-            reply
-        } else {
-            endpoint.answer(&self.source, request).await
-        };
-        if let Some(resource) = reply.body().resource()
-            && let Err(exceeded) = guard.take(resource)
-        {
-            reply = reply::exceeded(&exceeded, endpoint.index());
-        }
-        if reply.status() == 401 {
-            caller::challenge(request.headers(), reply.headers_mut());
-        }
-        self.add_headers(request.headers(), &mut reply);
-        observed.finish(endpoint, request, &mut reply);
-        if reply.body().is_watch() {
-            guard.set_watch();
-        } else if has_unknown_coding || guard.has_unread_body() {
-            reply.headers_mut().insert(CONNECTION, CLOSE);
-        }
-        reply
-    }
-
-    /// Returns the method and the session of a request to the gateway. A standby redirects it like any other.
-    fn route_to_gateway(
-        &self,
-        request: &Request<Incoming>,
-        activity: &Activity,
-    ) -> Option<(grpc::Method, Box<Session>)> {
-        let method = grpc::Method::from_gateway_path(request.uri().path())?;
-        if matches!(self.endpoint, Endpoint::Standby(..))
-            || *request.method() == Method::OPTIONS
-            || body::has_unknown_coding(request)
-            || !self.options.serves_gateway(request)
-        {
-            return None;
-        }
-        let session = Session::open(
-            &self.endpoint,
-            self.options.proxy.as_ref(),
-            &self.source,
-            activity.client(),
-        )?;
-        Some((method, Box::new(session)))
-    }
-
-    async fn respond_to_call(
-        &self,
-        method: grpc::Method,
-        session: &Session,
-        guard: RequestGuard,
-        request: Request<Incoming>,
-    ) -> Reply {
-        let (request, mut reply) = v3::gateway::respond(session, method, request, &guard).await;
-        self.add_headers(request.headers(), &mut reply);
-        // hyper must go on reading such a body, and so it also sends the response.
-        if guard.is_duplex() || guard.has_unread_body() {
-            reply.headers_mut().insert(CONNECTION, CLOSE);
-        }
-        self.handover.put(&request, &mut reply, guard);
-        reply
-    }
-
-    /// Adds the headers that every response has.
-    fn add_headers(&self, request: &HeaderMap, reply: &mut Reply) {
-        if let Some(origin) = self.endpoint.policy().cors.allowed(request) {
-            cors::allow(reply.headers_mut(), origin);
-        }
-        reply.headers_mut().insert(SERVER, reply::SERVER_NAME);
-        if let Some(cluster) = &self.cluster {
-            reply::name_cluster(reply, cluster.clone());
-        }
-    }
-}
-
 /// Serves the requests of one connection, until it ends.
 pub async fn serve_connection<S>(stream: S, source: Source, endpoint: Endpoint, client: Client)
 where
@@ -384,37 +255,26 @@ pub(super) async fn serve_protocols<S>(
     let limits = endpoint.policy().limits.clone();
     let stop = endpoint.policy().stop.clone();
     let mut socket = Socket::new(stream, activity.clone(), endpoint.clone());
-    let mut interrupts = interrupts(activity.clone(), limits, stop.clone());
+    let mut interrupts = interrupts(activity.clone(), limits, stop);
     if !wait_for_request(&mut socket, &mut interrupts).await {
         return;
     }
+    let noted = activity.clone();
+    let connection = Arc::new(Connection::new(endpoint, source, options));
     if socket.has_http2_preface()
-        && let Some(session) = Session::open(
-            &endpoint,
-            options.proxy.as_ref(),
-            &source,
-            activity.client(),
-        )
+        && let Some(session) = connection.open_session(&activity)
     {
         let (stream, early) = socket.into_parts();
+        let requests = Requests::new(session, connection, activity.client().clone());
         return Box::pin(http2::serve(
             Box::new(stream),
             early,
-            session,
+            requests,
             activity,
             &mut interrupts,
         ))
         .await;
     }
-    let noted = activity.clone();
-    let connection = Arc::new(Connection {
-        cluster: endpoint.cluster().and_then(reply::cluster_id),
-        endpoint,
-        source,
-        host: OnceLock::new(),
-        handover: Handover::new(stop),
-        options,
-    });
     let shared = connection.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         // Noted at once: the socket must know it before hyper reads on.

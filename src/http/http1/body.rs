@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use memchr::{memchr, memchr_iter, memrchr};
 
 use super::head::LongQuery;
 use crate::http::Limits;
-use crate::http::conn::activity::{BodyLength, RequestGuard};
+use crate::http::conn::activity::{Activity, BodyLength, RequestGuard};
 use crate::http::v2::params::{Params, Rejection};
 use crate::http::v2::{long_responses, multipart};
 use crate::limits::{Exceeded, Resource};
@@ -29,6 +30,9 @@ pub(crate) const PARSED_HERE_MAX: usize = 256 << 10;
 
 /// Maximum length of the name of a field with its equals sign, in bytes.
 const FIELD_NAME_BYTES_MAX: usize = 16;
+
+/// Maximum time for which a response waits for the end of a body that is not used.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The content type of a form in the encoding of a query string.
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -250,9 +254,17 @@ pub(crate) async fn whole(
     let is_encoded = content_type
         .and_then(|kind| kind.as_bytes().get(..FORM.len()))
         .is_some_and(|kind| kind.eq_ignore_ascii_case(FORM.as_bytes()));
-    let body = read(request.body_mut(), limits.value_bytes, is_encoded);
+    let payer = request.extensions().get::<Arc<Activity>>().cloned();
+    let body = read(request.body_mut(), limits.value_bytes, is_encoded, payer);
     let body = tokio::time::timeout(time_max, body).await;
     body.unwrap_or(Err(Rejection::Slow))
+}
+
+/// Skips the rest of a request of HTTP/2 that was refused. Otherwise its stream is reset, and curl then drops the response.
+pub(crate) async fn discard(body: &mut Incoming) {
+    let skip = async { while let Ok(Some(_)) = next(body).await {} };
+    // After that time the reset follows the response.
+    let _ = tokio::time::timeout(DISCARD_TIME_MAX, skip).await;
 }
 
 /// Parses a long body on another thread: this one serves other clients too.
@@ -290,8 +302,14 @@ fn decoded_max(value_max: usize) -> usize {
     2 * value_max + OTHER_BYTES_MAX
 }
 
-/// Returns the whole body, if none of its fields can be longer than `value_max` when it is decoded.
-async fn read(body: &mut Incoming, value_max: usize, is_encoded: bool) -> Result<Bytes, Rejection> {
+/// Returns the whole body, if none of its fields can be longer than `value_max` when it is decoded. Its bytes are charged
+/// to `payer`; with HTTP/1 there is none, since the socket counts them.
+async fn read(
+    body: &mut Incoming,
+    value_max: usize,
+    is_encoded: bool,
+    payer: Option<Arc<Activity>>,
+) -> Result<Bytes, Rejection> {
     let received_max = if is_encoded {
         bytes_max(value_max)
     } else {
@@ -312,6 +330,10 @@ async fn read(body: &mut Incoming, value_max: usize, is_encoded: bool) -> Result
             || all.len() + data.len() > received_max
         {
             return Err(Rejection::TooLarge(value_max));
+        }
+        if let Some(payer) = &payer {
+            let received = first.len() + all.len() + data.len();
+            payer.charge(received).map_err(Rejection::Exceeded)?;
         }
         if first.is_empty() && all.is_empty() {
             first = data;

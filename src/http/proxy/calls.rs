@@ -159,7 +159,7 @@ async fn exchange(
     if let Some(Err(status)) = read_status(response.headers()) {
         return Ok(Err(status));
     }
-    let reader = Reader::of_response(response.into_body());
+    let mut reader = Reader::of_response(response.into_body());
     if matches!(method.handler, Handler::Unary(_)) {
         let response = reader
             .single()

@@ -1,11 +1,11 @@
-//! The JSON gateway: a call as a `POST` of HTTP/1.1, with the bodies and statuses of etcd 3.5.
+//! The JSON gateway: a call as a plain `POST`, with the bodies and statuses of etcd 3.5.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
+use hyper::{Request, Version};
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -17,7 +17,7 @@ use crate::http::auth::browser::{self, Invalid};
 use crate::http::auth::caller::is_of_host;
 use crate::http::auth::denied::Denied;
 use crate::http::conn::activity::RequestGuard;
-use crate::http::http1::body::Body;
+use crate::http::http1::body::{Body, discard};
 use crate::http::reply::{self, Reply};
 
 /// The longest body of a stream that is read before the call starts. Such a call needs no buffers of hyper while it waits.
@@ -35,10 +35,12 @@ pub(in crate::http) async fn respond(
 ) -> (Request<()>, Reply) {
     let admitted = check_origin(session, &request);
     let (head, body) = request.into_parts();
+    let mut unread = Some(body);
     let mut reply = if head.method == hyper::Method::POST {
         let requests = async {
             let refusal_of_writes = admitted?;
-            let requests = read(session, method, body, guard).await?;
+            let reading = read(session, method, head.version, &mut unread, guard);
+            let requests = session.read_in_time(reading).await??;
             match refusal_of_writes {
                 Some(status) if !method.is_read(Format::Json, &requests.single())? => Err(status),
                 Some(_) | None => Ok(requests),
@@ -48,6 +50,9 @@ pub(in crate::http) async fn respond(
     } else {
         reply::not_allowed("POST")
     };
+    if let Some(body) = unread.as_mut().filter(|_| head.version == Version::HTTP_2) {
+        discard(body).await;
+    }
     // Clients notice by this header that the cluster behind a proxy was replaced.
     if let Backend::Proxy(proxy) = &session.backend
         && let Ok(cluster) = HeaderValue::from_str(&proxy.upstream.route.borrow().cluster)
@@ -86,12 +91,17 @@ fn check_origin(session: &Session, request: &Request<Incoming>) -> Result<Option
     Err(status)
 }
 
+/// Reads the requests from the body in `unread`, and leaves there what follows an error.
 async fn read(
     session: &Session,
     method: Method,
-    body: Incoming,
+    version: Version,
+    unread: &mut Option<Incoming>,
     guard: &RequestGuard,
 ) -> Result<Payload, Status> {
+    let body = unread
+        .take()
+        .ok_or_else(|| Status::internal("the body was read before"))?;
     let is_short = body
         .size_hint()
         .exact()
@@ -102,14 +112,13 @@ async fn read(
             Splitter::new(framing, session.request_bytes_max(Format::Json), client),
         )
     };
-    // The connection counts the bytes of a request until it becomes a watch.
+    // A connection of HTTP/1 counts the bytes of a request until it becomes a watch.
+    let payer = (version == Version::HTTP_2).then(|| session.client.clone());
     let requests = if !matches!(method.handler, Handler::Bidirectional(_)) {
-        Payload::One(
-            reader(Framing::Whole, None)
-                .single()
-                .await?
-                .unwrap_or_default(),
-        )
+        let mut reader = reader(Framing::Whole, payer);
+        let request = reader.single().await;
+        *unread = reader.unread;
+        Payload::One(request?.unwrap_or_default())
     } else if is_short {
         let requests: Vec<_> = reader(Framing::Objects, None).collect().await;
         Payload::Many(stream::iter(requests).boxed())

@@ -13,7 +13,6 @@ use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
 
 use super::reader::Reader;
-use super::statuses;
 use super::{Payload, Session};
 use crate::grpc::{Format, Framing, Handler, Messages, Method, Splitter};
 
@@ -36,27 +35,16 @@ pub(crate) fn content_type(format: Format) -> HeaderValue {
     }
 }
 
-/// Handles a request of HTTP/2.
+/// Handles a call whose messages have this format.
 pub(in crate::http) async fn respond(
     session: &Session,
+    format: Format,
     request: Request<Incoming>,
 ) -> Response<GrpcBody> {
     let (head, body) = request.into_parts();
     let mut response = Response::new(GrpcBody::End);
-    let format = read_format(&head);
     let headers = response.headers_mut();
-    headers.insert(
-        CONTENT_TYPE,
-        content_type(format.unwrap_or(Format::Protobuf)),
-    );
-    let Some(format) = format else {
-        add_status(
-            &Status::invalid_argument("only gRPC is served over HTTP/2: use HTTP/1.1"),
-            headers,
-        );
-        *response.status_mut() = statuses::NOT_GRPC;
-        return response;
-    };
+    headers.insert(CONTENT_TYPE, content_type(format));
     match call(session, format, &head, body).await {
         Ok(Payload::One(message)) => *response.body_mut() = GrpcBody::One(Some(message)),
         Ok(Payload::Many(messages)) => *response.body_mut() = GrpcBody::Many(messages),
@@ -65,14 +53,15 @@ pub(in crate::http) async fn respond(
     response
 }
 
-fn read_format(head: &Parts) -> Option<Format> {
-    let kind = head.headers.get(CONTENT_TYPE)?.as_bytes();
+/// Returns the format of the messages of a request; none if it is not gRPC.
+pub(in crate::http) fn read_format(request: &Request<Incoming>) -> Option<Format> {
+    let kind = request.headers().get(CONTENT_TYPE)?.as_bytes();
     let format = match kind.strip_prefix(b"application/grpc")? {
         b"" | b"+proto" | [b';', ..] => Format::Protobuf,
         b"+json" => Format::Json,
         _ => return None,
     };
-    (head.method == hyper::Method::POST).then_some(format)
+    (request.method() == hyper::Method::POST).then_some(format)
 }
 
 async fn call(
@@ -99,18 +88,11 @@ async fn call(
             session.request_bytes_max(format),
             Some(session.client.clone()),
         );
-        let reader = Reader::of_request(body, splitter);
+        let mut reader = Reader::of_request(body, splitter);
         if matches!(method.handler, Handler::Bidirectional(_)) {
             return Ok(Payload::Many(reader.boxed()));
         }
-        let time_max = session.policy().limits.read;
-        let request = if time_max.is_zero() {
-            reader.single().await
-        } else {
-            // The timer starts only if the message is not here yet.
-            let read = tokio::time::timeout(time_max, reader.single()).await;
-            read.map_err(|_| Status::deadline_exceeded("timeout while reading the request"))?
-        };
+        let request = session.read_in_time(reader.single()).await?;
         let missing = || Status::internal("cardinality violation: no message in a unary call");
         request?.map(Payload::One).ok_or_else(missing)
     };

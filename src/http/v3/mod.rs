@@ -132,6 +132,14 @@ impl Session {
         })
     }
 
+    /// Waits for the body of a request, within the read timeout.
+    async fn read_in_time<T>(&self, reading: impl Future<Output = T>) -> Result<T, Status> {
+        let time_max = Some(self.policy().limits.read).filter(|limit| !limit.is_zero());
+        // The timer starts only if the body is not here yet.
+        let read = tokio::time::timeout(time_max.unwrap_or(Duration::MAX), reading).await;
+        read.map_err(|_| Status::deadline_exceeded("timeout while reading the request"))
+    }
+
     /// Runs a call once `requests` has arrived, and counts it.
     async fn call(
         &self,

@@ -16,6 +16,8 @@ use crate::http::http1::body::find_exceeded;
 pub(crate) struct Reader {
     /// None after its end.
     body: Option<Incoming>,
+    /// The body after an error.
+    pub(super) unread: Option<Incoming>,
     splitter: Splitter,
     /// Whether it is a response of gRPC, which ends with a status.
     is_response: bool,
@@ -35,6 +37,7 @@ impl Reader {
     pub(crate) fn of_request(body: Incoming, splitter: Splitter) -> Self {
         Self {
             body: Some(body),
+            unread: None,
             splitter,
             is_response: false,
         }
@@ -44,6 +47,7 @@ impl Reader {
         let splitter = Splitter::new(Framing::Prefixed, usize::MAX, None);
         Self {
             body: Some(body),
+            unread: None,
             splitter,
             is_response: true,
         }
@@ -54,7 +58,7 @@ impl Reader {
     /// # Errors
     ///
     /// The body is broken or has a second message.
-    pub(crate) async fn single(mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) async fn single(&mut self) -> Result<Option<Bytes>, Status> {
         let first = self.next().await.transpose()?;
         match self.next().await.transpose()? {
             None => Ok(first),
@@ -109,7 +113,7 @@ impl Stream for Reader {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = ready!(self.poll_message(context));
         if next.is_err() {
-            self.body = None;
+            self.unread = self.body.take();
         }
         Poll::Ready(next.transpose())
     }

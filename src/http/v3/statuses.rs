@@ -3,9 +3,6 @@
 use hyper::StatusCode;
 use tonic::Code;
 
-/// The status for a request of HTTP/2 that is not gRPC.
-pub(super) const NOT_GRPC: StatusCode = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-
 /// Returns the status with which etcd 3.5's gateway reports a code.
 pub(super) fn for_code(code: Code) -> StatusCode {
     match code {

@@ -1,0 +1,165 @@
+//! The requests of an HTTP/2 connection: gRPC calls, and plain requests, which take the same path as with HTTP/1.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::{Body as _, Frame, Incoming};
+use hyper::header::{CONTENT_LENGTH, DATE, HOST, HeaderValue, ORIGIN};
+use hyper::{Method, Request, Response};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimePrinter;
+use tokio::sync::Semaphore;
+
+use super::activity::Activity;
+use super::connection::Connection;
+use crate::grpc::hold;
+use crate::http::http1::body::{self, Body};
+use crate::http::reply::{self, Reply};
+use crate::http::v3::Session;
+use crate::http::v3::grpc::{self, GrpcBody};
+use crate::limits::{Client, Resource};
+
+type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
+
+/// The body of a response.
+pub(super) enum ResponseBody {
+    Grpc(GrpcBody),
+    Plain(PlainBody),
+}
+
+/// The handler of the requests of one connection.
+pub(super) struct Requests {
+    session: Session,
+    connection: Arc<Connection>,
+    client: Client,
+    /// The one plain request that the connection itself pays for. Each further one counts as a connection, since it may take
+    /// as much memory as one of HTTP/1.
+    first: Arc<Semaphore>,
+}
+
+impl Requests {
+    pub(super) fn new(session: Session, connection: Arc<Connection>, client: Client) -> Self {
+        Self {
+            session,
+            connection,
+            client,
+            first: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Handles one request.
+    pub(super) async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
+        match grpc::read_format(&request).filter(|_| self.may_call(&mut request)) {
+            Some(format) => grpc::respond(&self.session, format, request)
+                .await
+                .map(ResponseBody::Grpc),
+            // Boxed, since the future of each call would include this one.
+            None => Box::pin(self.respond_to_plain(request))
+                .await
+                .map(ResponseBody::Plain),
+        }
+    }
+
+    /// Returns whether a gRPC call passes the checks against web pages. Browsers send an origin with each `POST`.
+    fn may_call(&self, request: &mut Request<Incoming>) -> bool {
+        if !request.headers().contains_key(ORIGIN) {
+            return true;
+        }
+        set_host(request);
+        self.connection.refuse(request).is_none()
+    }
+
+    async fn respond_to_plain(&self, mut request: Request<Incoming>) -> Response<PlainBody> {
+        set_host(&mut request);
+        let is_head = request.method() == Method::HEAD;
+        let held = match self.first.clone().try_acquire_owned() {
+            Ok(permit) => Ok((Some(permit), None)),
+            Err(_) => {
+                let share = self.client.take(Resource::Connections, 1);
+                share.map(|share| (None, Some(share)))
+            }
+        };
+        let mut reply = match &held {
+            Ok(_) => self.handle(request).await,
+            Err(exceeded) => {
+                body::discard(request.body_mut()).await;
+                let mut reply = reply::exceeded(exceeded, self.connection.endpoint.index());
+                self.connection.add_headers(request.headers(), &mut reply);
+                reply
+            }
+        };
+        complete(&mut reply, is_head);
+        // Held by the bytes, which wait for the client after the body has ended.
+        let held = Arc::new(held);
+        reply.map(|body| {
+            body.map_frame(move |frame| frame.map_data(|data| hold(data, held.clone())))
+                .boxed_unsync()
+        })
+    }
+
+    async fn handle(&self, mut request: Request<Incoming>) -> Reply {
+        let (connection, activity) = (&self.connection, Activity::new(self.client.clone()));
+        let mut guard = activity.start_request(body::length(&request));
+        if let Some((method, session)) = connection.route_to_gateway(&request, &activity) {
+            return connection
+                .respond_to_call(method, &session, guard, request)
+                .await;
+        }
+        // No socket counts the bytes of this body: its reader does.
+        request.extensions_mut().insert(activity);
+        let mut reply = connection.respond(&mut guard, &mut request).await;
+        body::discard(request.body_mut()).await;
+        reply.body_mut().keep(guard);
+        reply
+    }
+}
+
+impl hyper::body::Body for ResponseBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match self.get_mut() {
+            Self::Grpc(body) => Pin::new(body).poll_frame(context),
+            Self::Plain(body) => Pin::new(body).poll_frame(context),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Grpc(body) => body.is_end_stream(),
+            Self::Plain(body) => body.is_end_stream(),
+        }
+    }
+}
+
+/// Copies `:authority` to the header `Host`, where the handlers read it.
+fn set_host(request: &mut Request<Incoming>) {
+    let authority = request.uri().authority();
+    if let Some(host) = authority.and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
+        request.headers_mut().insert(HOST, host);
+    }
+}
+
+/// Adds the headers and drops the body of a `HEAD`, as hyper does for HTTP/1.
+fn complete(reply: &mut Reply, is_head: bool) {
+    let length = reply.body().size_hint().exact();
+    if let Some(length) = length.filter(|length| *length > 0) {
+        reply.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now());
+    if let Some(date) = date.ok().and_then(|date| HeaderValue::try_from(date).ok()) {
+        reply.headers_mut().insert(DATE, date);
+    }
+    if is_head {
+        *reply.body_mut() = Body::whole(Bytes::new());
+    }
+}

@@ -15,3 +15,22 @@ pub enum Caller {
     /// An administrator: may do everything.
     Root,
 }
+
+/// The password number of a caller who has shown no password. Those of users begin at 1.
+const NO_PASSWORD_NUMBER: u64 = 0;
+
+impl Caller {
+    /// Returns the holder of a trusted certificate whose name is not that of a user yet.
+    pub(crate) fn of_certificate(name: String) -> Self {
+        let password = NO_PASSWORD_NUMBER;
+        Self::User { name, password }
+    }
+
+    /// Returns the name, if the caller is from [`Caller::of_certificate`].
+    pub(crate) fn certified_name(&self) -> Option<&str> {
+        match self {
+            Self::User { name, password } if *password == NO_PASSWORD_NUMBER => Some(name),
+            Self::User { .. } | Self::Anonymous | Self::Root => None,
+        }
+    }
+}

@@ -6,11 +6,13 @@ use tonic::Status;
 use super::caller::{self, Unidentified};
 use crate::access::Caller;
 use crate::http::{PeerNames, Port, Source};
+use crate::net;
 use crate::service::Service;
 use crate::service::passwords::Busy;
 use crate::service::v3::AdminError;
 
 /// Returns the caller of a gRPC or gateway call with these headers: the user of a token, or else as for the v2 API.
+/// Unlike there, a certificate whose name is no user does not make its holder a guest.
 ///
 /// Without access control nobody is root: a write is authorized again when it is applied, and access control may be on by then.
 ///
@@ -32,10 +34,18 @@ pub(crate) async fn identify(
     }
     let listener = (&Port::Client, &PeerNames::default());
     let identify = caller::identify(listener, source, headers, &rules, &service.passwords);
-    Box::pin(identify).await.map_err(|error| match error {
-        Unidentified::Denied(_) => AdminError::AuthFailed.into(),
-        Unidentified::Busy => AdminError::from(Busy).into(),
-    })
+    match Box::pin(identify).await {
+        Ok(Caller::Anonymous) if service.admits_certified_names() => {
+            let certificate = source
+                .certificate()
+                .filter(|_| !caller::is_via_proxy(headers));
+            let name = certificate.map(|own| net::common_name(own).unwrap_or_default());
+            Ok(name.map_or(Caller::Anonymous, Caller::of_certificate))
+        }
+        Ok(caller) => Ok(caller),
+        Err(Unidentified::Denied(_)) => Err(AdminError::AuthFailed.into()),
+        Err(Unidentified::Busy) => Err(AdminError::from(Busy).into()),
+    }
 }
 
 fn find_token(headers: &HeaderMap) -> Option<&[u8]> {

@@ -56,6 +56,14 @@ impl Source {
         }
     }
 
+    /// Returns the certificate of the client, which was verified.
+    pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        match self {
+            Self::Tcp { certificate, .. } => certificate.as_ref(),
+            Self::Unix { .. } | Self::Internal => None,
+        }
+    }
+
     /// Returns the address by which a client is counted; none without a network.
     pub(crate) fn network(&self) -> Option<IpAddr> {
         match self {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::{AdminError, Header};
 use crate::access::{Caller, Change, NO_PASSWORD, Permissions, ROOT, Refusal};
+use crate::cluster::ClusterVersion;
 use crate::service::{Service, ServiceError};
 use crate::store::Store;
 use crate::store::mvcc::{Error, KeyRange, Operation, Permission};
@@ -79,6 +80,11 @@ impl Service {
         // Another member may have issued it for a password that is not applied here yet.
         self.barrier().await?;
         Ok(verify().ok_or(Error::InvalidToken)?)
+    }
+
+    /// Returns whether all members accept a caller from [`Caller::of_certificate`].
+    pub(crate) fn admits_certified_names(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V4
     }
 
     /// Enables or disables access control, unless it already is.

@@ -4,6 +4,7 @@ use super::Permission::{Read, Write};
 use super::{Error, LeaseId, Op, Operation, Permission};
 use crate::access::Caller;
 use crate::access::ranges::Rights;
+use crate::cluster::ClusterVersion;
 use crate::store::Store;
 
 impl Store {
@@ -17,7 +18,21 @@ impl Store {
         if !self.has_v3() {
             return Err(Error::NotEnabled);
         }
-        Ok(self.v3.grants.rights(&self.access, caller)?)
+        let rights = |caller: &Caller| Ok(self.v3.grants.rights(&self.access, caller)?);
+        let Some(name) = caller.certified_name() else {
+            return rights(caller);
+        };
+        if !self.access.enabled || self.version < ClusterVersion::V4 {
+            return rights(caller);
+        }
+        // As in etcd, such a name has no roles until a user gets it.
+        match self.access.users.get(name) {
+            Some(user) => rights(&Caller::User {
+                name: name.to_owned(),
+                password: user.password_number,
+            }),
+            None => Ok(Rights::Ranges(Vec::new())),
+        }
     }
 
     /// Fails unless `caller` may carry out `operation`.

@@ -7,7 +7,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use tokio::sync::watch;
 
-use super::ops::health::Check;
+use super::ops::health::{self, Check};
 use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::v2::about::with_target;
@@ -97,8 +97,12 @@ impl StandbyPages {
             .is_none()
             .then_some("no leader is known");
         match endpoint {
-            MonitoringRoute::Health => self.health(),
-            MonitoringRoute::Metrics | MonitoringRoute::Live | MonitoringRoute::Ready => {
+            MonitoringRoute::Health => self.health(request.uri().query()),
+            MonitoringRoute::Metrics
+            | MonitoringRoute::Live
+            | MonitoringRoute::LiveCheck
+            | MonitoringRoute::Ready
+            | MonitoringRoute::ReadyCheck(_) => {
                 let ready = Check::new("leader", no_leader);
                 monitoring::server(&self.policy, endpoint, request, ready).await
             }
@@ -106,8 +110,8 @@ impl StandbyPages {
     }
 
     /// Returns whether clients can be redirected.
-    fn health(&self) -> Reply {
-        let healthy = self.leader.borrow().is_some();
+    fn health(&self, query: Option<&str>) -> Reply {
+        let healthy = self.leader.borrow().is_some() || health::is_serializable(query);
         let mut out = BytesMut::with_capacity(128);
         out.extend_from_slice(if healthy {
             b"{\"health\":\"true\""

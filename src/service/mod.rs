@@ -16,6 +16,7 @@ mod watch;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLockReadGuard};
+use std::time::Duration;
 
 pub(crate) use rights::Scope;
 pub(crate) use watch::{Watch, WatchRequest, WatchStart};
@@ -26,6 +27,9 @@ use crate::consensus::Handle;
 use crate::consensus::input::DriverHealth;
 pub(crate) use crate::consensus::{AppliedState, Position, Refused};
 use crate::store::{self, ClusterTime, WallTime};
+
+/// The time without a response from the driver after which the member counts as stalled.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The client operations of one member.
 pub(crate) struct Service {
@@ -123,6 +127,15 @@ impl Service {
     /// Waits for the driver's response to a health check.
     pub(crate) async fn driver_health(&self) -> Result<DriverHealth, Refused> {
         self.handle.driver_health().await
+    }
+
+    /// Returns the reason for which the member does not work at all; none if its driver responds.
+    pub(crate) async fn find_stall(&self) -> Option<&'static str> {
+        match tokio::time::timeout(DRIVER_TIMEOUT, self.driver_health()).await {
+            Ok(Ok(_)) => None,
+            Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
+            Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
+        }
     }
 
     /// Returns the number of writes in progress.

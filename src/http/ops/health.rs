@@ -5,21 +5,74 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
-use tokio::time::timeout;
 
-use crate::consensus::Refused;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::http::v2::json;
+use crate::store::Alarm;
 
 /// The version of oxetcd.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The time without a response from the driver after which the liveness check fails.
-const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
+const NO_LEADER: &str = "there is no leader";
 
 /// A member whose log has not been synced for this time is not ready.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A check of etcd 3.5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EtcdCheck {
+    DataCorruption,
+    SerializableRead,
+    LinearizableRead,
+}
+
+impl EtcdCheck {
+    /// The checks of etcd's `/readyz`.
+    pub(crate) const ALL: [Self; 3] = [
+        Self::DataCorruption,
+        Self::SerializableRead,
+        Self::LinearizableRead,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::DataCorruption => "data_corruption",
+            Self::SerializableRead => "serializable_read",
+            Self::LinearizableRead => "linearizable_read",
+        }
+    }
+
+    /// Returns the names of our checks and alarms that are excluded with it.
+    fn counterparts(self) -> &'static [&'static str] {
+        match self {
+            Self::DataCorruption => &["store", "CORRUPT"],
+            Self::SerializableRead => &["driver"],
+            Self::LinearizableRead => &["leader"],
+        }
+    }
+
+    /// Runs the check at a member.
+    pub(crate) async fn run(self, api: &ApiState) -> Check {
+        let failure = match self {
+            Self::DataCorruption => {
+                let view = api.service.applied();
+                let stop = view
+                    .store
+                    .write_stop_ignoring(|alarm| alarm != Alarm::Corrupt);
+                (view.raft_status.diverged || stop.is_some()).then_some("alarm activated: CORRUPT")
+            }
+            Self::SerializableRead => api.service.find_stall().await,
+            // A barrier would wait for a leader, longer than a probe does.
+            Self::LinearizableRead if api.service.leaderless_for().is_some() => Some(NO_LEADER),
+            Self::LinearizableRead => {
+                let confirmed = api.service.barrier().await;
+                confirmed.is_err().then_some("no quorum confirms a read")
+            }
+        };
+        Check::new(self.name(), failure)
+    }
+}
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,18 +93,48 @@ impl Check {
     }
 }
 
-/// Returns whether the process lives: a restart may help if it does not.
+/// Returns the checks of `/livez`: a restart may help if one fails.
 pub(crate) async fn live(api: &ApiState) -> Vec<Check> {
-    let failure = match timeout(DRIVER_TIMEOUT, api.service.driver_health()).await {
-        Ok(Ok(_)) => None,
-        Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
-        Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
-    };
-    vec![Check::new("driver", failure)]
+    vec![if is_from_etcd3(api) {
+        EtcdCheck::SerializableRead.run(api).await
+    } else {
+        check_driver(api).await
+    }]
 }
 
-/// Returns whether an `exclude` parameter names this check or alarm. It may be repeated, or hold a list.
+/// Returns the checks of `/readyz`. A cluster that was formed from etcd 3 keeps etcd's, which pass while space is lacking:
+/// kubeadm restarts a member that does not become ready.
+pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+    if !is_from_etcd3(api) {
+        return check_service(api, query).await;
+    }
+    let mut checks = Vec::new();
+    for check in EtcdCheck::ALL {
+        checks.push(if is_excluded(query, check.name()) {
+            Check::new(check.name(), None::<String>)
+        } else {
+            check.run(api).await
+        });
+    }
+    checks
+}
+
+fn is_from_etcd3(api: &ApiState) -> bool {
+    api.service.applied().store.is_etcd3()
+}
+
+/// Returns whether a request for `/health` is etcd's liveness probe, which does not depend on other members.
+pub(crate) fn is_serializable(query: Option<&str>) -> bool {
+    let mut parameters = query.unwrap_or_default().split('&');
+    parameters.any(|parameter| parameter == "serializable=true")
+}
+
+/// Returns whether an `exclude` parameter names this check or alarm, or etcd's check for the same. It may be repeated, or
+/// hold a list.
 fn is_excluded(query: Option<&str>, name: &str) -> bool {
+    let mut checks = EtcdCheck::ALL.into_iter();
+    let alias = checks.find(|check| check.counterparts().contains(&name));
+    let alias = alias.map_or(name, |check| check.name());
     let parameters = query.unwrap_or_default().split('&');
     parameters
         .filter_map(|parameter| parameter.strip_prefix("exclude="))
@@ -59,29 +142,32 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
             let names = percent_decode_str(names).decode_utf8_lossy();
             names
                 .split(',')
-                .any(|excluded| excluded.eq_ignore_ascii_case(name))
+                .any(|excluded| excluded.eq_ignore_ascii_case(name) || excluded == alias)
         })
 }
 
+async fn check_driver(api: &ApiState) -> Check {
+    Check::new("driver", api.service.find_stall().await)
+}
+
 /// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
-pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+async fn check_service(api: &ApiState, query: Option<&str>) -> Vec<Check> {
     // Without the lock on the store, for which the driver would wait.
     let metrics = api.service.applied().metrics.clone();
     let probed = metrics.clone().probe_log().await;
     let is_silent = probed.is_none();
     let vanished = probed.and_then(Result::err).map(|error| error.to_string());
-    let view = api.service.applied();
-    let status = view.raft_status;
-    let unsynced = metrics.unsynced(view.origin.elapsed());
+    let (status, now) = {
+        let view = api.service.applied();
+        (view.raft_status, view.origin.elapsed())
+    };
+    let unsynced = metrics.unsynced(now);
     let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
         let seconds = unsynced.as_secs_f64();
         format!("a write to the log has not been synced for {seconds:.1} s")
     });
-    vec![
-        Check::new(
-            "leader",
-            status.leader.is_none().then_some("there is no leader"),
-        ),
+    let mut checks = vec![
+        Check::new("leader", status.leader.is_none().then_some(NO_LEADER)),
         Check::new(
             "disk",
             vanished
@@ -89,9 +175,18 @@ pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
                 .or_else(|| status.disk.problem().map(String::from))
                 .or_else(|| is_silent.then(|| "the file system does not respond".to_owned())),
         ),
+    ];
+    checks.extend(check_store(api, query));
+    checks
+}
+
+/// Checks the store, and the alarms that `query` does not exclude.
+fn check_store(api: &ApiState, query: Option<&str>) -> [Check; 2] {
+    let view = api.service.applied();
+    [
         Check::new(
             "store",
-            status
+            view.raft_status
                 .diverged
                 .then_some("the store differs from another member's"),
         ),
@@ -149,10 +244,17 @@ struct Health<'a> {
     votes: bool,
 }
 
-/// Returns the checks of `/readyz` as JSON, with the first reason.
+/// Returns the response of `/health`, with the first reason.
 pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
-    let reason = ready(api, query)
-        .await
+    let checks = if is_serializable(query) {
+        // A restart brings no leader, and does not make a disk faster.
+        let mut checks = vec![check_driver(api).await];
+        checks.extend(check_store(api, query));
+        checks
+    } else {
+        check_service(api, query).await
+    };
+    let reason = checks
         .into_iter()
         .filter(|check| !is_excluded(query, check.name))
         .find_map(|check| check.failure);

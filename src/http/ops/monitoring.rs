@@ -3,7 +3,7 @@
 
 use hyper::Request;
 
-use super::health::{self, Check};
+use super::health::{self, Check, EtcdCheck};
 use super::metrics;
 use crate::http::reply::Reply;
 use crate::http::{ApiState, ConnectionPolicy};
@@ -19,6 +19,10 @@ pub(crate) enum MonitoringRoute {
     Ready,
     /// The same as JSON.
     Health,
+    /// The one check below etcd's `/livez`.
+    LiveCheck,
+    /// A check below etcd's `/readyz`.
+    ReadyCheck(EtcdCheck),
 }
 
 impl MonitoringRoute {
@@ -29,7 +33,14 @@ impl MonitoringRoute {
             "/livez" => Some(Self::Live),
             "/readyz" => Some(Self::Ready),
             "/health" => Some(Self::Health),
-            _ => None,
+            "/livez/serializable_read" => Some(Self::LiveCheck),
+            _ => {
+                let name = path.strip_prefix("/readyz/")?;
+                let mut checks = EtcdCheck::ALL.into_iter();
+                checks
+                    .find(|check| check.name() == name)
+                    .map(Self::ReadyCheck)
+            }
         }
     }
 }
@@ -48,6 +59,13 @@ pub(crate) async fn member<B>(
             health::to_reply("readyz", &health::ready(api, query).await, query)
         }
         MonitoringRoute::Health => health::health(api, query).await,
+        MonitoringRoute::LiveCheck => {
+            let check = EtcdCheck::SerializableRead.run(api).await;
+            health::to_reply("livez", &[check], query)
+        }
+        MonitoringRoute::ReadyCheck(check) => {
+            health::to_reply("readyz", &[check.run(api).await], query)
+        }
     }
 }
 
@@ -61,8 +79,8 @@ pub(crate) async fn server<B>(
     let query = request.uri().query();
     match endpoint {
         MonitoringRoute::Metrics => metrics::server(&policy.metrics, request.headers()).await,
-        MonitoringRoute::Live => health::to_reply("livez", &[], query),
-        MonitoringRoute::Ready | MonitoringRoute::Health => {
+        MonitoringRoute::Live | MonitoringRoute::LiveCheck => health::to_reply("livez", &[], query),
+        MonitoringRoute::Ready | MonitoringRoute::ReadyCheck(_) | MonitoringRoute::Health => {
             health::to_reply("readyz", &[ready], query)
         }
     }

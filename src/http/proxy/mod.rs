@@ -14,7 +14,7 @@ use hyper::{HeaderMap, Request, Uri};
 
 use super::auth::caller::is_via_proxy;
 use super::http1::body;
-use super::ops::health::Check;
+use super::ops::health::{Check, is_serializable};
 use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::route;
@@ -118,6 +118,7 @@ impl ProxyApi {
             )
             .await;
         }
+        let fault = fault.filter(|_| !is_serializable(request.uri().query()));
         let mut health = serde_json::json!({
             "health": fault.is_none().to_string(),
             "proxy": true,

@@ -18,6 +18,8 @@ const FREE_BYTES_MAX: usize = 1 << 10;
 pub(crate) enum Framing {
     /// Each has gRPC's prefix.
     Prefixed,
+    /// Each has gRPC's prefix and keeps it, since it may say that the message is compressed.
+    Compressible,
     /// Each is a JSON object.
     Objects,
     /// The body is one message.
@@ -94,6 +96,15 @@ pub(super) fn to_prefix(length: usize) -> Result<[u8; 4], Status> {
         .map_err(too_long)
 }
 
+/// Fails if a request is longer than `max`.
+pub(super) fn check_length(length: usize, max: usize) -> Result<(), Status> {
+    if length <= max {
+        return Ok(());
+    }
+    let why = format!("grpc: received message larger than max ({length} vs. {max})");
+    Err(Status::resource_exhausted(why))
+}
+
 impl Splitter {
     pub(crate) fn new(framing: Framing, bytes_max: usize, client: Option<Client>) -> Self {
         Self {
@@ -120,6 +131,7 @@ impl Splitter {
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let (rest, skipped) = match self.framing {
             Framing::Prefixed => (self.measure_prefixed()?, PREFIX_BYTES),
+            Framing::Compressible => (self.measure_prefixed()?, 0),
             Framing::Objects => (self.measure_object()?, 0),
             Framing::Whole => (None, 0),
         };
@@ -130,7 +142,7 @@ impl Splitter {
             return Ok(None);
         };
         let mut message = if self.partial.is_empty() {
-            self.check_length(rest - skipped)?;
+            self.check_unprefixed(rest)?;
             self.chunk.split_to(rest)
         } else {
             self.keep(rest)?;
@@ -150,7 +162,7 @@ impl Splitter {
             _ if self.partial.is_empty() => Ok(None),
             Framing::Whole => Ok(Some(self.take_partial())),
             Framing::Objects => Err(Status::invalid_argument("unexpected EOF")),
-            Framing::Prefixed => Err(Status::internal("unexpected EOF")),
+            Framing::Prefixed | Framing::Compressible => Err(Status::internal("unexpected EOF")),
         }
     }
 
@@ -160,13 +172,13 @@ impl Splitter {
         if bytes.remaining() < PREFIX_BYTES {
             return Ok(None);
         }
-        if bytes.get_u8() != 0 {
+        if bytes.get_u8() > u8::from(self.framing == Framing::Compressible) {
             return Err(Status::internal(
                 "grpc: compressed flag set with identity or empty encoding",
             ));
         }
         let length = bytes.get_u32() as usize;
-        self.check_length(length)?;
+        check_length(length, self.bytes_max)?;
         Ok(Some(PREFIX_BYTES + length - self.partial.len()))
     }
 
@@ -186,21 +198,18 @@ impl Splitter {
         Ok(end.map(|end| end + 1))
     }
 
-    fn check_length(&self, length: usize) -> Result<(), Status> {
-        let max = self.bytes_max;
-        if length <= max {
-            return Ok(());
+    /// Checks the length of a message that has no prefix to announce it.
+    fn check_unprefixed(&self, length: usize) -> Result<(), Status> {
+        match self.framing {
+            Framing::Prefixed | Framing::Compressible => Ok(()),
+            Framing::Objects | Framing::Whole => check_length(length, self.bytes_max),
         }
-        let why = format!("grpc: received message larger than max ({length} vs. {max})");
-        Err(Status::resource_exhausted(why))
     }
 
     /// Moves `count` bytes from the chunk to the incomplete message.
     fn keep(&mut self, count: usize) -> Result<(), Status> {
         let length = self.partial.len() + count;
-        if self.framing != Framing::Prefixed {
-            self.check_length(length)?;
-        }
+        self.check_unprefixed(length)?;
         if let Some(client) = self.client.as_ref().filter(|_| length > FREE_BYTES_MAX) {
             match &mut self.share {
                 Some(share) => share.grow(count)?,

@@ -7,6 +7,7 @@ mod call;
 mod codec;
 mod counts;
 mod framing;
+mod gzip;
 mod table;
 
 mod kv;
@@ -28,6 +29,7 @@ pub(crate) use call::{Call, UnsentBytes};
 pub(crate) use codec::{Format, count_response};
 pub(crate) use counts::{Counts, Started};
 pub(crate) use framing::{Framing, PREFIX_BYTES, Splitter, hold, to_frame};
+pub(crate) use gzip::decompress;
 pub(crate) use kv::to_op;
 pub(crate) use maintenance::VERSION;
 pub(crate) use table::{Handler, Method};

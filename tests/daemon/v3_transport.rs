@@ -177,7 +177,7 @@ async fn bad_requests_get_a_status_also_through_a_proxy() {
         assert_eq!(channel.fail("KV/Stream", KEY).await.0, Code::Unimplemented);
         assert_eq!(
             channel
-                .with("grpc-encoding", "gzip")
+                .with("grpc-encoding", "deflate")
                 .fail("KV/Range", KEY)
                 .await
                 .0,

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::reader::Reader;
 use super::{Payload, Session};
-use crate::grpc::{Format, Framing, Handler, Messages, Method, Splitter};
+use crate::grpc::{Format, Framing, Handler, Messages, Method, Splitter, decompress};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -74,29 +74,42 @@ async fn call(
     let unknown = || Status::unimplemented(format!("unknown method {path}"));
     let method = Method::from_grpc_path(path).ok_or_else(unknown)?;
     let requests = async {
-        // etcd has no decompressor either.
-        if let Some(encoding) = head
-            .headers
-            .get("grpc-encoding")
-            .filter(|encoding| *encoding != "identity")
-        {
-            let why = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
-            return Err(Status::unimplemented(why));
-        }
-        let splitter = Splitter::new(
-            Framing::Prefixed,
+        let (framing, bytes_max) = (
+            read_framing(&head.headers)?,
             session.request_bytes_max(format),
-            Some(session.client.clone()),
         );
+        let splitter = Splitter::new(framing, bytes_max, Some(session.client.clone()));
         let mut reader = Reader::of_request(body, splitter);
+        let is_gzip = framing == Framing::Compressible;
         if matches!(method.handler, Handler::Bidirectional(_)) {
-            return Ok(Payload::Many(reader.boxed()));
+            let client = session.client.clone();
+            let inflate = move |frame| decompress(frame, bytes_max, client.clone());
+            return Ok(Payload::Many(if is_gzip {
+                reader.and_then(inflate).boxed()
+            } else {
+                reader.boxed()
+            }));
         }
-        let request = session.read_in_time(reader.single()).await?;
         let missing = || Status::internal("cardinality violation: no message in a unary call");
-        request?.map(Payload::One).ok_or_else(missing)
+        let request = session.read_in_time(reader.single()).await??;
+        let mut request = request.ok_or_else(missing)?;
+        if is_gzip {
+            request = Box::pin(decompress(request, bytes_max, session.client.clone())).await?;
+        }
+        Ok(Payload::One(request))
     };
     session.call(method, format, head, requests).await
+}
+
+/// Returns the framing for the encoding that a call names. As in etcd, gzip is the only compression.
+fn read_framing(headers: &HeaderMap) -> Result<Framing, Status> {
+    match headers.get("grpc-encoding") {
+        Some(encoding) if encoding == "gzip" => Ok(Framing::Compressible),
+        Some(encoding) if encoding != "identity" => Err(Status::unimplemented(format!(
+            "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
+        ))),
+        Some(_) | None => Ok(Framing::Prefixed),
+    }
 }
 
 fn add_status(status: &Status, headers: &mut HeaderMap) {

@@ -17,6 +17,7 @@ mod watch;
 
 mod auth;
 mod cluster;
+mod health;
 mod maintenance;
 
 // The handlers of locks and elections.

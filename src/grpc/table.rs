@@ -138,6 +138,9 @@ static TABLE: &[Row] = &[
     row("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Writes, unary!(auth::delete_role)),
     row("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Writes, unary!(auth::grant_permission)),
     row("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Writes, unary!(auth::revoke_permission)),
+
+    row("/grpc.health.v1.Health/Check", &[], Reads, unary!(health::check)),
+    row("/grpc.health.v1.Health/Watch", &[], Reads, server_stream!(health::watch)),
 ];
 
 const fn row(
@@ -176,6 +179,15 @@ impl Method {
             .unwrap_or(rest)
             .strip_prefix('/')?;
         Self::all().find(|method| method.bindings.contains(&binding))
+    }
+
+    /// Returns whether the credentials of a call are ignored. A client whose token has expired still sends it with the calls
+    /// that need none.
+    pub(crate) fn is_anonymous(self) -> bool {
+        matches!(
+            self.path,
+            "/etcdserverpb.Auth/Authenticate" | "/etcdserverpb.Cluster/MemberList"
+        ) || self.path.starts_with("/grpc.health.")
     }
 
     /// Returns whether a call may last without a limit.

@@ -9,10 +9,12 @@ mod declare;
 mod auth;
 mod cluster;
 mod concurrency;
+mod health;
 mod json;
 mod kv;
 
 pub(crate) use auth::*;
 pub(crate) use cluster::*;
 pub(crate) use concurrency::*;
+pub(crate) use health::*;
 pub(crate) use kv::*;

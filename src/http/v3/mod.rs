@@ -241,11 +241,7 @@ impl Session {
         if requires_leader(head) && api.service.leaderless_for().is_some() {
             return Err(no_leader());
         }
-        // A client whose token has expired still sends it with the calls that need none.
-        let caller = if matches!(
-            method.path,
-            "/etcdserverpb.Auth/Authenticate" | "/etcdserverpb.Cluster/MemberList"
-        ) {
+        let caller = if method.is_anonymous() {
             Caller::Anonymous
         } else {
             token::identify(&head.headers, &self.source, &api.service).await?

@@ -103,6 +103,11 @@ impl Counts {
 }
 
 impl Started {
+    /// Returns the time at which the call started.
+    pub(crate) fn since(&self) -> Instant {
+        self.since
+    }
+
     /// Counts the bytes of a request.
     pub(crate) fn count_request(&self, message: &[u8]) {
         self.counts.received_bytes.add(message.len() as u64);

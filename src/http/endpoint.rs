@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -63,17 +62,6 @@ impl Endpoint {
         match self {
             Self::Member(_, api) => api.service.has_access_control(),
             Self::Standby(..) | Self::Service(..) => false,
-        }
-    }
-
-    /// Returns the longest write to the log of late; zero without a log.
-    pub(super) fn longest_log_write(&self) -> Duration {
-        match self {
-            Self::Member(_, api) => {
-                let view = api.service.applied();
-                view.metrics.longest_log_write.get(view.origin.elapsed())
-            }
-            Self::Standby(..) | Self::Service(..) => Duration::ZERO,
         }
     }
 

@@ -8,11 +8,11 @@ use hyper::{HeaderMap, Request};
 use tracing::{Level, trace, warn};
 
 use crate::host::log_limit::RateLimit;
-use crate::http::Endpoint;
 use crate::http::reply::Reply;
+use crate::http::{ApiState, Endpoint};
 
 /// A request that takes longer is logged as slow.
-const SLOW_REQUEST: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
 /// The longest id of a request that is taken from its client.
 const ID_BYTES_MAX: usize = 128;
@@ -75,10 +75,19 @@ fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: D
     };
     let waited = reply.extensions().get::<ClusterWait>();
     let cluster_ms = waited.map_or(0, |ClusterWait(waited)| waited.as_millis());
-    let disk_ms = endpoint.longest_log_write().as_millis();
+    let disk_ms = match endpoint {
+        Endpoint::Member(_, api) => longest_log_write(api).as_millis(),
+        Endpoint::Standby(..) | Endpoint::Service(..) => 0,
+    };
     let (method, path) = (request.method(), request.uri().path());
     let (status, took_ms) = (reply.status().as_u16(), took.as_millis());
     warn!(%method, path, status, took_ms, cluster_ms, disk_ms, suppressed, "slow request");
+}
+
+/// Returns the longest recent write to the log of a member.
+pub(crate) fn longest_log_write(api: &ApiState) -> Duration {
+    let view = api.service.applied();
+    view.metrics.longest_log_write.get(view.origin.elapsed())
 }
 
 /// Returns the id that the client gave, or a new one.

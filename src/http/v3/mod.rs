@@ -5,6 +5,7 @@ mod deadline;
 pub(super) mod gateway;
 pub(super) mod grpc;
 pub(super) mod reader;
+mod slow;
 mod statuses;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::grpc::{
 };
 use crate::limits::{Client, Resource, Share};
 use deadline::Deadline;
+use slow::Timed;
 
 /// The election timeouts without a leader after which a call with `hasleader` is ended, as in etcd.
 const LEADERLESS_TIMEOUTS: u32 = 3;
@@ -71,6 +73,14 @@ impl Payload {
         match self {
             Self::One(message) => message.clone(),
             Self::Many(_) => Bytes::new(),
+        }
+    }
+
+    /// Returns the length of the only message; 0 for a stream.
+    fn single_length(&self) -> usize {
+        match self {
+            Self::One(message) => message.len(),
+            Self::Many(_) => 0,
         }
     }
 
@@ -166,11 +176,19 @@ impl Session {
                     result => result.map(|(response, ..)| response),
                 }
             }
-            Ok((request, deadline)) => tokio::select! {
-                biased;
-                status = deadline.wait() => Err(status),
-                result = self.dispatch(method, format, head, request) => result,
-            },
+            Ok((request, deadline)) => {
+                let timed = Timed::new(self, method, started.since(), request.single_length());
+                let result = tokio::select! {
+                    biased;
+                    status = deadline.wait() => Err(status),
+                    result = self.dispatch(method, format, head, request) => result,
+                };
+                match &result {
+                    Ok(response) => timed.finish(Code::Ok, response.single_length()),
+                    Err(status) => timed.finish(status.code(), 0),
+                }
+                result
+            }
             Err(status) => Err(status),
         };
         if let Ok(Payload::One(response)) = &result {

@@ -53,8 +53,12 @@ async fn a_proxy_fails_over_and_keeps_its_clients() {
             .expect("a list"),
         post(address, "/v3/cluster/member/list", "", "").json(),
     ] {
-        let urls = [0, 1, 2].map(|number| &list["members"][number]["clientURLs"]);
-        assert_eq!(urls, [&json!([format!("http://{address}")]); 3]);
+        for member in [0, 1, 2].map(|number| &list["members"][number]) {
+            let is_in_use = member["ID"] == list["header"]["member_id"];
+            let urls = is_in_use.then(|| [format!("http://{address}")]);
+            assert!(member["name"].is_string(), "{list}");
+            assert_eq!(member["clientURLs"], json!(urls), "{list}");
+        }
     }
     // More than one connection to the member carries.
     let mut watches = join_all((0..1100).map(|_| channel.watch())).await;

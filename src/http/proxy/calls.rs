@@ -21,7 +21,7 @@ use crate::http::Source;
 use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
-use crate::proto::MemberListResponse;
+use crate::proto::{Member, MemberListResponse};
 
 /// The metadata that is forwarded.
 const METADATA: [&str; 6] = [
@@ -109,11 +109,24 @@ impl ProxyApi {
     }
 }
 
-/// Names the proxy as the URL of every member: clients replace their endpoints with these, and may not reach the members.
+/// Names the proxy as the only client URL: clients replace their endpoints with the listed ones, and may not reach the members.
+/// It stands for one voter, the member in use if that votes. Listed for each, it would show dead members as healthy.
 fn replace_client_urls(format: Format, list: &[u8], url: &str) -> Result<Payload, Status> {
     let mut list: MemberListResponse = format.decode(list)?;
+    let in_use = list.header.as_ref().map(|header| header.member_id);
     for member in &mut list.members {
-        member.client_urls = vec![url.to_owned()];
+        member.client_urls.clear();
+    }
+    // Clients skip learners, and members that have not started and so have no name.
+    let rank = |member: &&mut Member| {
+        (
+            member.is_learner,
+            member.name.is_empty(),
+            Some(member.id) != in_use,
+        )
+    };
+    if let Some(member) = list.members.iter_mut().min_by_key(rank) {
+        member.client_urls.push(url.to_owned());
     }
     Ok(Payload::One(format.encode(&list)?.into()))
 }

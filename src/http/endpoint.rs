@@ -9,6 +9,7 @@ use hyper::{Request, Response};
 use super::conn::policy::ConnectionPolicy;
 use super::http1::body::Body;
 use super::port::Port;
+use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::{ApiState, Source, StandbyPages};
 use crate::cluster::ClusterId;
@@ -37,6 +38,18 @@ impl Endpoint {
         Self::Service(
             Arc::new(policy),
             Arc::new(|_, _| Box::pin(async { reply::leaderless(0) })),
+        )
+    }
+
+    /// Returns the handler of a proxy's client port or monitoring port.
+    pub(crate) fn of_proxy(api: &Arc<ProxyApi>, port: &Port) -> Self {
+        let (api, forwards) = (api.clone(), matches!(port, Port::Client));
+        Self::Service(
+            Arc::new(api.policy.clone()),
+            Arc::new(move |source, request| {
+                let api = api.clone();
+                Box::pin(async move { api.respond(forwards, source, request).await })
+            }),
         )
     }
 

@@ -1,18 +1,20 @@
-//! A standby's endpoints: without data, it redirects clients to the leader.
+//! A standby's endpoints: without data, it redirects clients to the leader, and forwards v3 calls as a proxy does.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{HeaderMap, Request};
 use tokio::sync::watch;
 
+use super::auth::token;
 use super::ops::health::{self, Check};
 use super::ops::monitoring::{self, MonitoringRoute};
+use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::v2::about::with_target;
 use super::v2::json;
-use super::{ConnectionPolicy, Port, route};
+use super::{ConnectionPolicy, Port, Source, route};
 use crate::cluster::{ClusterId, Member};
 use crate::membership::api::PeerPage;
 
@@ -22,6 +24,8 @@ pub struct StandbyPages {
     cluster: ClusterId,
     leader: watch::Receiver<Option<Member>>,
     policy: ConnectionPolicy,
+    /// Forwards the v3 calls, once it is set: gRPC has no redirects.
+    pub(crate) proxy: OnceLock<Arc<ProxyApi>>,
 }
 
 impl StandbyPages {
@@ -37,20 +41,29 @@ impl StandbyPages {
             cluster,
             leader,
             policy,
+            proxy: OnceLock::new(),
         })
     }
 
     /// Returns the id of its cluster.
-    pub(super) fn cluster(&self) -> ClusterId {
+    pub(crate) fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
     /// Returns the policy for its connections.
-    pub(super) fn policy(&self) -> &ConnectionPolicy {
+    pub(crate) fn policy(&self) -> &ConnectionPolicy {
         &self.policy
     }
 
-    /// Returns the error text for gRPC, which has no redirects.
+    /// Returns whether a request to the gateway is forwarded. It is redirected while the standby reaches no member, and if
+    /// its user may be the name in its certificate, which only a member can see.
+    pub(super) fn forwards_call(&self, source: &Source, headers: &HeaderMap) -> bool {
+        let works = |proxy: &Arc<ProxyApi>| proxy.upstream.route.borrow().fault.is_none();
+        self.proxy.get().is_some_and(works)
+            && (source.certificate().is_none() || token::has_credentials(headers))
+    }
+
+    /// Returns the error text for gRPC while there is no proxy.
     pub(super) fn describe_members(&self) -> String {
         let name = &self.name;
         match &*self.leader.borrow() {

@@ -27,6 +27,11 @@ pub(crate) fn check_server(files: &TlsFiles, host: &str) -> Result<Option<String
     Ok(mismatch.map(|error| format!("{}: {}", files.cert.display(), explain::describe(&error))))
 }
 
+/// Returns whether the extended key usage of a certificate lets a client show it.
+pub(crate) fn can_be_client(files: &TlsFiles) -> bool {
+    certificates(&files.cert).is_ok_and(|chain| certificate::allows(&chain[0], Usage::Client))
+}
+
 /// Checks the certificate of the peer port at `host` as other members with the same CA file will. Returns a warning for
 /// what may work with their files.
 pub(crate) fn check_peer(

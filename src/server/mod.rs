@@ -8,6 +8,7 @@ pub mod daemon;
 mod damage;
 mod disk_watch;
 mod embedded;
+mod forwarding;
 mod member;
 mod monitoring;
 mod moved_members;
@@ -407,8 +408,9 @@ impl Server {
         Ok(())
     }
 
-    /// Have the ports redirect to the leader.
+    /// Have the ports redirect to the leader, and forward v3 calls.
     fn show_standby(&mut self, standby: &Standby) -> Result<(), Failure> {
+        forwarding::start(&self.config, &self.tls, &standby.pages, standby.leader());
         self.client.show(standby.client_endpoint())?;
         self.peer.show(standby.peer_endpoint())?;
         monitoring::show(&mut self.monitoring, standby.monitoring_endpoint())?;

@@ -29,7 +29,7 @@ pub struct Standby {
     /// None once it was admitted to the cluster.
     prepared: Option<Box<PreparedStandby>>,
     leader: watch::Sender<Option<Member>>,
-    pages: Arc<StandbyPages>,
+    pub(super) pages: Arc<StandbyPages>,
     stop: watch::Sender<bool>,
 }
 

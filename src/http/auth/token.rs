@@ -1,6 +1,7 @@
 //! Authentication of v3 calls.
 
 use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
 use tonic::Status;
 
 use super::caller::{self, Unidentified};
@@ -46,6 +47,14 @@ pub(crate) async fn identify(
         Err(Unidentified::Denied(_)) => Err(AdminError::AuthFailed.into()),
         Err(Unidentified::Busy) => Err(AdminError::from(Busy).into()),
     }
+}
+
+/// Returns whether a call has a token or a password.
+pub(crate) fn has_credentials(headers: &HeaderMap) -> bool {
+    find_token(headers).is_some()
+        || headers
+            .get(AUTHORIZATION)
+            .is_some_and(|value| !value.is_empty())
 }
 
 fn find_token(headers: &HeaderMap) -> Option<&[u8]> {

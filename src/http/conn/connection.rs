@@ -112,14 +112,14 @@ impl Connection {
         reply
     }
 
-    /// Returns the method and the session of a request to the gateway. A standby redirects it like any other.
+    /// Returns the method and the session of a request to the gateway. A standby may redirect it instead.
     pub(super) fn route_to_gateway(
         &self,
         request: &Request<Incoming>,
         activity: &Activity,
     ) -> Option<(grpc::Method, Box<Session>)> {
         let method = grpc::Method::from_gateway_path(request.uri().path())?;
-        if matches!(self.endpoint, Endpoint::Standby(..))
+        if matches!(&self.endpoint, Endpoint::Standby(_, standby) if !standby.forwards_call(&self.source, request.headers()))
             || *request.method() == Method::OPTIONS
             || body::has_unknown_coding(request)
             || !self.options.serves_gateway(request)

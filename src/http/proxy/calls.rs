@@ -22,6 +22,7 @@ use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
 use crate::proto::{Member, MemberListResponse};
+use crate::store::mvcc::Error;
 
 /// The metadata that is forwarded.
 const METADATA: [&str; 6] = [
@@ -85,7 +86,9 @@ impl ProxyApi {
                 reason = given_up => Err(SendError::Unknown(reason.to_owned())),
             };
             match result {
-                Ok(Ok(Payload::One(list))) if method.path == "/etcdserverpb.Cluster/MemberList" => {
+                Ok(Ok(Payload::One(list)))
+                    if method.path == "/etcdserverpb.Cluster/MemberList" && !self.is_standby =>
+                {
                     return replace_client_urls(
                         format,
                         &list,
@@ -93,6 +96,18 @@ impl ProxyApi {
                     );
                 }
                 Ok(Ok(Payload::One(response))) => return to_frame(&response).map(Payload::One),
+                // The code with which a client may repeat the call at another endpoint.
+                Ok(Err(status))
+                    if self.is_standby
+                        && source.certificate().is_some()
+                        && status.message() == Error::UserEmpty.to_string() =>
+                {
+                    return Err(Status::unavailable(format!(
+                        "{} is a standby and cannot forward the name in a client certificate: log in with a password, or \
+                         use a member, such as {member}",
+                        self.name
+                    )));
+                }
                 Ok(response) => return response,
                 Err(error @ SendError::Unsent(_)) if can_repeat => reasons.push((member, error)),
                 Err(error) if can_repeat && method.is_read(format, &single)? => {

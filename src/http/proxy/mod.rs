@@ -19,7 +19,7 @@ use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::route;
 use super::v2::params::Rejection;
-use super::{ConnectionPolicy, Endpoint, Port, Source};
+use super::{ConnectionPolicy, Source};
 use forward::{forward, is_read, rewrite};
 pub(crate) use upstream::{Route, Upstream};
 
@@ -31,33 +31,29 @@ pub(crate) struct ProxyApi {
     pub(crate) is_read_only: bool,
     /// Maximum length of a v3 request on keys, in bytes.
     pub(crate) request_bytes: usize,
+    /// Whether it forwards the v3 calls of a standby, whose clients reach the members themselves.
+    pub(crate) is_standby: bool,
     pub(crate) policy: ConnectionPolicy,
     pub(crate) upstream: Arc<Upstream>,
 }
 
 impl ProxyApi {
-    /// Returns the handler for the client port or the monitoring port.
-    pub(crate) fn endpoint(self: &Arc<Self>, port: &Port) -> Endpoint {
-        let (api, forwards) = (self.clone(), matches!(port, Port::Client));
-        Endpoint::Service(
-            Arc::new(self.policy.clone()),
-            Arc::new(move |source, request| {
-                let api = api.clone();
-                Box::pin(async move {
-                    let started = Instant::now();
-                    let reply = api.handle(forwards, source, request).await;
-                    let reply = reply.unwrap_or_else(|rejection| reply::rejected(rejection, 0));
-                    if forwards {
-                        let took = (!reply.body().is_watch()).then(|| started.elapsed());
-                        api.policy
-                            .metrics
-                            .requests
-                            .count(request.method(), reply.status(), took);
-                    }
-                    reply
-                })
-            }),
-        )
+    /// Handles a request at the client port, which `forwards`, or at the monitoring port.
+    pub(super) async fn respond(
+        &self,
+        forwards: bool,
+        source: &Source,
+        request: &mut Request<Incoming>,
+    ) -> Reply {
+        let started = Instant::now();
+        let reply = self.handle(forwards, source, request).await;
+        let reply = reply.unwrap_or_else(|rejection| reply::rejected(rejection, 0));
+        if forwards {
+            let took = (!reply.body().is_watch()).then(|| started.elapsed());
+            let requests = &self.policy.metrics.requests;
+            requests.count(request.method(), reply.status(), took);
+        }
+        reply
     }
 
     async fn handle(

@@ -113,7 +113,10 @@ impl Session {
     ) -> Option<Self> {
         let backend = match endpoint {
             Endpoint::Member(Port::Client, api) => Backend::Member(api.clone()),
-            Endpoint::Standby(Port::Client, standby) => Backend::Standby(standby.clone()),
+            Endpoint::Standby(Port::Client, standby) => match standby.proxy.get() {
+                Some(proxy) => Backend::Proxy(proxy.clone()),
+                None => Backend::Standby(standby.clone()),
+            },
             Endpoint::Service(..) => Backend::Proxy(proxy?.clone()),
             Endpoint::Member(..) | Endpoint::Standby(..) => return None,
         };

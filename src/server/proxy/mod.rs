@@ -15,10 +15,10 @@ use crate::config::{Listen, MemberConfig, ProxyMode};
 use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
 use crate::http::proxy::{ProxyApi, Route};
-use crate::http::{self, Protocols};
+use crate::http::{self, Endpoint, Protocols};
 use crate::transport::timeouts;
 use crate::{bootstrap, limits};
-use tracker::Tracker;
+pub(super) use tracker::Tracker;
 
 /// A running proxy.
 pub(super) struct Proxy {
@@ -74,6 +74,7 @@ impl Proxy {
             url: client.url(&config.client)?,
             is_read_only: config.proxy == Some(ProxyMode::ReadOnly),
             request_bytes: config.etcd3.limits.request_bytes,
+            is_standby: false,
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),
         });
@@ -85,9 +86,13 @@ impl Proxy {
         );
         warn_if_exposed(&config);
         client.options.proxy = Some(api.clone());
-        client.show(api.endpoint(&http::Port::Client))?;
-        let monitoring =
-            monitoring::open_port(&config, &tls, api.endpoint(&http::Port::Monitoring)).await?;
+        client.show(Endpoint::of_proxy(&api, &http::Port::Client))?;
+        let monitoring = monitoring::open_port(
+            &config,
+            &tls,
+            Endpoint::of_proxy(&api, &http::Port::Monitoring),
+        )
+        .await?;
         let tracker = JoinSet::from_iter([tracker.run()]);
         let mut route = api.upstream.route.subscribe();
         let has_members = |route: &Route| {

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::bootstrap::TokenDirectory;
-use crate::cluster::{Address, MemberSpec};
+use crate::cluster::{Address, ClusterId, Member, MemberSpec};
 use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::http::proxy::{Route, Upstream};
@@ -41,11 +42,14 @@ enum NoRoute {
     Unusable(Vec<(Address, String)>),
 }
 
-/// The background task of a proxy.
-pub(super) struct Tracker {
-    pub(super) upstream: Arc<Upstream>,
-    directory: DataDir,
+/// The background task of a proxy, or of a standby that forwards.
+pub(in crate::server) struct Tracker {
+    pub(in crate::server) upstream: Arc<Upstream>,
+    /// None for a standby, which has its own record.
+    directory: Option<DataDir>,
     peers: Vec<Address>,
+    /// The leader that a standby knows; it takes the place of the peers.
+    leader: Option<watch::Receiver<Option<Member>>>,
     tokens: Option<TokenDirectory>,
     has_tls: bool,
     /// A checksum of the options that name the cluster. A record made with other options is ignored.
@@ -76,13 +80,13 @@ impl Tracker {
         let route = Route {
             cluster: recorded["cluster"].as_str().unwrap_or_default().to_owned(),
             members: parse_urls(&recorded["clientURLs"]),
-            fault: Some("no member has responded yet".to_owned()),
+            fault: None,
         };
-        let time_limit = TIME_LIMIT_MIN.max(config.election_timeout * 5);
         Ok(Self {
-            upstream: Arc::new(Upstream::new(route, tls, time_limit)),
-            directory,
+            upstream: open_upstream(config, route, tls),
+            directory: Some(directory),
             peers: config.peers.clone(),
+            leader: None,
             tokens: crate::server::tls::token_directory(config)?,
             has_tls: config.peer_tls.is_some() || config.etcd3.peer_tls.is_generated,
             sources,
@@ -91,7 +95,32 @@ impl Tracker {
         })
     }
 
-    pub(super) async fn run(mut self) {
+    /// Creates the tracker for a standby of `cluster`.
+    pub(in crate::server) fn of_standby(
+        config: &MemberConfig,
+        cluster: ClusterId,
+        leader: watch::Receiver<Option<Member>>,
+        tls: Connector,
+    ) -> Self {
+        let route = Route {
+            cluster: cluster.to_short(),
+            members: list_leader(&leader),
+            fault: None,
+        };
+        Self {
+            upstream: open_upstream(config, route, tls),
+            directory: None,
+            peers: Vec::new(),
+            leader: Some(leader),
+            tokens: None,
+            has_tls: config.client_tls.is_some(),
+            sources: 0,
+            recorded: Value::Null,
+            is_pinned: true,
+        }
+    }
+
+    pub(in crate::server) async fn run(mut self) {
         loop {
             let old = self.upstream.route.borrow().clone();
             let new = match self.find_route(&old).await {
@@ -109,6 +138,9 @@ impl Tracker {
                 match (&new.fault, new.members.first()) {
                     (None, Some(member)) => {
                         info!(%member, cluster = new.cluster, members = new.members.len(), "forwarding")
+                    }
+                    (reason, _) if self.leader.is_some() => {
+                        warn!(reason, "standby cannot forward v3 calls")
                     }
                     (reason, _) => warn!(reason, "cluster unavailable"),
                 }
@@ -129,7 +161,11 @@ impl Tracker {
             .iter()
             .map(|one| one.clone().with_tls(one.tls || self.has_tls));
         let known = old.members.iter().cloned().chain(upgraded).collect();
-        for addresses in [in_use.cloned().collect(), known, self.peers.clone()] {
+        let peers = self
+            .leader
+            .as_ref()
+            .map_or_else(|| self.peers.clone(), list_leader);
+        for addresses in [in_use.cloned().collect(), known, peers] {
             if let Some(route) = search.ask(addresses).await {
                 return Ok(route);
             }
@@ -159,18 +195,36 @@ impl Tracker {
     }
 
     fn record(&mut self, route: &Route) {
+        let Some(directory) = &self.directory else {
+            return;
+        };
         let mut urls: Vec<String> = route.members.iter().map(Address::url).collect();
         urls.sort();
         let record = json!({"proxy": RECORD_VERSION, "sources": self.sources, "cluster": route.cluster, "clientURLs": urls});
         if record != self.recorded {
-            if let Err(error) =
-                Note::Members.save(&self.directory.disk(), record.to_string().as_bytes())
+            if let Err(error) = Note::Members.save(&directory.disk(), record.to_string().as_bytes())
             {
                 warn!(%error, "member list not recorded for the next start");
             }
             self.recorded = record;
         }
     }
+}
+
+/// Returns the state for requests, with a route that is not checked yet.
+fn open_upstream(config: &MemberConfig, mut route: Route, tls: Connector) -> Arc<Upstream> {
+    route.fault = Some("no member has responded yet".to_owned());
+    let time_limit = TIME_LIMIT_MIN.max(config.election_timeout * 5);
+    Arc::new(Upstream::new(route, tls, time_limit))
+}
+
+/// Returns the client address of the leader, if one is known.
+fn list_leader(leader: &watch::Receiver<Option<Member>>) -> Vec<Address> {
+    let leader = leader.borrow();
+    let addresses = leader
+        .iter()
+        .map(|leader| Address::parse(&leader.client_url));
+    addresses.flatten().collect()
 }
 
 /// One search for a member of `cluster` that has a leader, and what else was found.

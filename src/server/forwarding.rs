@@ -1,0 +1,79 @@
+//! The forwarding of v3 calls at a standby, with the parts of a proxy.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::Tls;
+use super::proxy::Tracker;
+use crate::cluster::Member;
+use crate::config::{MemberConfig, TlsFiles};
+use crate::http::StandbyPages;
+use crate::http::proxy::ProxyApi;
+use crate::net::roles::can_be_client;
+use crate::net::tls::{Acceptor, Connector, Error, Trust};
+
+/// Makes a standby forward v3 calls, until its connections are told to end.
+pub(super) fn start(
+    config: &MemberConfig,
+    tls: &Tls,
+    standby: &StandbyPages,
+    leader: watch::Receiver<Option<Member>>,
+) {
+    let connector = match open_connector(config) {
+        Ok(connector) => connector,
+        Err(error) => return warn!(reason = %error, "standby cannot forward v3 calls"),
+    };
+    let tracker = Tracker::of_standby(config, standby.cluster(), leader, connector.clone());
+    standby.proxy.get_or_init(|| {
+        Arc::new(ProxyApi {
+            name: config.name.clone(),
+            url: config.client.advertised.url(),
+            is_read_only: false,
+            request_bytes: config.etcd3.limits.request_bytes,
+            is_standby: true,
+            policy: standby.policy().clone(),
+            upstream: tracker.upstream.clone(),
+        })
+    });
+    let mut stop = standby.policy().stop.clone();
+    let reloads = tls
+        .client
+        .as_ref()
+        .or(tls.peer.as_ref())
+        .map(Acceptor::reloads);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = stop.wait_for(|&stop| stop) => {}
+            () = tracker.run() => {}
+            Some(()) = follow_reloads(connector, reloads) => {}
+        }
+    });
+}
+
+/// Returns the connector for the client ports of the members. It shows a certificate only if this host requires one from its
+/// own clients: otherwise the standby would let callers in whom the members refuse.
+fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
+    let read_ca = |files: &Option<TlsFiles>| files.as_ref()?.ca.clone();
+    match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {
+        (Some(ca), _) => {
+            let mut own = [&config.client_tls, &config.peer_tls].into_iter().flatten();
+            let identity = own.find(|files| can_be_client(files));
+            Connector::open(Trust::Only(ca), identity.cloned())
+        }
+        (None, Some(ca)) => Connector::open(Trust::SystemAnd(vec![ca]), None),
+        (None, None) => Ok(Connector::default()),
+    }
+}
+
+/// Reads the files of the connector again whenever a port has done so. Returns none if there are no more reloads.
+async fn follow_reloads(connector: Connector, reloads: Option<watch::Receiver<u64>>) -> Option<()> {
+    let mut reloads = reloads?;
+    loop {
+        reloads.changed().await.ok()?;
+        if let Err(error) = connector.reload() {
+            warn!(%error, "certificates for forwarding not reloaded");
+        }
+    }
+}

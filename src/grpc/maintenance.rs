@@ -5,7 +5,7 @@ use std::thread;
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 use tonic::Status;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Call, Messages};
 use crate::cluster::MemberId;
@@ -121,11 +121,17 @@ fn shorten(hash: u64) -> u32 {
     crc32c::crc32c(&hash.to_le_bytes())
 }
 
+/// Sends all acknowledged writes, or without a quorum what this member has applied: that is the first step of a recovery.
 pub(super) async fn snapshot(
     call: Call,
     _: SnapshotRequest,
 ) -> Result<Messages<SnapshotResponse>, Status> {
-    let mut header = call.respond(call.admit_administrator().await?);
+    let (is_current, is_local) = (call.service.try_barrier().await, call.is_local);
+    Restriction::Administrator { is_local }.check(&call.service.applied().store, &call.caller)?;
+    if !is_current {
+        warn!("backup requested without a quorum: it may lack writes that other members have");
+    }
+    let mut header = call.respond(call.service.header());
     let backup = call.service.backup();
     info!(index = backup.position().index, "backup requested");
     let (sender, mut receiver) = mpsc::channel(BLOBS_MAX);

@@ -215,6 +215,11 @@ fn refusal(response: &Answer) -> Exit {
             "{} has no backups; use etcdctl export for servers other than oxetcd",
             response.member
         )),
+        503 => {
+            let mut exit = Exit::from_answer(response);
+            exit.message += "\nwithout a quorum, --local saves what one member has";
+            exit
+        }
         _ => Exit::from_answer(response),
     }
 }

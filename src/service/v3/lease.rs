@@ -70,7 +70,7 @@ impl Service {
 
     /// Returns the ids of all leases. The caller must be allowed to read their keys.
     pub(crate) async fn leases(&self, caller: &Caller) -> Result<(Vec<LeaseId>, Header), V3Error> {
-        self.barrier().await?;
+        self.try_barrier().await;
         let (store, header) = self.inspect(|applied| Ok(applied.store.clone()))?;
         let rights = store.rights(caller)?;
         let ids: Vec<LeaseId> = store.leases().all().map(|(id, _)| id).collect();

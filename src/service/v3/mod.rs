@@ -37,6 +37,9 @@ use crate::consensus::{AppliedState, V3Written};
 use crate::store::Store;
 use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
 
+/// The time without a leader after which [`Service::try_barrier`] does not wait for an election.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
+
 /// The state that a response describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
@@ -67,6 +70,13 @@ impl Service {
             .leader
             .is_none()
             .then(|| applied.origin.elapsed().saturating_sub(status.led_since))
+    }
+
+    /// Waits for a barrier if the cluster has a quorum, and returns whether it has. This is for calls that etcd serves from
+    /// the state of one member, and that operators need during an outage.
+    pub(crate) async fn try_barrier(&self) -> bool {
+        let leaderless = self.leaderless_for().unwrap_or_default();
+        leaderless < ELECTION_PATIENCE && self.barrier().await.is_ok()
     }
 
     /// Runs a check on this member's store. A failure may only mean that the member is behind, for example on a raise of the

@@ -21,7 +21,8 @@ pub struct Rules {
     pub passwords: u64,
     /// The users, by name.
     pub users: BTreeMap<String, User>,
-    /// The permissions of each role, by name, without `root`.
+    /// The permissions of each role, by name. `root` has all whatever its entry says, and has one only after the v3 API
+    /// has added it.
     pub roles: BTreeMap<String, Permissions>,
 }
 
@@ -152,6 +153,11 @@ impl Rules {
                 let removed = self.users.remove(name);
                 removed.ok_or_else(|| Refusal::UnknownUser(name.clone()))?;
             }
+            Change::CreateRole { name, .. } if name == ROOT && version >= ClusterVersion::V4 => {
+                self.create_role(name, &Permissions::default())?;
+                return Ok(true);
+            }
+            Change::CreateRole { name, .. } if name == ROOT => return Err(Refusal::RootRole),
             Change::CreateRole { name, permissions } => {
                 self.create_role(name, permissions)?;
                 return Ok(true);
@@ -161,7 +167,11 @@ impl Rules {
                 grant,
                 revoke,
             } => self.update_role(name, grant, revoke)?,
-            Change::RemoveRole(name) if name == ROOT => return Err(Refusal::RootRole),
+            Change::RemoveRole(name)
+                if name == ROOT && (self.enabled || version < ClusterVersion::V4) =>
+            {
+                return Err(Refusal::RootRole);
+            }
             Change::RemoveRole(name) => {
                 let removed = self.roles.remove(name);
                 removed.ok_or_else(|| Refusal::UnknownRole(name.clone()))?;
@@ -263,9 +273,6 @@ impl Rules {
     }
 
     fn create_role(&mut self, name: &str, permissions: &Permissions) -> Result<(), Refusal> {
-        if name == ROOT {
-            return Err(Refusal::RootRole);
-        }
         if self.roles.contains_key(name) {
             return Err(Refusal::RoleExists(name.to_owned()));
         }

@@ -132,10 +132,14 @@ impl Backup {
             .map(Bytes::copy_from_slice)
     }
 
-    /// Returns whether it has users, or roles other than `guest`.
+    /// Returns whether it has users, or roles other than `guest` and `root`.
     pub(crate) fn has_access_rules(&self) -> bool {
         let rules = self.store.access();
-        !rules.users.is_empty() || rules.roles.keys().any(|role| role != "guest")
+        !rules.users.is_empty()
+            || rules
+                .roles
+                .keys()
+                .any(|role| !matches!(role.as_str(), "guest" | "root"))
     }
 
     /// Lets hosts join a restored snapshot of etcd by `member add` alone, as they joined etcd.

@@ -125,7 +125,7 @@ pub(super) fn to_rules(access: &Access) -> Rules {
         };
         (name.clone(), user)
     });
-    let roles = access.roles.keys().filter(|name| *name != ROOT);
+    let roles = access.roles.keys();
     Rules {
         enabled: access.is_enabled,
         passwords: access.users.len() as u64,

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use tracing::warn;
 
 use super::Call;
-use crate::access::{Caller, ROOT};
+use crate::access::Caller;
 use crate::host::log_limit::{LogLimit, network};
 use crate::proto::*;
 use crate::service::v3::{AdminError, Header, Restriction};
@@ -267,15 +267,7 @@ pub(super) async fn list_roles(
     _: AuthRoleListRequest,
 ) -> Result<AuthRoleListResponse, Status> {
     let header = call.respond(call.admit_administrator().await?);
-    let mut roles: Vec<String> = call
-        .service
-        .rules()
-        .roles
-        .keys()
-        .cloned()
-        .chain([ROOT.to_owned()])
-        .collect();
-    roles.sort();
+    let roles = call.service.list_roles();
     Ok(AuthRoleListResponse { header, roles })
 }
 

@@ -214,6 +214,11 @@ async fn user_change(api: &ApiState, name: &str, json: &[u8]) -> Result<(Change,
 
 /// Commits a change. Returns whether it created something.
 async fn commit(api: &ApiState, change: Change) -> Result<bool, Failure> {
+    // In this API the role always exists.
+    if matches!(&change, Change::CreateRole { name, .. } | Change::RemoveRole(name) if name == ROOT)
+    {
+        return Err(Refusal::RootRole.into());
+    }
     let changed = api.service.change_access(change).await;
     changed.map_err(|error| reply::service_error(&error, api.index()).into())
 }

@@ -176,11 +176,11 @@ impl Service {
         .await
     }
 
-    /// Creates a role. Setup scripts for etcd create `root`, which always exists here.
+    /// Creates a role. Setup scripts for etcd create `root`, which has all rights either way.
     pub(crate) async fn add_role(&self, name: String) -> Result<Header, AdminError> {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
-            ROOT => Ok(self.header()),
+            ROOT if !self.records_root_role() => Ok(self.header()),
             _ => {
                 let permissions = Permissions::default();
                 self.change(Change::CreateRole { name, permissions }).await
@@ -188,13 +188,31 @@ impl Service {
         }
     }
 
+    /// Returns the names of the roles, in order.
+    pub(crate) fn list_roles(&self) -> Vec<String> {
+        let mut roles: BTreeSet<String> = self.rules().roles.keys().cloned().collect();
+        if !self.records_root_role() {
+            roles.insert(ROOT.to_owned());
+        }
+        roles.into_iter().collect()
+    }
+
+    /// Returns whether the role `root` is added and removed like others, and not always listed.
+    fn records_root_role(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V4
+    }
+
     /// Takes a role from its users and then removes it, so that a call that failed halfway can be repeated.
     pub(crate) async fn remove_role(&self, role: String) -> Result<Header, AdminError> {
         let rules = self.rules();
+        if role == ROOT && rules.enabled {
+            return Err(AdminError::InvalidAuthManagement);
+        }
+        // The user `root` never loses that role.
         let holders = rules
             .users
             .iter()
-            .filter(|(_, user)| user.roles.contains(&role));
+            .filter(|(name, user)| user.roles.contains(&role) && (role != ROOT || *name != ROOT));
         for (name, _) in holders.filter(|_| rules.roles.contains_key(&role)) {
             match self.revoke_role(name.clone(), role.clone()).await {
                 Ok(_) | Err(AdminError::RoleNotGranted | AdminError::UserNotFound) => {}

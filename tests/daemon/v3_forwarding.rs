@@ -18,21 +18,20 @@ use crate::standby::with_a_standby;
 use crate::v3_transport::{KEY, PUT, READING_TXN, post, proxy_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_names_the_leader() {
+async fn a_standby_forwards_calls() {
     let cluster = with_a_standby();
-    let leader = cluster.members[cluster.wait_for_leader(0)].client;
+    cluster.wait_for(3, |standby| standby.log().contains("forwarding"));
     let standby = cluster.members[3].client;
-    let (code, text) = Channel::connect(standby).await.fail("KV/Range", KEY).await;
-    assert!(
-        code == Code::Unavailable && text.ends_with(&format!("http://{leader}")),
-        "{text}"
-    );
-    let redirect = post(standby, "/v3/kv/put", "", PUT);
-    assert!(
-        redirect
-            .head
-            .contains(&format!("Location: http://{leader}/v3/kv/put\r\n")),
-        "{redirect:?}"
+    let channel = Channel::connect(standby).await;
+    let mut watch = channel.watch().await;
+    assert_eq!(post(standby, "/v3/kv/put", "", PUT).status, 200);
+    assert_eq!(watch.next().await["events"][0]["kv"]["value"], "MQ==");
+    let found = channel.call("KV/Range", KEY).await.expect("read");
+    assert_eq!(found["count"], "1");
+    assert_eq!(
+        channel.fail("Auth/UserList", "{}").await.0,
+        Code::PermissionDenied,
+        "its callers are not local"
     );
 }
 

@@ -1,0 +1,303 @@
+"""The clients around a cluster: those of HTTP/2 such as reverse proxies, health probes, standbys and workers."""
+
+import gzip
+import itertools
+import json
+import re
+import struct
+import subprocess
+from typing import NamedTuple
+
+from fixture.gateway import encode
+from fixture.members import ROOT, Cluster, Member
+from fixture.ports import free_ports
+from fixture.processes import TIMEOUT, run, wait_for
+from test_etcdctl import Etcdctl
+
+KEY = {"key": encode("a")}
+CHECK, PUT, RANGE = "grpc.health.v1.Health/Check", "etcdserverpb.KV/Put", "etcdserverpb.KV/Range"
+
+
+class Response(NamedTuple):
+    version: str
+    status: int
+    # With the trailers of gRPC.
+    headers: dict
+    body: bytes
+
+
+class Curl:
+    """curl at one address. With TLS it offers both h2 and http/1.1, as reverse proxies and browsers do."""
+
+    def __init__(self, processes, url, *options):
+        self.processes, self.url = processes, url
+        self.command = ["curl", "--silent", "--show-error", "--no-buffer", *options]
+
+    def __call__(self, path, *options, body=None):
+        head = self.processes.folder / "head"
+        options = [*options, "--dump-header", head, *(["--data-binary", "@-"] if body is not None else [])]
+        command = [*self.command, *options, self.url + path]
+        done = subprocess.run(command, input=body, capture_output=True, timeout=TIMEOUT, check=False)
+        assert done.returncode == 0, done.stderr
+        first, *lines = head.read_text().splitlines()
+        headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
+        return Response(first.split()[0], int(first.split()[1]), headers, done.stdout)
+
+    def start(self, name, path, *options):
+        return self.processes.start(name, *self.command, "--dump-header", "-", *options, self.url + path)
+
+    def wait_for_output(self, name, text):
+        wait_for(lambda: text in self.processes.read_log(name), f"{name} prints {text!r}")
+
+    def call(self, method, frames, *options):
+        """Make a gRPC call with messages in JSON. Return its code, and its response or the text of its status."""
+        response = self(f"/{method}", "-H", "content-type: application/grpc+json", *options, body=frames)
+        code = int(response.headers["grpc-status"])
+        return code, response.headers["grpc-message"] if code else json.loads(response.body[5:])
+
+
+def to_frame(message, is_compressed=False):
+    if not isinstance(message, bytes):
+        message = json.dumps(message).encode()
+        message = gzip.compress(message) if is_compressed else message
+    return struct.pack(">BI", is_compressed, len(message)) + message
+
+
+def test_http2(start_cluster, processes):
+    limits = ["-max-connections-per-address", "6", "-max-request-bytes", "2000000", "-max-value-bytes", "300000"]
+    cluster = start_cluster(size=1, has_tls=True, options=limits)
+    [member] = cluster.members
+    curl = Curl(processes, member.url, "--cacert", cluster.ca)
+    assert Curl(processes, member.client_url, "--cacert", cluster.ca)("/version").version == "HTTP/1.1"
+    assert curl.call(PUT, to_frame(KEY))[0] == 0
+    check_plain_requests(curl)
+    check_watches(curl)
+    check_web_pages(curl)
+    check_gzip(curl)
+    check_health_service(curl)
+    check_limits(curl)
+
+
+def check_plain_requests(curl):
+    value = "v" * 200_000
+    assert curl("/v2/keys/long", "-XPUT", body=f"value={value}".encode())[:2] == ("HTTP/2", 201)
+    assert curl("/v2/keys/long", "-XPUT", body=f"value={value * 2}".encode()).status == 413
+    assert json.loads(curl("/v2/keys/long").body)["node"]["value"] == value
+    assert json.loads(curl("/v3/kv/range", body=json.dumps(KEY).encode()).body)["count"] == "1"
+    assert b"\netcd_server_has_leader 1\n" in curl("/metrics").body
+    for path in ["/version", "/health", "/v2/keys/long", "/v2/keys/none", "/mod/dashboard/", "/none"]:
+        new, old = curl(path), curl(path, "--http1.1")
+        assert (new.version, new.status, new.body) == ("HTTP/2", old.status, old.body), path
+        assert new.headers.keys() == old.headers.keys() - {"transfer-encoding"}, path
+    # curl fails if a body follows.
+    assert curl("/mod/dashboard/", "--head").headers["content-length"] == str(len(curl("/mod/dashboard/").body))
+
+
+def check_watches(curl):
+    poll = curl.start("poll", "/v2/keys/w?wait=true")
+    stream = curl.start("stream", "/v2/keys/w?wait=true&stream=true")
+    gateway = curl.start("gateway", "/v3/watch", "-d", json.dumps({"create_request": KEY}))
+    for name in ["poll", "stream", "gateway"]:
+        curl.wait_for_output(name, "HTTP/2 200")
+    for value in ["one", "two"]:
+        curl(f"/v2/keys/w?value={value}", "-XPUT")
+        curl.call(PUT, to_frame({**KEY, "value": encode(value)}))
+        curl.wait_for_output("stream", f'"value":"{value}"')
+        curl.wait_for_output("gateway", f'"value":"{encode(value)}"')
+    assert poll.wait(TIMEOUT) == 0
+    assert '"value":"one"' in curl.processes.read_log("poll")
+    stream.terminate()
+    gateway.terminate()
+    wait_for(lambda: read_usage(curl, "watches") == 0, "the watches end with their clients")
+
+
+def check_web_pages(curl):
+    foreign = ["-H", "Origin: https://other.example"]
+    assert curl("/v2/keys/q", *foreign, body=b"value=1").status == 403
+    assert curl(f"/{PUT}", *foreign, "-H", "content-type: application/grpc+json", body=to_frame(KEY)).status == 403
+    assert curl("/v2/keys/", "-H", "Host: rebound.example").status == 403
+    # The console may read.
+    assert curl("/v3/kv/range", "-H", f"Origin: {curl.url}", body=json.dumps(KEY).encode()).status == 200
+
+
+def check_gzip(curl):
+    def call(method, frames):
+        return curl.call(method, frames, "-H", "grpc-encoding: gzip")
+
+    for value in ["short", "long" * 100_000]:
+        assert call(PUT, to_frame({**KEY, "value": encode(value)}, True))[0] == 0
+        # A client may leave single messages uncompressed.
+        assert call(RANGE, to_frame(KEY))[1]["kvs"][0]["value"] == encode(value)
+    assert call("etcdserverpb.Lease/LeaseKeepAlive", to_frame({"ID": 7}, True))[1]["ID"] == "7"
+    for length, limit in [(4_000_000, "larger%20than%20max"), (1_500_000, "-max-request-bytes")]:
+        code, text = call(RANGE, to_frame(gzip.compress(b" " * length), True))
+        assert code == 8 and limit in text, text
+    packed = gzip.compress(b" " * 4_000_000)
+    for broken in [b"", b"{}\0\0\0\0", packed[:-4] + struct.pack("<I", 10), gzip.compress(b"{}") * 2]:
+        assert call(RANGE, to_frame(broken, True))[0] == 13
+
+
+def check_health_service(curl):
+    assert curl.call(CHECK, to_frame({})) == (0, {"status": "SERVING"})
+    assert curl.call(CHECK, to_frame({"service": "other"})) == (5, "unknown%20service")
+    for service, status in [("", "SERVING"), ("other", "SERVICE_UNKNOWN")]:
+        request = curl.processes.folder / "request"
+        request.write_bytes(to_frame({"service": service}))
+        options = ["-H", "content-type: application/grpc+json", "--data-binary", f"@{request}"]
+        watch = curl.start(status, "/grpc.health.v1.Health/Watch", *options)
+        curl.wait_for_output(status, f'{{"status":"{status}"}}')
+        assert watch.poll() is None
+        watch.terminate()
+
+
+def check_limits(curl):
+    # Half of -max-request-bytes is for one address. Without a length, only the reader of the body can count it.
+    for path in ["/v2/keys/long", "/v3/kv/put"]:
+        body = b"&".join([b"x=" + b"%20" * 150_000] * 3)
+        refused = curl(path, "-H", "Content-Length:", body=body)
+        assert b"-max-request-bytes" in refused.body, refused
+    wait_for(lambda: read_usage(curl, "connections") == 1, "the other connections have ended")
+    curl.start("many", "/v2/keys/quiet[1-7]?wait=true", "--parallel")
+    curl.wait_for_output("many", "-max-connections-per-address")
+    wait_for(lambda: curl.processes.read_log("many").count("HTTP/2 200") == 6, "six watches share one connection")
+
+
+def read_usage(curl, resource):
+    pattern = rf'oxetcd_limit_used{{port="client",resource="{resource}"}} (\d+)'
+    return int(re.search(pattern, curl("/metrics").body.decode())[1])
+
+
+def test_certificates(programs, upstream35, processes):
+    """The certificate of the members, whose name is no user, is also that of the client."""
+    cluster = Cluster(programs / "etcd", processes, size=2, has_tls=True, election_ms=1000)
+    cluster.options = ["-ca-file", cluster.ca, "-cluster-sync-interval", "3600"]
+    cluster.tls.load_cert_chain(cluster.cert, cluster.key)
+    files = ["--cacert", cluster.ca, "--cert", cluster.cert, "--key", cluster.key]
+    with cluster:
+        member, standby = cluster.leader(), cluster.follower()
+        ctl, forwarded = (Etcdctl(processes, upstream35 / "etcdctl", *files, "--endpoints", one.url) for one in (member, standby))
+        curl = Curl(processes, member.url, *files)
+        assert curl(f"/v2/cluster/machines/{standby.name}", "-XDELETE").status == 200
+        check_root_role(ctl, curl)
+        ctl("auth", "enable")
+        root = ctl.with_user(*ROOT)
+        assert "invalid auth management" in root("role", "delete", "root", status=1)
+
+        assert [endpoint["health"] for endpoint in ctl.json("endpoint", "health")] == [True]
+        assert member.name in ctl("member", "list")
+        assert "granted with TTL(60s)" in ctl("lease", "grant", 60)
+        for command in [("get", "a"), ("put", "a", "1"), ("user", "list"), ("compact", 1)]:
+            assert "permission denied" in ctl(*command, status=1)
+        assert curl.call(CHECK, to_frame({}), "-H", "token: expired") == (0, {"status": "SERVING"})
+
+        # The standby has the same certificate, and must not lend its rights to callers.
+        root("user", "add", "member", "--no-password")
+        root("user", "grant-role", "member", "root")
+        assert ctl("put", "a", "1") == "OK\n"
+        wait_for(lambda: "forwarding" in standby.read_log(), "the standby reaches the member")
+        assert "cannot forward the name in a client certificate" in forwarded("put", "a", "2", status=1)
+        assert forwarded.with_user(*ROOT)("get", "a") == "a\n1\n"
+        gateway, body = Curl(processes, standby.url, *files), json.dumps(KEY).encode()
+        assert gateway("/v3/kv/range", body=body).headers["location"] == f"{member.client_url}/v3/kv/range"
+        assert gateway("/v3/kv/range", "-u", ":".join(ROOT), body=body).status == 200
+
+
+def check_root_role(ctl, curl):
+    assert ctl("role", "list") == ""
+    assert "role name not found" in ctl("role", "delete", "root", status=1)
+    ctl("role", "add", "root")
+    assert "role name already exists" in ctl("role", "add", "root", status=1)
+    assert ctl("role", "list") == "root\n"
+    for name, password in [ROOT, ("admin", "secret")]:
+        ctl("user", "add", f"{name}:{password}")
+        ctl("user", "grant-role", name, "root")
+    assert curl("/v2/auth/roles/root", "-XDELETE").status == 403
+    ctl("role", "delete", "root")
+    assert ctl("role", "list") == ""
+    assert [ctl.json("user", "get", name).get("roles") for name in ("admin", "root")] == [None, ["root"]]
+    assert curl("/v2/auth/roles/root", "-XPUT", body=b'{"role":"root"}').status == 403
+    ctl("role", "add", "root")
+
+
+def test_outage(start_cluster, programs, upstream35, processes):
+    def connect(*urls):
+        return Etcdctl(processes, upstream35 / "etcdctl", "--endpoints", ",".join(urls))
+
+    cluster = start_cluster(election_ms=1000, options=["-cluster-active-size", "3"])
+    worker, standby = cluster.start_worker(), Member(cluster, "standby")
+    standby.start()
+    wait_for(standby.is_serving, "the standby forwards")
+    ctl = connect(standby.url)
+    ctl.start("watch", "watch", "a", "--rev", 1)
+    assert ctl("put", "a", "first") == "OK\n"
+    ctl.wait_for_output("watch", "first")
+    lease = ctl("lease", "grant", 600).split()[1]
+
+    dead = cluster.leader()
+    dead.kill()
+    wait_for(standby.is_serving, "the standby fails over")
+    assert ctl("put", "a", "second") == "OK\n"
+    ctl.wait_for_output("watch", "second")
+    assert [endpoint["endpoint"] for endpoint in connect(worker).json("endpoint", "health", "--cluster")] == [worker]
+    assert all(member["clientURLs"] != [standby.url] for member in ctl.json("member", "list")["members"])
+
+    survivor = cluster.leader()
+    next(member for member in cluster.members if member not in (dead, survivor)).kill()
+    # It runs until the end: our command needs a quorum.
+    ours = [programs / "etcdctl", "--no-sync", "-C", survivor.client_url, "snapshot", "save"]
+    refused = processes.start("refused", *ours, processes.folder / "refused")
+    check_probes(*(Curl(processes, url) for url in (survivor.url, standby.url, worker)))
+    check_slow_call(Curl(processes, survivor.url, "--http2-prior-knowledge"), survivor)
+    ctl, backup = connect(survivor.url), processes.folder / "backup"
+    assert lease in ctl("lease", "list")
+    assert "Snapshot saved" in ctl("snapshot", "save", backup)
+    assert survivor.name in run(programs / "etcdctl", "snapshot", "status", backup)
+    assert "saved" in run(*ours, "--local", processes.folder / "local")
+    assert refused.wait(TIMEOUT) != 0
+    assert "--local" in processes.read_log("refused")
+
+
+def check_probes(member, *others):
+    for curl in [member, *others]:
+        wait_for(lambda curl=curl: curl("/health?serializable=false").status == 503, f"{curl.url} has no leader")
+        expected = {
+            "/health?exclude=NOSPACE&serializable=true": 200,
+            "/livez": 200,
+            "/livez/serializable_read": 200,
+            "/readyz": 503,
+            "/readyz?exclude=linearizable_read": 200,
+            "/readyz/linearizable_read": 503,
+        }
+        assert {path: curl(path).status for path in expected} == expected, curl.url
+    assert member("/readyz/linearizable_read").body.startswith(b"[-]linearizable_read failed: ")
+    for check in ["data_corruption", "serializable_read"]:
+        assert member(f"/readyz/{check}?verbose").body == f"[+]{check} ok\nok\n".encode()
+    assert member("/readyz/other").status == 404
+
+
+def check_slow_call(curl, member):
+    assert curl.call(CHECK, to_frame({})) == (0, {"status": "SERVING"})
+
+    def is_logged():
+        assert curl.call(PUT, to_frame(KEY), "-H", "grpc-timeout: 1S")[0] == 4
+        return f"slow request method=/{PUT} client=127.0.0.1 code=DeadlineExceeded" in member.read_log()
+
+    # The rate of these lines is limited, and a call during the election may have had one.
+    wait_for(is_logged, "the slow call is logged")
+
+
+def test_probes_after_etcd(programs, processes):
+    """A cluster with etcd's options has etcd's checks: kubeadm would restart a member that lacks space and is not ready."""
+    client, peer, metrics = (f"http://127.0.0.1:{port}" for port in free_ports(3))
+    processes.start(
+        "etcd", programs / "etcd", "--name=m0", "--data-dir=m0", "--quota-backend-bytes=1000000",
+        f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-metrics-urls={metrics}",
+        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=m0={peer}",
+    )
+    wait_for(lambda: "serving clients" in processes.read_log("etcd"), "the member starts")
+    curl, value = Curl(processes, metrics), encode("v" * 600_000)
+    puts = (json.dumps({"key": encode(str(number)), "value": value}).encode() for number in itertools.count())
+    wait_for(lambda: b"space exceeded" in Curl(processes, client)("/v3/kv/put", body=next(puts)).body, "the quota is full")
+    assert curl("/livez?verbose").body == b"[+]serializable_read ok\nok\n"
+    assert curl("/readyz?verbose").body == b"[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
+    assert [curl(f"/health?serializable=true{more}").status for more in ("", "&exclude=NOSPACE")] == [503, 200]

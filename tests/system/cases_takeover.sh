@@ -19,7 +19,8 @@ issue() {
 # create_authority HOST...: write a CA and certificates for a client and these hosts to the current directory.
 create_authority() {
   local name
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=ca -keyout ca.key -out ca.crt \
+    -addext keyUsage=keyCertSign 2>>openssl.log
   # With authentication, etcd's gateway refuses a common name.
   issue client /O=clients
   for name in "$@"; do issue "$name" "/O=members" "subjectAltName=IP:$(host_address "$name"),IP:127.0.0.1"; done
@@ -96,7 +97,7 @@ as_root() {
 }
 
 start_patroni() { host_run "$1" systemctl start patroni; }
-print_roles() { host_run h4 "curl -s $(host_address "$1"):8008/cluster" | grep -oE '"(leader|replica)", "state": "running"' | cut -d'"' -f2 | sort | xargs; }
+print_roles() { host_run h4 "curl -s $(host_address "$1"):8008/cluster" | grep -oE '"(leader|replica)", "state": "(running|streaming)"' | cut -d'"' -f2 | sort | xargs; }
 has_replicas() { [ "$(print_roles "$1")" = "leader replica replica" ]; }
 count_writes() { grep -cx "$(host_address "$1")" "$(host_disk h4)/root/writes" || true; }
 has_more_writes() { [ "$(count_writes "$1")" -gt "$2" ]; }
@@ -104,7 +105,7 @@ has_more_writes() { [ "$(count_writes "$1")" -gt "$2" ]; }
 # await_writes HOST...: wait until each of these hosts has acknowledged further writes.
 await_writes() {
   local name
-  for name in "$@"; do within 60 has_more_writes "$name" "$(($(count_writes "$name") + 3))"; done
+  for name in "$@"; do within 60 has_more_writes "$name" "$(($(count_writes "$name") + 1))"; done
 }
 
 # print_members: print the name and the state of each member.

@@ -60,7 +60,6 @@ ETCD_INITIAL_CLUSTER="h1=https://$(host_address h1):2380,h2=https://$(host_addre
 ETCD_INITIAL_CLUSTER_STATE="new"
 ETCD_INITIAL_CLUSTER_TOKEN="pg"
 END
-  # Patroni demotes the primary after retry_timeout without etcd. That leaves time for a loaded machine.
   cat >"$(host_disk "$1")/etc/patroni/config.yml" <<END
 scope: pg
 name: $1
@@ -75,7 +74,7 @@ etcd3:
 restapi: {listen: "$address:8008", connect_address: "$address:8008"}
 watchdog: {mode: "off"}
 bootstrap:
-  dcs: {ttl: 70, loop_wait: 2, retry_timeout: 30}
+  dcs: {loop_wait: 1}
   initdb: [no-sync]
 postgresql:
   listen: $address:5432
@@ -108,12 +107,23 @@ await_writes() {
   for name in "$@"; do within 60 has_more_writes "$name" "$(($(count_writes "$name") + 1))"; done
 }
 
+count_quiet_cycles() { host_run "$1" journalctl -u patroni -o cat | grep -c 'no action'; }
+has_more_quiet_cycles() { [ "$(count_quiet_cycles "$1")" -gt "$2" ]; }
+
+# check_patroni HOST: check that Patroni goes on with the new cluster, and has never demoted its server.
+check_patroni() {
+  within 60 has_voters "$1" 3
+  within 60 has_more_quiet_cycles "$1" "$(($(count_quiet_cycles "$1") + 1))"
+  within 60 has_replicas "$1"
+  is "" host_run "$1" 'journalctl -u patroni -o cat | grep -v "^ " | grep -i -B 20 -m 1 demot || true'
+}
+
 # print_members: print the name and the state of each member.
 print_members() { as_root 'etcdctl member list' | awk -F', ' '{ print $3 ":" $2 }' | sort | xargs; }
 has_members() { [ "$(print_members)" = "$1" ]; }
 
 case_takeover() {
-  local name witness renewed work
+  local name witness work
   make_with_debian h4
   work=$(host_disk h4)/root
   (cd "$work" && create_authority h1 h2 h3 h4)
@@ -137,6 +147,7 @@ case_takeover() {
   await_writes h1 h2 h3
   echo "  etcd serves after $SECONDS s"
 
+  host_run h1 patronictl -c /etc/patroni/config.yml pause --wait pg >/dev/null
   # The first host waits, and the others go on.
   install h2
   has_state h2 etcd activating || fail "h2 does not wait"
@@ -148,14 +159,9 @@ case_takeover() {
   await_writes h2 h3
   install h1
   await_writes h1 h2 h3
-  # The leader of Patroni still renews its lease, and all three see it.
-  for name in h1 h2 h3; do
-    within 60 has_voters "$name" 3
-    renewed=$(host_run "$name" journalctl -u patroni -o cat | grep -c 'no action')
-    within 60 host_run "$name" "[ \$(journalctl -u patroni -o cat | grep -c 'no action') -gt $renewed ]"
-    within 60 has_replicas "$name"
-    is "" host_run "$name" 'journalctl -u patroni -o cat | grep -i demot || true'
-  done
+  takeover_each check_patroni
+  host_run h1 patronictl -c /etc/patroni/config.yml resume --wait pg >/dev/null
+  takeover_each check_patroni
   touch "$work/stop"
   wait "$witness" || fail "the witness has failed"
   echo "  switched after $SECONDS s"

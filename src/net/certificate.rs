@@ -37,6 +37,14 @@ pub(super) fn can_verify(certificate: &CertificateDer<'_>) -> bool {
     is_ca(certificate) || is_self_issued(certificate)
 }
 
+/// Tells whether it may have signed others: it does not say `CA:FALSE`.
+pub(super) fn may_issue(certificate: &CertificateDer<'_>) -> bool {
+    !holds(
+        certificate,
+        |parsed| matches!(parsed.basic_constraints(), Ok(Some(found)) if !found.value.ca),
+    )
+}
+
 /// Returns the name that the certificate of `host` must have; an IPv6 zone is no part of it.
 pub(super) fn server_name(host: &str) -> io::Result<ServerName<'static>> {
     let name = host.split('%').next().unwrap_or(host);

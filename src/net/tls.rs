@@ -19,7 +19,7 @@ use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, Der, PrivateKeyDer, TrustAnchor, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -551,7 +551,10 @@ pub(super) fn server_config(
         Some(ca) => {
             let mut roots = RootCertStore::empty();
             let listed = add_ca_certificates(&mut roots, ca)?;
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(to_issuers(&listed), provider)
+                    .clear_root_hint_subjects()
+                    .add_root_hint_subjects(roots.subjects());
             let verifier = verifier.build().map_err(|error| unusable(ca, &error))?;
             let verifier: Arc<dyn ClientCertVerifier> = Pinned::new(verifier, listed.clone());
             let verifier = Restricted::new(verifier, policy, listed);
@@ -605,9 +608,10 @@ pub(super) fn client_config(
     if roots.is_empty() {
         return Err(Error::NoCaCertificates);
     }
-    let servers = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
-        .build()
-        .map_err(|_| Error::NoCaCertificates)?;
+    let servers =
+        WebPkiServerVerifier::builder_with_provider(to_issuers(&listed), provider.clone())
+            .build()
+            .map_err(|_| Error::NoCaCertificates)?;
     let servers: Arc<dyn ServerCertVerifier> = Pinned::new(servers, listed);
     let servers = Restricted::new(servers, policy, Vec::new());
     let builder = ClientConfig::builder_with_provider(provider)
@@ -687,6 +691,22 @@ fn add_ca_certificates(
         added.map_err(|error| Error::Unusable(path.to_path_buf(), explain::describe(&error)))?;
     }
     Ok(found)
+}
+
+/// Returns the roots of chains. A certificate with `CA:FALSE` is none: if it is self-signed, [`Pinned`] accepts it alone.
+fn to_issuers(listed: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+    let mut issuers = RootCertStore::empty();
+    let permitted = listed.iter().filter(|one| certificate::may_issue(one));
+    issuers.add_parsable_certificates(permitted.cloned());
+    if issuers.is_empty() {
+        // The library requires a root. This one has no key, so it verifies nothing.
+        issuers.roots.push(TrustAnchor {
+            subject: Der::from_slice(&[]),
+            subject_public_key_info: Der::from_slice(&[]),
+            name_constraints: None,
+        });
+    }
+    Arc::new(issuers)
 }
 
 /// The certificates in a file: at least one.

@@ -167,7 +167,8 @@ impl Backup {
             client_url: "http://127.0.0.1:4001".to_owned(),
             peer_url: "http://127.0.0.1:7001".to_owned(),
         };
-        bootstrap::restore(data_dir, spec, self.store, &self.meta)
+        let is_of_etcd = self.origin.is_some();
+        bootstrap::restore_from(data_dir, spec, self.store, &self.meta, is_of_etcd)
     }
 }
 

@@ -8,6 +8,7 @@ use tracing::{info, warn};
 use super::found::draw_cluster;
 use super::local::{PreparedMember, RecoveredState, identify, open_log, single_voter};
 use crate::cluster::{ClusterId, Member, MemberId, MemberSpec};
+use crate::config::OWN_FOLDER;
 use crate::consensus::core::Recovered;
 use crate::consensus::{command_of, wall_clock};
 use crate::host::Failure;
@@ -219,7 +220,19 @@ pub fn restore(
     store: Store,
     snapshot: &SnapshotMeta,
 ) -> Result<ClusterId, Failure> {
-    let mut directory = super::local::open_and_mark(path)?;
+    restore_from(path, spec, store, snapshot, false)
+}
+
+/// Does the same as [`restore`]. The variables of etcd 3 apply to the directory only if the store `is_of_etcd` or of a
+/// cluster that was formed with them, or if the directory is within one of etcd: otherwise they may be left over.
+pub(crate) fn restore_from(
+    path: &Path,
+    spec: MemberSpec,
+    store: Store,
+    snapshot: &SnapshotMeta,
+    is_of_etcd: bool,
+) -> Result<ClusterId, Failure> {
+    let mut directory = DataDir::open(path)?;
     let is_standby = Note::Standby.load(&directory.disk())?.is_some();
     if directory.identity().is_some() || directory.has_data() || is_standby {
         return Err(Failure::Directory(format!(
@@ -229,10 +242,17 @@ pub fn restore(
     }
     // A damaged member may have been about to be replaced here.
     directory.forget_successor()?;
+    if is_of_etcd || store.is_etcd3() || path.ends_with(OWN_FOLDER) {
+        directory.permit_etcd3_options()?;
+    } else {
+        directory.set_restored(true)?;
+    }
     let restored = found_with_store(directory, &spec, store, snapshot);
     let restored = restored.map(|(_, _, cluster)| cluster);
     if restored.is_err() {
-        DataDir::open(path)?.discard_member()?;
+        let mut directory = DataDir::open(path)?;
+        directory.discard_member()?;
+        directory.set_restored(false)?;
     }
     restored
 }

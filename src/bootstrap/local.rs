@@ -1,13 +1,11 @@
 //! The data directory at startup: what it holds, and the member or the standby that it becomes.
 
-use std::path::Path;
-
 use tracing::{info, warn};
 
 use super::plan::LocalState;
 use crate::cluster::{Address, ClusterId, JoinAnswer, Member, MemberId, MemberList, MemberSpec};
 pub use crate::compat::server::history_limits;
-use crate::config::{MemberConfig, is_of_earlier_release};
+use crate::config::MemberConfig;
 use crate::consensus::core::Recovered;
 use crate::host::Failure;
 use crate::membership::{PeerAccess, api, keep_members};
@@ -494,13 +492,4 @@ fn count_start(directory: &mut DataDir) -> Result<u32, Failure> {
         let path = directory.path().display();
         Failure::Directory(format!("{path} was opened too often"))
     })
-}
-
-/// Opens a data directory. The variables of etcd 3 apply to it from now on, unless an earlier release has left data in it.
-pub(super) fn open_and_mark(path: &Path) -> Result<DataDir, StorageError> {
-    let directory = DataDir::open(path)?;
-    if !is_of_earlier_release(path) {
-        directory.permit_etcd3_options()?;
-    }
-    Ok(directory)
 }

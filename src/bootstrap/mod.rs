@@ -34,7 +34,7 @@ use futures_util::future::join_all;
 use tracing::{info, warn};
 
 use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
-use crate::config::{Listen, MemberConfig};
+use crate::config::{Listen, MemberConfig, is_of_earlier_release};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
@@ -55,6 +55,7 @@ use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_
 pub use crate::compat::server::{history_limits, start};
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
+pub(crate) use force_new_cluster::restore_from;
 pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
@@ -75,7 +76,9 @@ pub(crate) async fn start_host(
     tokens: Option<&TokenDirectory>,
 ) -> Result<Started, Failure> {
     migration::run(config, &urls.1, access)?;
-    let mut directory = open_directory(&config.data_dir)?;
+    let mut directory = open_unmarked(&config.data_dir)?;
+    let has_variables = !is_of_earlier_release(&config.data_dir);
+    directory.set_restored(false)?;
     let limits = HistoryLimits::from(config);
     let (client_url, peer_url) = urls;
     let spec_of = |name| MemberSpec {
@@ -125,6 +128,10 @@ pub(crate) async fn start_host(
     let plan = executor
         .plan(&directory, &local_state, state.as_ref(), &spec)
         .await?;
+    // Not earlier: a start that is refused decides nothing about the data that comes here later.
+    if has_variables {
+        directory.permit_etcd3_options()?;
+    }
     let (mut directory, state) = prepare(plan.data_dir, directory, state, &config.data_dir)?;
     if state.is_none() && is_stale_identity(directory.identity(), &plan.start, &spec.name) {
         directory = recreate(directory, &config.data_dir)?;
@@ -179,9 +186,18 @@ fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
     Ok(DataDir::open(path)?)
 }
 
-/// Open the data directory, with a hint if the service's sandbox makes it read-only.
+/// Opens the data directory. The variables of etcd 3 apply to it from now on, unless it has data that ignores them.
 fn open_directory(path: &Path) -> Result<DataDir, Failure> {
-    local::open_and_mark(path).map_err(|error| {
+    let directory = open_unmarked(path)?;
+    if !is_of_earlier_release(path) {
+        directory.permit_etcd3_options()?;
+    }
+    Ok(directory)
+}
+
+/// Open the data directory, with a hint if the service's sandbox makes it read-only.
+fn open_unmarked(path: &Path) -> Result<DataDir, Failure> {
+    DataDir::open(path).map_err(|error| {
         let hint = if error.is_refused() {
             sandbox::explain_read_only(path)
         } else {

@@ -197,6 +197,11 @@ pub(super) async fn listen_for_members(
              that cluster to join it, or once with -force to found another",
             caller.address
         ))),
+        None if config.is_declared_existing && config.is_etcd3 => Err(Failure::Options(
+            "initial-cluster-state is \"existing\", but no member is known: list the members in initial-cluster to join \
+             the cluster, or remove the option to found one"
+                .to_owned(),
+        )),
         None if config.is_declared_existing => Err(Failure::Options(
             "ETCD_INITIAL_CLUSTER_STATE is \"existing\", but no member is known: set -peers (ETCD_PEERS) to join the \
              cluster, or remove the option to found one"

@@ -1,6 +1,7 @@
 //! The place of a member's files in a data directory that etcd 3 may have used.
 
 use std::fs::{self, DirEntry};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The data directory that `etcd.service` sets.
@@ -17,6 +18,9 @@ pub(crate) const OWN_FOLDER: &str = "oxetcd";
 
 /// The file by which a directory of ours permits the variables of etcd 3.
 pub(crate) const ETCD3_MARKER: &str = "etcd3-options";
+
+/// The file of a directory that was restored without [`ETCD3_MARKER`], until its first start.
+pub(crate) const RESTORED_MARKER: &str = "restored";
 
 /// The files of etcd, which are only read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +53,7 @@ pub(crate) fn is_claimed(directory: &Path) -> bool {
     names.iter().any(|name| directory.join(name).is_file())
 }
 
-/// Tells whether a release that ignored the variables of etcd 3 has left data here, and the operator has not opted in.
+/// Tells whether a release that ignored the variables of etcd 3, or a restore, has left data here, and nobody has opted in.
 pub(crate) fn is_of_earlier_release(directory: &Path) -> bool {
     let files = ["member", "member.copy", "members", "standby"];
     let folders = ["aside-", "before-upgrade", "upgrade.partial"];
@@ -67,6 +71,15 @@ pub(crate) fn is_of_earlier_release(directory: &Path) -> bool {
 /// Tells whether our directory has a snapshot, as that of every member does.
 pub(crate) fn has_snapshot(directory: &Path) -> bool {
     list(&directory.join("snap")).any(|entry| entry.path().extension() == Some("snap".as_ref()))
+}
+
+/// Tells whether our directory is known to have neither a member nor a standby.
+pub(crate) fn is_unused(directory: &Path) -> bool {
+    let has = |name: &&str| directory.join(name).exists();
+    match fs::read_dir(directory) {
+        Ok(_) => !has_snapshot(directory) && !["members", "standby"].iter().any(has),
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
 }
 
 fn list(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {

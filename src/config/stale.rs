@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use super::data_dir::{ETCD3_MARKER, is_of_earlier_release};
+use super::data_dir::{ETCD3_MARKER, RESTORED_MARKER, is_of_earlier_release};
 use super::errors::ConfigError;
 use super::origin::Source;
 use super::sources::daemon_args::DAEMON_ARGS;
 use super::sources::env::Variables;
 use super::sources::layer::Layer;
-use super::sources::{self, Dialect, preview_layers};
-use super::table::{OptionId, etcd2};
+use super::sources::{self, Dialect, preview_layers, protection};
+use super::table::{OptionId, etcd2, etcd3};
 
 /// Merges the flags with the other sources, in the dialect that the data directory permits.
 ///
@@ -35,9 +35,10 @@ pub(super) fn read_layers(
     if !is_of_earlier_release(&directory) {
         return sources::read_layers(flags, variables, Dialect::Etcd3);
     }
+    let is_restored = directory.join(RESTORED_MARKER).exists();
     let (marker, directory) = (directory.join(ETCD3_MARKER), directory.display());
     let advice = format!(
-        "{directory} is from a release that ignored the variables of etcd 3; to use all of them, create the file {}",
+        "{directory} is restored, or from a release that ignored the variables of etcd 3; to use all of them, create the file {}",
         marker.display()
     );
     let mut unread = preview.etcd_values().filter(|(name, source, _)| {
@@ -47,8 +48,23 @@ pub(super) fn read_layers(
     let has_arguments = variables
         .get(DAEMON_ARGS)
         .is_some_and(|text| !text.is_empty());
-    match sources::read_layers(flags, variables, Dialect::Released) {
+    let refusal = |source, value| ConfigError::Invalid {
+        source,
+        value,
+        what: format!("is a security option, which is never ignored, but {advice}"),
+        expected: "that file, or the option to be removed",
+    };
+    match sources::read_layers(flags.clone(), variables, Dialect::Released) {
         Ok(mut layer) => {
+            // The member whose backup this is may have used them.
+            if is_restored
+                && let Some((source, value)) = find_lost_protection(
+                    sources::read_layers(flags, variables, Dialect::Etcd3)?,
+                    layer.clone(),
+                )
+            {
+                return Err(refusal(source, value));
+            }
             if has_arguments {
                 layer.note(format!("{DAEMON_ARGS} is ignored"));
             }
@@ -58,13 +74,18 @@ pub(super) fn read_layers(
             Ok(layer)
         }
         Err(ConfigError::Invalid { source, value, .. }) if unread.contains(&&source) => {
-            Err(ConfigError::Invalid {
-                source,
-                value,
-                what: format!("is a security option, which is never ignored, but {advice}"),
-                expected: "that file, or the option to be removed",
-            })
+            Err(refusal(source, value))
         }
         Err(error) => Err(error),
     }
+}
+
+/// Returns an option of `all` that asks for TLS or other protection, and that `used` does not have.
+fn find_lost_protection(mut all: Layer, mut used: Layer) -> Option<(Source, String)> {
+    etcd3::OPTIONS.iter().find_map(|option| {
+        let (source, text) = all.take(option)?;
+        let is_https = option.name.starts_with("listen-") && text.contains("https://");
+        let is_used = used.take(option).is_some_and(|(_, own)| own == text);
+        (!is_used && (is_https || protection::is_asked_by(option, &text))).then_some((source, text))
+    })
 }

@@ -374,3 +374,48 @@ def test_the_data_of_an_earlier_release_ignores_the_variables_until_it_has_the_m
     marker.touch()
     host.start(*own, **stale)
     assert (status(host.spare_port, "/metrics"), status(host.port, "/v2/keys/k")) == (200, 404)
+
+
+@pytest.mark.parametrize("has_variables", [False, True])
+def test_a_restore_has_the_variables_only_if_its_cluster_was_formed_with_them(new_host, programs, folder, has_variables):
+    host, backup = new_host(), folder / "backup.snap"
+    own = ["-name=n1", f"-data-dir={host.directory}", f"-addr=127.0.0.1:{host.port}", f"-peer-addr=127.0.0.1:{host.peer_port}"]
+    arguments, variables = ([], host.variables()) if has_variables else (own, {})
+    host.start(*arguments, **variables)
+    wait_for(lambda: status(host.port, "/health") == 200, "it has a leader")
+    run(programs / "etcdctl", "--peers", host.url, "snapshot", "save", backup)
+    host.stop()
+    host.directory.rename(folder / "lost")
+
+    run("env", "ETCD_INITIAL_CLUSTER_STATE=existing", host.program, *own, status=CONFIG_ERROR)
+    assert not (host.directory / "etcd3-options").exists()
+    run(programs / "etcdctl", "snapshot", "restore", backup, "--data-dir", host.directory, "--name", "n1")
+    if not has_variables:
+        assert "etcd3-options" in run("env", "ETCD_HOST_WHITELIST=a", host.program, *own, status=CONFIG_ERROR)
+    host.start(*arguments, **variables, ETCD_LISTEN_METRICS_URLS=f"http://127.0.0.1:{host.spare_port}")
+    wait_for(lambda: status(host.port, "/health") == 200, "it has a leader again")
+    assert (host.spare_port in listening_ports(host.process)) == has_variables
+    assert not (host.directory / "restored").exists()
+
+
+@pytest.mark.parametrize("has_ca", [False, True])
+def test_a_certificate_that_is_no_ca_verifies_only_itself(new_host, folder, has_ca):
+    host, authority = new_host(scheme="https"), Authority(folder)
+    (folder / "app").mkdir()
+    app, trusted = Authority(folder / "app"), folder / "trusted.crt"
+    run("openssl", "req", "-x509", "-key", app.key, "-subj", "/CN=app", "-addext", "basicConstraints=critical,CA:FALSE",
+        "-out", app.cert)
+    trusted.write_text(app.cert.read_text() + (authority.cert.read_text() if has_ca else ""))
+    own = authority.issue("member")
+    host.start(*host.flags(), f"--cert-file={own[0]}", f"--key-file={own[1]}", f"--trusted-ca-file={trusted}")
+    identities = [(app.cert, app.key), own, app.issue("root"), app.issue("old", usage=None)]
+    statuses = [status(host.port, "/version", authority.context(identity)) for identity in identities]
+    assert statuses == [200, 200 if has_ca else None, None, None]
+
+
+def test_a_certificate_may_serve_only_the_metrics(new_host, folder):
+    host, authority = new_host(), Authority(folder)
+    cert, key = authority.issue("member")
+    host.start(*host.flags(), f"--cert-file={cert}", f"--key-file={key}", f"--listen-metrics-urls=https://127.0.0.1:{host.spare_port}")
+    assert Gateway(host.port).call("cluster/member/list")["members"][0]["clientURLs"] == [host.url]
+    assert (status(host.spare_port, "/metrics", authority.context()), status(host.spare_port, "/metrics")) in [(200, None), (200, 400)]

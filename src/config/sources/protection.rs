@@ -2,6 +2,7 @@
 
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
+use crate::config::table::etcd3::{Etcd3Option, Outcome};
 use crate::config::values::parse_bool;
 use crate::nearest::nearest;
 use crate::user_file::excerpt;
@@ -77,6 +78,17 @@ pub(crate) fn describe(name: &str, value: &str) -> Option<String> {
     Some(format!(
         "is an unknown security option, which is never ignored{advice}"
     ))
+}
+
+/// Tells whether an option of etcd 3 asks for protection with this value.
+pub(crate) fn is_asked_by(option: &Etcd3Option, text: &str) -> bool {
+    match (option.name, text) {
+        ("tls-min-version", "TLS1.2") | ("auto-tls" | "peer-auto-tls", _) => false,
+        ("host-whitelist", _) => text != "*",
+        (name, _) => {
+            !matches!(option.outcome, Outcome::NoEffect(_)) && describe(name, text).is_some()
+        }
+    }
 }
 
 /// Fails if the unknown option `name` asks for protection. The error omits the value, which may be a secret.

@@ -10,6 +10,7 @@ use crate::config::origin::Source;
 use crate::config::table::OptionId;
 use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
 use crate::config::values::InvalidValue;
+use crate::config::values::initial_cluster::split_members;
 use crate::user_file::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::read::read_first;
@@ -65,7 +66,7 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
             if !layer.has(option) {
                 layer.set(OptionId::DataDir, source, text);
             }
-        } else if asks_for_protection(option, &text) && !is_covered(option, &layer) {
+        } else if protection::is_asked_by(option, &text) && !is_covered(option, &text, &layer) {
             let problem = InvalidValue {
                 what: format!(
                     "asks for protection that {path} does not set, and etcd would ignore it"
@@ -74,6 +75,10 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
                            or remove it",
             };
             return Err(ConfigError::invalid(source, text, problem));
+        } else if is_about_other_hosts(option, &text, &layer) {
+            layer.add_misspelled(format!(
+                "{source} is ignored, as by etcd with {path}; it belongs in that file"
+            ));
         } else {
             names.push(source.to_string());
         }
@@ -87,22 +92,37 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
     Ok(layer)
 }
 
-fn asks_for_protection(option: &Etcd3Option, text: &str) -> bool {
-    match (option.name, text) {
-        ("tls-min-version", "TLS1.2") | ("auto-tls" | "peer-auto-tls", _) => false,
-        ("host-whitelist", _) => text != "*",
-        (name, _) => {
-            !matches!(option.outcome, Outcome::NoEffect(_))
-                && protection::describe(name, text).is_some()
-        }
+/// Tells whether the file gives at least the protection that an option asks for with the value `text`.
+fn is_covered(option: &Etcd3Option, text: &str, file: &Layer) -> bool {
+    let own = file.find_etcd(option.name).map(|(_, own)| own.as_str());
+    let has_ca = |port: usize| file.find_etcd(TRUSTED_CA_FILES[port]).is_some();
+    let is_wanted = |item: &str| text.split(',').any(|wanted| wanted.trim() == item.trim());
+    match option.name {
+        // It is the CA that requires certificates.
+        "client-cert-auth" => has_ca(0),
+        "peer-client-cert-auth" => has_ca(1),
+        "tls-min-version" => own == Some("TLS1.3"),
+        "client-crl-file" | "peer-crl-file" => own == Some(text),
+        "cipher-suites"
+        | "client-cert-allowed-hostname"
+        | "host-whitelist"
+        | "peer-cert-allowed-cn"
+        | "peer-cert-allowed-hostname" => own.is_some_and(|own| own.split(',').all(is_wanted)),
+        _ => file.has(option),
     }
 }
 
-/// Tells whether the file has an option, or a CA that requires the certificates which the option asks for.
-fn is_covered(option: &Etcd3Option, file: &Layer) -> bool {
-    let switches = ["client-cert-auth", "peer-client-cert-auth"];
-    let port = switches.iter().position(|name| *name == option.name);
-    file.has(option) || port.is_some_and(|port| file.find_etcd(TRUSTED_CA_FILES[port]).is_some())
+/// Tells whether an option says that the host belongs to a cluster of others, and the file does not decide that.
+fn is_about_other_hosts(option: &Etcd3Option, text: &str, file: &Layer) -> bool {
+    let has_cluster =
+        file.find_etcd("initial-cluster").is_some() || file.has_value(OptionId::Discovery);
+    match option.name {
+        "initial-cluster-state" => text == "existing" && !file.has(option),
+        "proxy" => !matches!(text, "" | "off") && !file.has(option),
+        "initial-cluster" => !has_cluster && !split_members(text).is_ok_and(|all| all.len() < 2),
+        "discovery" | "discovery-srv" | "discovery-endpoints" => !has_cluster && !text.is_empty(),
+        _ => false,
+    }
 }
 
 struct Parser<'a> {

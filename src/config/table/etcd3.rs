@@ -87,6 +87,7 @@ const LEASES: Outcome = NoEffect("Renewals of leases are in the log.");
 const DIAGNOSTICS: Outcome = NoEffect("There are no profiles or traces, and always all metrics.");
 const WORKER: Outcome = NoEffect("A worker derives its timeouts from the election timeout.");
 const LOOPBACK_CLIENT: Outcome = NoEffect("The gateway does not connect to its own member.");
+const PART_OF_DISCOVERY: Outcome = NoEffect("By itself it names no cluster.");
 const OTHER_DISCOVERY: Outcome = Refused("initial-cluster or discovery instead");
 
 /// All options, also those that `etcd --help` omits.
@@ -116,7 +117,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("listen-client-http-urls", Honoured("Further client URLs. All of them serve both HTTP and gRPC.")),
     value("listen-peer-urls", Honoured("Any number of `http` and `https` URLs. Links are encrypted at both.")),
     value("listen-metrics-urls", Honoured("`https` has the certificate and the CA of the client port.")),
-    value("advertise-client-urls", Honoured("The member list has one: the first that is not on loopback.")),
+    value("advertise-client-urls", Honoured("The member list has all of them. Redirects use the first that is not on loopback.")),
     value("initial-advertise-peer-urls", Honoured("Members use one: the lowest that is not on loopback.")),
     value("initial-cluster", Honoured("A static list, which forms a cluster once all its hosts run.")),
     value("initial-cluster-state", Honoured("With `existing`, the host never founds a cluster.")),
@@ -148,12 +149,12 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("log-level", Honoured("`debug`, `info`, `warn` or `error`; `panic` and `fatal` are `error`.")),
 
     value("discovery-srv", OTHER_DISCOVERY),
-    value("discovery-srv-name", OTHER_DISCOVERY),
     value("discovery-endpoints", OTHER_DISCOVERY),
-    value("discovery-token", OTHER_DISCOVERY),
     value("experimental-enable-v2v3", Refused("enable-v2 instead, whose keys are separate from those of v3")),
 
     value("initial-cluster-token", NoEffect("Each cluster has a random id.")),
+    value("discovery-srv-name", PART_OF_DISCOVERY),
+    value("discovery-token", PART_OF_DISCOVERY),
     value("discovery-fallback", NoEffect("A host beyond the size of the cluster becomes a standby.")),
     switch("strict-reconfig-check", NoEffect("No change of members may cost the quorum.")),
     value("v2-deprecation", NoEffect("v2 keys are always kept.")),

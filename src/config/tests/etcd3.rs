@@ -189,7 +189,30 @@ fn each_refusal_names_its_option_and_the_cause() {
             "--discovery-srv example",
             "-discovery-srv: \"example\" is not supported; expected initial-cluster",
         ),
-        ("ETCD_EXPERIMENTAL_ENABLE_V2V3=/v2", "expected enable-v2"),
+        (
+            &format!("ETCD_EXPERIMENTAL_ENABLE_V2V3=/v2 {URLS}"),
+            "expected enable-v2",
+        ),
+        (
+            "--name=n --initial-advertise-peer-urls=http://10.0.0.1:1 --initial-cluster=n=http://10.0.0.1:1,n=http://10.0.0.2:1",
+            "has http://10.0.0.2:1 for n, which does not advertise",
+        ),
+        (
+            "--name=n --listen-peer-urls=http://0.0.0.0:1 --initial-cluster=n=http://10.0.0.1:1,n=http://10.0.0.2:1",
+            "which does not advertise",
+        ),
+        (
+            "--name=n --initial-advertise-peer-urls=http://10.0.0.1:1 --initial-cluster=n=https://10.0.0.1:1",
+            "has https://10.0.0.1:1 for n, which does not advertise",
+        ),
+        (
+            "--name=n --listen-peer-urls=http://10.0.0.1:1 --initial-cluster=n=https://10.0.0.1:1",
+            "are all http",
+        ),
+        (
+            "--data-dir=DIR/d --initial-cluster=default=http://localhost:2380 --initial-cluster-state=existing -check",
+            "no other member to join",
+        ),
         ("--listen-client-url x", "did you mean -listen-client-urls?"),
         ("-v grpc-proxy start", "run a worker instead"),
         ("--listen-client-urls=10.0.0.1:2379", "has no scheme"),
@@ -467,4 +490,119 @@ fn the_printed_configuration_is_the_same_configuration() {
     let original = config(&line);
     again.values.clone_from(&original.values);
     assert_eq!(again, original, "{text}");
+}
+
+#[test]
+fn an_option_that_the_yaml_file_replaces_never_lets_a_cluster_be_founded() {
+    let own_list = "initial-cluster: n=http://localhost:2380\ninitial-cluster-state: new";
+    for (option, text, count) in [
+        ("ETCD_INITIAL_CLUSTER_STATE=existing", "", 1),
+        ("--initial-cluster-state=existing", "", 1),
+        (CLUSTER, "", 1),
+        ("ETCD_DISCOVERY_SRV=example", "", 1),
+        ("ETCD_DISCOVERY=http://10.0.0.9:1/t", "", 1),
+        ("ETCD_PROXY=on", own_list, 1),
+        ("ETCD_PROXY=off ETCD_INITIAL_CLUSTER_STATE=new", "", 0),
+        ("--initial-cluster=n=http://localhost:2380", "", 0),
+        (CLUSTER, own_list, 0),
+        ("--initial-cluster-state=existing", own_list, 0),
+    ] {
+        let (line, text) = (
+            format!("{option} --config-file=DIR/y"),
+            format!("name: n\n{text}"),
+        );
+        let (config, _) = read(&line, &[("y", &text)]).expect(option);
+        assert_eq!(config.misspelled.len(), count, "{option} {text}");
+    }
+}
+
+#[test]
+fn a_weaker_value_in_the_yaml_file_does_not_replace_protection() {
+    let section =
+        "client-transport-security:\n  cert-file: c\n  key-file: k\n  client-cert-auth: false";
+    let with_ca = format!("{section}\n  trusted-ca-file: ca");
+    let crl = |name| format!("{with_ca}\nclient-crl-file: {name}");
+    for (option, weaker, enough) in [
+        ("--client-cert-auth", section, with_ca.as_str()),
+        (
+            "--tls-min-version=TLS1.3",
+            "tls-min-version: TLS1.2",
+            "tls-min-version: TLS1.3",
+        ),
+        (
+            "--host-whitelist=a,b",
+            "host-whitelist: '*'",
+            "host-whitelist: a",
+        ),
+        (
+            "--host-whitelist=a,b",
+            "host-whitelist: a,c",
+            "host-whitelist: [b, a]",
+        ),
+        ("--client-crl-file=new", &crl("old"), &crl("new")),
+    ] {
+        let line = format!("{option} --config-file=DIR/y");
+        let error = read(&line, &[("y", weaker)]).expect_err(weaker);
+        assert!(error.contains("asks for protection"), "{error}");
+        read(&line, &[("y", enough)]).expect(enough);
+    }
+}
+
+#[test]
+fn the_first_start_after_a_restore_ignores_no_protection() {
+    let yaml = "client-transport-security: {cert-file: c, key-file: k}";
+    let files = [("d/member", ""), ("y", yaml), ("d/restored", "")];
+    for variables in [
+        "ETCD_CONFIG_FILE=DIR/y",
+        "DAEMON_ARGS=--cert-file=c+--key-file=k",
+        "ETCD_HOST_WHITELIST=a",
+        "ETCD_LISTEN_CLIENT_URLS=https://10.0.0.1:1 ETCD_CERT_FILE=c ETCD_KEY_FILE=k",
+    ] {
+        let line = format!("{variables} -name=n -data-dir=DIR/d");
+        let error = read(&line, &files).expect_err(variables);
+        assert!(error.contains("d/etcd3-options"), "{error}");
+        read(&line, &files[..2]).expect("the data of 0.1.0");
+        read(&line, &[&files[..], &[("d/etcd3-options", "")]].concat()).expect("opted in");
+    }
+    let line = "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:1 ETCD_FORCE_NEW_CLUSTER=true -name=n -data-dir=DIR/d";
+    let (config, _) = read(line, &files).expect("left over");
+    assert!(!config.is_etcd3 && !config.force_new_cluster);
+}
+
+#[test]
+fn only_client_cert_auth_or_our_own_option_makes_common_names_users() {
+    for (options, wanted) in [
+        ("-ca-file=ca", true),
+        ("-ca-file=ca --client-cert-auth=false", false),
+        ("--trusted-ca-file=ca", false),
+        ("--trusted-ca-file=ca --client-cert-auth=false", false),
+        ("--trusted-ca-file=ca --client-cert-auth", true),
+    ] {
+        let config = config(&format!(
+            "--listen-client-urls=https://10.0.0.1:1 --cert-file=c --key-file=k {options}"
+        ));
+        assert_eq!(config.etcd3.has_certificate_users, wanted, "{options}");
+        assert!(config.client_tls.is_some_and(|files| files.ca.is_some()));
+    }
+}
+
+#[test]
+fn unusual_configurations_that_etcd_or_the_last_release_runs_are_accepted() {
+    let metrics = config(&format!(
+        "{URLS} --cert-file=c --key-file=k --listen-metrics-urls=https://10.0.0.1:2381"
+    ));
+    assert!(!metrics.client.advertised.tls && metrics.etcd3.plain_clients.len() == 1);
+    assert_eq!(config("--max-txn-ops=0").etcd3.limits.txn_ops, 0);
+    let leftovers =
+        "ETCD_DISCOVERY_TOKEN=1 ETCD_DISCOVERY_SRV_NAME=a ETCD_EXPERIMENTAL_ENABLE_V2V3=/v2";
+    assert!(config(leftovers).misspelled.is_empty());
+    let both = "--initial-advertise-peer-urls=http://127.0.0.1:2380,http://10.0.0.1:2380";
+    assert_eq!(config(&format!("--name=a {CLUSTER} {both}")).peers.len(), 2);
+
+    let line = "--listen-peer-urls=https://10.0.0.1:1,http://10.0.0.1:2 --peer-cert-file=c --peer-key-file=k --peer-trusted-ca-file=ca";
+    let (_, notes) = read(line, &[]).expect(line);
+    assert!(
+        notes.contains("no certificate at http://10.0.0.1:2"),
+        "{notes}"
+    );
 }

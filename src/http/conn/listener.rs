@@ -65,7 +65,8 @@ impl ListenerOptions {
 }
 
 /// Tells whether a request needs the v2 API. Our own programs and the console administer a cluster through endpoints
-/// below `/v2` that have no keys; they stay open to these, with the usual rights.
+/// below `/v2`, the snapshot with all keys among them. These stay open, with the usual rights, to any request with the
+/// headers of those programs, which anybody can send: this is no access control.
 fn is_hidden_v2<B>(request: &Request<B>) -> bool {
     let Ok(path) = route::clean(request.uri().path()) else {
         return false;

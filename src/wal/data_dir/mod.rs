@@ -10,6 +10,7 @@
 //! successor the new identity of a member whose data is damaged
 //! forced    -force-new-cluster has acted here
 //! etcd3-options  the variables of etcd 3 are read
+//! restored       restored without that file, and not started since
 //! wal/      the log
 //! snap/     the snapshots
 //! aside-N/  a former member that was set aside, with its log and snapshots
@@ -55,6 +56,9 @@ pub(crate) const ORIGINAL_FOLDER: &str = "before-upgrade";
 
 /// The empty file by which the configuration permits the variables of etcd 3.
 const ETCD3_MARKER: &str = "etcd3-options";
+
+/// The empty file of a directory that was restored without [`ETCD3_MARKER`], until its first start.
+const RESTORED_MARKER: &str = "restored";
 
 /// The number of consecutive zeros after which the random source counts as broken.
 const ZEROS_MAX: u32 = 4;
@@ -136,7 +140,28 @@ impl DataDir {
     ///
     /// [`StorageError::Io`]: the disk failed.
     pub(crate) fn permit_etcd3_options(&self) -> Result<(), StorageError> {
-        let marker = self.path().join(ETCD3_MARKER);
+        self.create_marker(ETCD3_MARKER)
+    }
+
+    /// Records whether this directory is restored and waits for its first start.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`]: the disk failed.
+    pub(crate) fn set_restored(&self, is_restored: bool) -> Result<(), StorageError> {
+        let marker = self.path().join(RESTORED_MARKER);
+        if is_restored {
+            self.create_marker(RESTORED_MARKER)
+        } else if marker.exists() {
+            fs::remove_file(&marker)
+                .map_err(|error| StorageError::system(self.path(), &marker, "remove", error))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn create_marker(&self, name: &str) -> Result<(), StorageError> {
+        let marker = self.path().join(name);
         if marker.exists() {
             return Ok(());
         }

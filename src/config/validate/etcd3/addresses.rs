@@ -4,6 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use super::{Translation, conflict};
 use crate::cluster::Address;
+use crate::config::data_dir::is_unused;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::OptionId;
@@ -220,8 +221,29 @@ impl Translation {
             }
             (Some(found), _) => found,
         };
+        if let Some(what) = self.find_foreign_url(listed_name, listeners)? {
+            return refuse(what);
+        }
+        if listed.tls && !listeners.is_empty() && !listeners.iter().any(|own| own.tls) {
+            return refuse(format!(
+                "has {} for {listed_name}, whose listen-peer-urls are all http",
+                listed.url()
+            ));
+        }
+        let list = members.to_static_list(listed_name, joins, Address::url);
+        let has_peers = [OptionId::Peers, OptionId::PeersFile].map(|id| self.layer.has_value(id));
+        if joins
+            && list.is_none()
+            && !has_peers.contains(&true)
+            && self.location.etcd_files.is_none()
+            && is_unused(&self.location.own)
+        {
+            return refuse(String::from(
+                "has no other member to join, although initial-cluster-state is existing",
+            ));
+        }
         self.default_name = Some(listed_name.to_owned());
-        if let Some(list) = members.to_static_list(listed_name, joins, Address::url) {
+        if let Some(list) = list {
             self.derive(OptionId::Peers, source.clone(), list.peers)?;
             if self.derived.contains(&OptionId::Peers)
                 && !self.layer.has_value(OptionId::ClusterSize)
@@ -230,6 +252,41 @@ impl Translation {
             }
         }
         Ok(Some((source, listed.clone())))
+    }
+
+    /// Describes a URL that `initial-cluster` has for this member and that is not its own, as when hosts share a name.
+    fn find_foreign_url(
+        &self,
+        name: &str,
+        listeners: &[Address],
+    ) -> Result<Option<String>, ConfigError> {
+        let parse = |text: &str| -> Result<Vec<Address>, InvalidValue> {
+            let urls = parse_urls(text)?.into_iter();
+            Ok(urls.filter_map(|url| choose_advertised([url])).collect())
+        };
+        let listed = self.layer.get_etcd("initial-cluster", |text| {
+            let urls = split_members(text).unwrap_or_default().remove(name);
+            parse(&urls.unwrap_or_default().join(","))
+        })?;
+        let mut listed = listed.unwrap_or_default();
+        let advertised = self.layer.get_etcd("initial-advertise-peer-urls", parse)?;
+        if advertised.is_none() {
+            // The list says what to advertise; only several hosts in it are suspect.
+            listed.retain(|url| !url.is_loopback());
+            if listed.iter().all(|url| url.host == listed[0].host) {
+                return Ok(None);
+            }
+        }
+        let own = advertised.as_deref().unwrap_or(listeners);
+        let foreign = listed
+            .iter()
+            .find(|url| !(own.iter()).any(|own| own.tls == url.tls && is_same_place(own, url)));
+        Ok(foreign.map(|url| {
+            format!(
+                "has {} for {name}, which does not advertise that URL",
+                url.url()
+            )
+        }))
     }
 
     /// Sets the addresses of the ports, each listener with the scheme of its URL.
@@ -246,8 +303,12 @@ impl Translation {
             settings.client_urls.sort();
         }
         let has_client_files = config.client_tls.is_some();
+        let metrics = self.read("listen-metrics-urls", parse_listen_urls)?;
+        let has_metrics_https = (metrics.iter()).any(|(_, urls)| urls.iter().any(|url| url.tls));
         if let Some(urls) = &self.addresses.client {
-            urls.check_schemes(has_client_files, settings.client_tls.is_generated, "")?;
+            if urls.has_https() || !has_metrics_https {
+                urls.check_schemes(has_client_files, settings.client_tls.is_generated, "")?;
+            }
             (config.client, settings.plain_clients) = urls.to_port();
         }
         if let Some(urls) = self
@@ -265,7 +326,7 @@ impl Translation {
         }
         config.is_peer_address_chosen &= !self.addresses.is_peer_derived;
         let mut has_https = self.addresses.client.as_ref().is_some_and(Urls::has_https);
-        if let Some((source, listen)) = self.read("listen-metrics-urls", parse_listen_urls)? {
+        if let Some((source, listen)) = metrics {
             let listen_has_https = listen.iter().find(|url| url.tls);
             if let Some((other, _)) = self
                 .layer
@@ -294,16 +355,16 @@ impl Translation {
                 ));
             }
         }
-        let has_ca = config
-            .client_tls
-            .as_ref()
-            .is_some_and(|files| files.ca.is_some());
-        let exposed = settings
-            .plain_clients
-            .iter()
-            .filter(|url| has_ca && !url.is_loopback());
-        notes
-            .extend(exposed.map(|url| format!("other hosts need no certificate at {}", url.url())));
+        for (files, plain) in [
+            (&config.client_tls, &settings.plain_clients),
+            (&config.peer_tls, &settings.plain_peers),
+        ] {
+            let has_ca = files.as_ref().is_some_and(|files| files.ca.is_some());
+            let exposed = plain.iter().filter(|url| has_ca && !url.is_loopback());
+            notes.extend(
+                exposed.map(|url| format!("other hosts need no certificate at {}", url.url())),
+            );
+        }
         Ok(())
     }
 }

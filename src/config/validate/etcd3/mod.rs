@@ -118,11 +118,16 @@ impl Translation {
                 Outcome::NoEffect(_) => without_effect.push(option.name),
                 Outcome::Refused(expected) => {
                     let what = String::from("is not supported");
+                    let may_be_leftover = !self.is_etcd3 && !matches!(source, Source::Flag(_));
                     let error = ConfigError::invalid(source, text, InvalidValue { what, expected });
-                    if !option.name.starts_with("discovery") {
+                    if option.name.starts_with("discovery") {
+                        self.refuse_first_start(error)?;
+                    } else if may_be_leftover {
+                        // 0.1.0 starts with it.
+                        self.layer.note(error.to_string());
+                    } else {
                         return Err(error);
                     }
-                    self.refuse_first_start(error)?;
                 }
             }
         }
@@ -186,15 +191,16 @@ impl Translation {
 
     /// Makes `trusted-ca-file` require certificates, as in etcd 3, where `client-cert-auth` only makes their names users.
     fn require_trusted_ca(&mut self) -> Result<(), ConfigError> {
-        if self
+        let switch = self
             .layer
-            .get_etcd("client-cert-auth", values::parse_bool)?
-            != Some(true)
+            .get_etcd("client-cert-auth", values::parse_bool)?;
+        let has_trusted_ca = self.layer.find_etcd("trusted-ca-file").is_some();
+        self.has_certificate_users = switch.unwrap_or(!has_trusted_ca);
+        if has_trusted_ca
+            && switch == Some(false)
+            && let Some((source, _)) = self.layer.find_etcd("client-cert-auth").cloned()
         {
-            self.has_certificate_users = self.layer.find_etcd("trusted-ca-file").is_none();
-            if let Some((source, _)) = self.layer.find_etcd("client-cert-auth").cloned() {
-                self.layer.remove_etcd(&source);
-            }
+            self.layer.remove_etcd(&source);
         }
         Ok(())
     }

@@ -40,8 +40,10 @@ impl Translation {
         let limits = V3Limits {
             request_bytes: self.take_request_bytes(config, notes),
             txn_ops: layer
-                .get_etcd("max-txn-ops", values::parse_size)?
-                .unwrap_or(default.txn_ops),
+                .get_etcd("max-txn-ops", values::parse_count)?
+                .map_or(default.txn_ops, |count| {
+                    usize::try_from(count).unwrap_or(usize::MAX)
+                }),
             progress_interval: progress.map_or(default.progress_interval, |interval| {
                 interval.max(PROGRESS_INTERVAL_MIN)
             }),

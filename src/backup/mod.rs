@@ -1,10 +1,10 @@
 //! Backups: the file that `etcdctl snapshot save` writes, and what is made of it.
 
 mod etcd3;
+mod file;
 mod v3;
 
-use std::fs;
-use std::io;
+use std::io::{self, Cursor};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -14,11 +14,11 @@ use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
 use crate::etcd3::Origin;
 use crate::host::Failure;
-use crate::store::image::{self, ImageError};
+use crate::store::image::{ImageError, Outline};
 use crate::store::lossy;
-use crate::store::{HistoryLimits, Listing, Path as Key, Store};
-use crate::wal::snapshot::digest::strip_digest;
-use crate::wal::{InvalidSnapshot, SnapshotMeta, decode_snapshot};
+use crate::store::{Listing, Path as Key, Store};
+use crate::wal::{InvalidSnapshot, SnapshotMeta};
+pub(crate) use file::open;
 pub(crate) use v3::V3Summary;
 
 /// A backup that was read and checked as a whole.
@@ -47,6 +47,13 @@ pub struct Summary {
     pub bytes: u64,
 }
 
+/// The summaries of a backup.
+pub(crate) struct Description {
+    pub(crate) summary: Summary,
+    /// None if the v3 keyspace was never used.
+    pub(crate) v3: Option<V3Summary>,
+}
+
 /// An error in reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -68,6 +75,28 @@ impl BackupError {
     }
 }
 
+impl Description {
+    fn new(outline: Outline, meta: &SnapshotMeta, bytes: u64) -> Self {
+        let v3 = V3Summary {
+            revision: outline.revision,
+            keys: outline.v3_keys,
+            leases: outline.leases,
+        };
+        let summary = Summary {
+            index: outline.index,
+            raft_index: meta.index,
+            raft_term: meta.term,
+            keys: outline.client_keys,
+            members: outline.members,
+            bytes,
+        };
+        Self {
+            summary,
+            v3: v3.is_used().then_some(v3),
+        }
+    }
+}
+
 impl Backup {
     /// Read and check a file.
     ///
@@ -75,8 +104,7 @@ impl Backup {
     ///
     /// [`BackupError`].
     pub fn read(path: &Path) -> Result<Self, BackupError> {
-        let file = fs::read(path).map_err(|error| BackupError::Unreadable(path.into(), error))?;
-        Self::decode(path, &file)
+        Self::read_from(path, open(path)?)
     }
 
     /// Check the contents of the file at `path`.
@@ -85,34 +113,12 @@ impl Backup {
     ///
     /// [`BackupError::Invalid`] and [`BackupError::Image`].
     pub fn decode(path: &Path, file: &[u8]) -> Result<Self, BackupError> {
-        let invalid = |error| BackupError::Invalid(path.into(), error);
-        let (meta, image) = decode_snapshot(strip_digest(file)).map_err(invalid)?;
-        let store = image::decode(image, HistoryLimits::default())
-            .map_err(|error| BackupError::Image(path.into(), error))?;
-        Ok(Self {
-            meta,
-            store,
-            bytes: file.len() as u64,
-            origin: None,
-        })
+        Self::read_from(path, Cursor::new(file))
     }
 
     /// Returns its summary.
     pub fn summary(&self) -> Summary {
-        let mut members: Vec<_> = self
-            .store
-            .members()
-            .map(|member| member.name.clone())
-            .collect();
-        members.sort();
-        Summary {
-            index: self.store.index(),
-            raft_index: self.meta.index,
-            raft_term: self.meta.term,
-            keys: self.store.client_keys(),
-            members,
-            bytes: self.bytes,
-        }
+        Description::new(self.store.outline(), &self.meta, self.bytes).summary
     }
 
     /// Its tree as a server would have shown it when the backup was made.

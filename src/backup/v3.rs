@@ -17,6 +17,12 @@ pub(crate) struct V3Summary {
     pub(crate) leases: usize,
 }
 
+impl V3Summary {
+    pub(super) fn is_used(self) -> bool {
+        self.revision > 1 || self.leases > 0
+    }
+}
+
 impl Backup {
     /// Returns the size of the v3 keyspace; none if it was never used, except for a snapshot of etcd.
     pub(crate) fn v3_summary(&self) -> Option<V3Summary> {
@@ -25,7 +31,7 @@ impl Backup {
             keys: self.store.keyspace().count(),
             leases: self.store.leases().count(),
         };
-        (summary.revision > 1 || summary.leases > 0 || self.origin.is_some()).then_some(summary)
+        (summary.is_used() || self.origin.is_some()).then_some(summary)
     }
 
     /// Makes a restore continue more than `count` above the revision of the backup.

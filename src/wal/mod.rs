@@ -42,12 +42,14 @@ pub use identity::successor::Successor;
 pub use identity::{Founding, Identity, MEMBER_VERSION};
 pub use log::batch::{Batch, ENTRY_BYTES_MAX};
 pub use log::entry::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
+pub(crate) use log::intact::read_intact_log;
 pub use log::intact::{Intact, read_intact};
 pub use log::preallocated::PREALLOCATED_MAX;
 pub use log::recover::{Dropped, Recovered};
 pub use log::segment::LOG_VERSION;
 pub use log::{LogOptions, SEGMENT_BYTES, Wal};
 pub use snapshot::snapshot_file::{InvalidSnapshot, decode_snapshot, encode_snapshot};
+pub(crate) use snapshot::snapshot_file::{ReadError, read_snapshot};
 pub use snapshot::{
     SNAPSHOT_VERSION, Snapshot, SnapshotWriter, remove_old_snapshots, write_snapshot,
 };

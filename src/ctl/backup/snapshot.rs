@@ -1,7 +1,7 @@
 //! `etcdctl snapshot`: backups.
 
 use std::fs::{self, File};
-use std::io::{self, Cursor, Read, Seek, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
 use super::etcd_snapshot;
-use crate::backup::{Backup, BackupError, Summary, V3Summary};
+use crate::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
 use crate::client::{Answer, Request};
 use crate::config::hostname;
 use crate::ctl::session::Session;
@@ -105,29 +105,34 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     match verb {
         "save" => session::run(global, async |session| save(session, file, matches).await),
         "restore" => restore(global.output, file, matches),
-        _ => print_summary(&open(file)?, global.output),
+        _ => print_status(file, global.output),
     }
+}
+
+fn check<T>(read: impl FnOnce() -> T) -> T {
+    let mut progress = Progress::new();
+    progress.show("checking the backup");
+    let result = read();
+    progress.clear();
+    result
 }
 
 pub(in crate::ctl) fn open(file: &Path) -> Result<Backup, Exit> {
-    let mut progress = Progress::new();
-    progress.show("checking the backup");
-    let backup = read(file);
-    progress.clear();
-    backup
+    let mut input = backup::open(file).map_err(invalid)?;
+    match check(|| etcd_snapshot::read(file, &mut input))? {
+        Some(backup) => Ok(backup),
+        None => check(|| Backup::read_from(file, input)).map_err(invalid),
+    }
 }
 
-fn read(file: &Path) -> Result<Backup, Exit> {
-    if let Some(backup) = etcd_snapshot::read_file(file)? {
-        return Ok(backup);
-    }
-    let invalid = |error: BackupError| Exit::usage(error.to_string());
-    let bytes = fs::read(file).map_err(|error| BackupError::Unreadable(file.into(), error));
-    let bytes = bytes.map_err(invalid)?;
-    match etcd_snapshot::read(file, Cursor::new(&bytes))? {
-        Some(backup) => Ok(backup),
-        None => Backup::decode(file, &bytes).map_err(invalid),
-    }
+/// Checks a backup of oxetcd, without holding its keys in memory.
+pub(in crate::ctl) fn inspect(file: &Path) -> Result<Description, Exit> {
+    let input = backup::open(file).map_err(invalid)?;
+    check(|| Description::read_from(file, input)).map_err(invalid)
+}
+
+fn invalid(error: BackupError) -> Exit {
+    Exit::usage(error.to_string())
 }
 
 pub(in crate::ctl) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
@@ -144,15 +149,16 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
     };
     let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
     download(session, next.file(), &complete, matches.get_flag("local")).await?;
-    let backup = verify(next.file(), &complete)?;
-    let summary = backup.summary();
+    let backup = Description::read_from(&complete, next.file());
+    let backup = backup.map_err(|error| Exit::usage(format!("not saved: {error}")))?;
+    let summary = &backup.summary;
     next.commit().map_err(cannot_write(&complete))?;
-    let Summary { index, keys, .. } = summary;
+    let Summary { index, keys, .. } = *summary;
     let (path, size) = (complete.display(), table::format_bytes(summary.bytes));
     let text = format!(
         "saved {path}: {} at index {index}, {size}{}\n",
         counted(keys, "key", "keys"),
-        describe_v3(&backup)
+        describe_v3(backup.v3)
     );
     let mut json = to_json(&backup);
     json["file"] = json!(complete);
@@ -167,15 +173,6 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
         None => {}
     }
     Ok(())
-}
-
-/// Reads back and checks the file that will become `path`.
-fn verify(mut file: &File, path: &Path) -> Result<Backup, Exit> {
-    let mut bytes = Vec::new();
-    file.rewind()
-        .and_then(|()| file.read_to_end(&mut bytes))
-        .map_err(cannot_write(path))?;
-    Backup::decode(path, &bytes).map_err(|error| Exit::usage(format!("not saved: {error}")))
 }
 
 /// Writes a member's snapshot to the file that will become `path`.
@@ -293,7 +290,8 @@ pub(in crate::ctl) fn restore_as(
         }
         None => format!("index {index}"),
     };
-    let (v3, v3_text) = (backup.v3_summary(), describe_v3(&backup));
+    let v3 = backup.v3_summary();
+    let v3_text = describe_v3(v3);
     if let Some(count) = args::read_number(matches, "bump-revision") {
         let bumped = backup.bump_revision(count);
         bumped.map_err(|error| Exit::usage(format!("--bump-revision {count}: {error}")))?;
@@ -317,8 +315,8 @@ pub(in crate::ctl) fn restore_as(
 }
 
 /// Returns the end of a line about a backup; empty if it never used the v3 API.
-fn describe_v3(backup: &Backup) -> String {
-    backup.v3_summary().map_or_else(
+fn describe_v3(summary: Option<V3Summary>) -> String {
+    summary.map_or_else(
         String::new,
         |V3Summary {
              revision,
@@ -346,8 +344,8 @@ fn with_v3(mut json: Value, summary: Option<V3Summary>) -> Value {
     json
 }
 
-fn to_json(backup: &Backup) -> Value {
-    let summary = backup.summary();
+fn to_json(backup: &Description) -> Value {
+    let summary = &backup.summary;
     let json = json!({
         "etcdIndex": summary.index,
         "raftIndex": summary.raft_index,
@@ -356,14 +354,18 @@ fn to_json(backup: &Backup) -> Value {
         "members": summary.members,
         "bytes": summary.bytes,
     });
-    with_v3(json, backup.v3_summary())
+    with_v3(json, backup.v3)
 }
 
-fn print_summary(backup: &Backup, format: Output) -> Result<(), Exit> {
-    if let Some(origin) = backup.origin() {
-        return etcd_snapshot::print_summary(backup, origin, format);
+fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
+    let mut input = backup::open(file).map_err(invalid)?;
+    if let Some(backup) = check(|| etcd_snapshot::read(file, &mut input))?
+        && let Some(origin) = backup.origin()
+    {
+        return etcd_snapshot::print_summary(&backup, origin, format);
     }
-    let summary = backup.summary();
+    let backup = check(|| Description::read_from(file, input)).map_err(invalid)?;
+    let summary = &backup.summary;
     let row = [
         summary.index.to_string(),
         summary.raft_index.to_string(),
@@ -378,7 +380,7 @@ fn print_summary(backup: &Backup, format: Output) -> Result<(), Exit> {
         revision,
         keys,
         leases,
-    }) = backup.v3_summary()
+    }) = backup.v3
     {
         let row = [revision.to_string(), keys.to_string(), leases.to_string()];
         text += &format!(
@@ -386,5 +388,5 @@ fn print_summary(backup: &Backup, format: Output) -> Result<(), Exit> {
             table::aligned(["REVISION", "V3 KEYS", "LEASES"], &[row])
         );
     }
-    Ok(format.print_result(&text, &to_json(backup))?)
+    Ok(format.print_result(&text, &to_json(&backup))?)
 }

@@ -130,8 +130,8 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
     } = if let Some(file) = open_database(path)? {
         etcd3::read_totals(file).map_err(invalid(path))?
     } else {
-        let backup = snapshot::open(path)?;
-        let (summary, v3) = (backup.summary(), backup.v3_summary().unwrap_or_default());
+        let backup = snapshot::inspect(path)?;
+        let (summary, v3) = (backup.summary, backup.v3.unwrap_or_default());
         etcd3::Totals {
             hash: checksum(path).map_err(invalid(path))?,
             revision: v3.revision.max(1),

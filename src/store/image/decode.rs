@@ -8,6 +8,7 @@ use super::MAGIC;
 use super::event::{content, event};
 use super::hash::hash_request;
 use super::idempotency::{receipt, request};
+use super::outline::{NodeTally, Outline};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
 use crate::store::codec::member_codec::{permits, read_client_urls};
@@ -51,7 +52,13 @@ pub struct Decoder {
     v3: mvcc::image::Decoder,
     /// Bytes that are not decoded yet.
     pending: Vec<u8>,
+    /// With it, records are checked and counted, and not kept.
+    tally: Option<NodeTally>,
 }
+
+/// A checker of an image whose memory does not grow with the data. It checks each record, their order and the hash of the v3
+/// state, but not the references between records.
+pub(crate) struct Inspector(Decoder);
 
 /// The next part of an image.
 #[derive(Clone, Copy)]
@@ -86,6 +93,36 @@ pub fn decode(image: &[u8], limits: HistoryLimits) -> Result<Store, ImageError> 
     decoder.finish()
 }
 
+impl Inspector {
+    /// Creates an inspector.
+    pub(crate) fn new() -> Self {
+        let mut decoder = Decoder::new(HistoryLimits {
+            events: 0,
+            bytes: 0,
+        });
+        decoder.tally = Some(NodeTally::default());
+        decoder.v3.tally = Some(mvcc::image::Tally::default());
+        Self(decoder)
+    }
+
+    /// Checks the next chunk, with the errors of [`Decoder::feed`].
+    pub(crate) fn feed(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
+        self.0.feed(chunk)
+    }
+
+    /// Returns the outline of the store, with the errors of [`Decoder::finish`].
+    pub(crate) fn finish(mut self) -> Result<Outline, ImageError> {
+        let nodes = self.0.tally.take().unwrap_or_default();
+        let v3 = self.0.v3.tally.take().unwrap_or_default();
+        Ok(Outline {
+            client_keys: nodes.client_keys + v3.keys,
+            v3_keys: v3.keys,
+            leases: v3.leases,
+            ..self.0.finish()?.outline()
+        })
+    }
+}
+
 impl Decoder {
     /// A new decoder.
     pub fn new(limits: HistoryLimits) -> Self {
@@ -95,6 +132,7 @@ impl Decoder {
             next: Expected::Magic,
             v3: mvcc::image::Decoder::default(),
             pending: Vec::new(),
+            tally: None,
         }
     }
 
@@ -198,10 +236,16 @@ impl Decoder {
                 self.after_events(events, dropped)
             }
             Expected::Events(left, above) => {
-                let event = event(&mut reader)?;
+                let mut event = event(&mut reader)?;
                 let index = event.index();
                 if index <= above || index > self.store.index {
                     return Err(Malformed("the history is out of order"));
+                }
+                // As in the store that was encoded, the event of a current value shares it with the tree.
+                if let Some(node) = self.store.tree.get(&event.node.path)
+                    && node.value == event.node.value
+                {
+                    event.node.value.clone_from(&node.value);
                 }
                 self.store.history.push(Arc::new(event));
                 self.after_events(left.saturating_sub(1), index)
@@ -270,6 +314,9 @@ impl Decoder {
 
     fn receipt(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let receipt = receipt(reader)?;
+        if self.tally.is_some() {
+            return Ok(());
+        }
         let receipts = self.store.idempotency.receipts.get_or_insert_default();
         if receipts
             .all()
@@ -284,6 +331,9 @@ impl Decoder {
 
     fn request(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let request = request(reader)?;
+        if self.tally.is_some() {
+            return Ok(());
+        }
         if !self.store.idempotency.is_next(&request) {
             return Err(Malformed("the answered requests are out of order"));
         }
@@ -302,9 +352,10 @@ impl Decoder {
             modified: reader.number()?,
         };
         let tree = &mut self.store.tree;
-        let is_in_order = match path.parent() {
-            None => node == Node::directory(0),
-            Some(parent) => {
+        let is_in_order = match (path.parent(), &self.tally) {
+            (None, _) => node == Node::directory(0),
+            (Some(_), Some(tally)) => tally.is_next(&path),
+            (Some(parent), None) => {
                 let last = tree.nodes().get_max().map(|(last, _)| last);
                 last.is_some_and(|last| *last < path)
                     && tree.get(&parent).is_some_and(Node::is_directory)
@@ -313,7 +364,10 @@ impl Decoder {
         if !is_in_order || node.modified > self.store.index {
             return Err(Malformed("a key is out of order"));
         }
-        tree.put(path, node);
+        match &mut self.tally {
+            Some(tally) => tally.add(path),
+            None => tree.put(path, node),
+        }
         Ok(())
     }
 }

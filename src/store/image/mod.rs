@@ -9,11 +9,13 @@ mod encode;
 mod event;
 mod hash;
 mod idempotency;
+mod outline;
 
-pub(crate) use decode::version_of;
 pub use decode::{Decoder, ImageError, decode};
+pub(crate) use decode::{Inspector, version_of};
 pub use encode::{CHUNK_BYTES, encode};
 pub(super) use hash::hash_request;
+pub(crate) use outline::Outline;
 
 /// The start of an image.
 const MAGIC: &[u8; 8] = b"oxestore";

@@ -3,7 +3,8 @@
 //! The records are the head, the leases, the versions that are older than all changes, and the changes in order. Inserting
 //! the versions in this order gives the same keyspace again.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -57,11 +58,13 @@ impl State {
     /// Returns its hash; `None` before the first v3 command.
     pub(in crate::store) fn hash(&self) -> Option<u64> {
         let is_unused = self.leases.term == 0 && self.keyspace.revision == 1;
-        (!is_unused || self.leases.count() > 0).then(|| {
-            let mut head = Vec::new();
-            self.put_head(&mut head);
-            hash::numbers([hash::bytes(&head), self.keyspace.hash, self.leases.hash])
-        })
+        (!is_unused || self.leases.count() > 0).then(|| self.hash_when_used())
+    }
+
+    fn hash_when_used(&self) -> u64 {
+        let mut head = Vec::new();
+        self.put_head(&mut head);
+        hash::numbers([hash::bytes(&head), self.keyspace.hash, self.leases.hash])
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
@@ -171,6 +174,33 @@ pub(in crate::store) struct Decoder {
     last: u8,
     /// The changes of the last revision so far.
     changes: Vec<Arc<KeyValue>>,
+    /// With it, versions and leases are hashed and counted, and not kept.
+    pub(in crate::store) tally: Option<Tally>,
+}
+
+/// The number of current keys and of leases in the records so far.
+#[derive(Default)]
+pub(in crate::store) struct Tally {
+    pub(in crate::store) keys: usize,
+    pub(in crate::store) leases: usize,
+    /// The keys that the swept revision has put.
+    put_at_sweep: BTreeSet<Bytes>,
+}
+
+impl Tally {
+    fn add(&mut self, version: &KeyValue, swept: Revision) -> Result<(), Malformed> {
+        let is_put = !version.is_tombstone();
+        let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
+            Ordering::Less => (true, false),
+            // The versions that this revision replaced are not in the image.
+            Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
+            Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
+            Ordering::Greater => (version.version == 1, !is_put),
+        };
+        let keys = (self.keys + usize::from(is_added)).checked_sub(is_removed.into());
+        self.keys = keys.ok_or(OUT_OF_ORDER)?;
+        Ok(())
+    }
 }
 
 impl Decoder {
@@ -200,7 +230,14 @@ impl Decoder {
             is_extended: reader.flag()?,
         };
         check(id != 0 && (TTL_MIN..=TTL_MAX).contains(&lease.ttl))?;
-        self.state.leases.set(id, Some(lease));
+        let leases = &mut self.state.leases;
+        match &mut self.tally {
+            Some(tally) => {
+                tally.leases += 1;
+                leases.hash = leases.hash.wrapping_add(lease.hash(id));
+            }
+            None => leases.set(id, Some(lease)),
+        }
         Ok(())
     }
 
@@ -221,6 +258,14 @@ impl Decoder {
         check((last..=keyspace.revision).contains(&revision))?;
         check((0..=REVISION_MAX).contains(&version.version))?;
         check(!is_base || current.is_none() && !version.is_tombstone())?;
+        if let Some(tally) = &mut self.tally {
+            tally.add(&version, keyspace.swept)?;
+            self.state.keyspace.hash = keyspace.hash.wrapping_add(version.hash());
+            if !is_base {
+                self.changes = vec![version];
+            }
+            return Ok(());
+        }
         self.state.keyspace.insert(&version);
         if !is_base {
             if revision > last {
@@ -247,7 +292,11 @@ impl Decoder {
             }
             state.leases.move_key(key, 0, version.lease);
         }
-        if state.hash().unwrap_or(0) != hash {
+        let expected = match &self.tally {
+            Some(tally) if tally.leases > 0 => state.hash_when_used(),
+            Some(_) | None => state.hash().unwrap_or(0),
+        };
+        if expected != hash {
             return Err(Malformed("the v3 keyspace does not have its hash"));
         }
         Ok(state)

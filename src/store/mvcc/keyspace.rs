@@ -53,7 +53,7 @@ impl KeyValue {
         self.key.len() + self.value.len() + VERSION_BYTES
     }
 
-    fn hash(&self) -> u64 {
+    pub(super) fn hash(&self) -> u64 {
         hash::numbers([
             hash::bytes(&self.key),
             hash::bytes(&self.value),

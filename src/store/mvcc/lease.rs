@@ -38,7 +38,7 @@ impl Lease {
         }
     }
 
-    fn hash(self, id: LeaseId) -> u64 {
+    pub(super) fn hash(self, id: LeaseId) -> u64 {
         hash::numbers([
             id.cast_unsigned(),
             self.ttl.cast_unsigned(),

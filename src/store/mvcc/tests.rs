@@ -487,6 +487,9 @@ proptest! {
             let _ = run.apply(operation);
             past.insert(run.store.keyspace().revision(), run.read(0));
             let (image, hash, size) = (run.image(), run.store.hash(), run.store.size());
+            let mut inspector = store::image::Inspector::new();
+            prop_assert_eq!(inspector.feed(&image), Ok(()));
+            prop_assert_eq!(inspector.finish(), Ok(run.store.outline()));
             run.store = store::image::decode(&image, LIMITS).expect("an image");
             prop_assert_eq!((run.image(), run.store.hash(), run.store.size()), (image, hash, size));
         }
@@ -516,5 +519,7 @@ proptest! {
         prop_assert!(store::image::decode(&image[..at.index(image.len())], LIMITS).is_err());
         *at.get_mut(&mut image) = byte;
         let _ = store::image::decode(&image, LIMITS);
+        let mut inspector = store::image::Inspector::new();
+        let _ = inspector.feed(&image).and_then(|()| inspector.finish());
     }
 }

@@ -146,12 +146,15 @@ proptest! {
         let image = bytes(&store);
         prop_assert_eq!(&image, &bytes(&replayed(&before)), "the same log, the same bytes");
         let mut decoder = Decoder::new(HistoryLimits::default());
+        let mut inspector = crate::store::image::Inspector::new();
         let (mut rest, mut sizes) = (&image[..], sizes.iter().cycle());
         while !rest.is_empty() {
             let (piece, more) = rest.split_at(rest.len().min(*sizes.next().expect("a cycle")));
             prop_assert_eq!(decoder.feed(piece), Ok(()));
+            prop_assert_eq!(inspector.feed(piece), Ok(()));
             rest = more;
         }
+        prop_assert_eq!(inspector.finish(), Ok(store.outline()));
         let mut copy = decoder.finish().expect("all of it was fed");
         prop_assert_eq!(copy.hash(), store.hash());
         prop_assert_eq!(&bytes(&copy), &image);

@@ -3,10 +3,9 @@
 use super::entry::{Entry, HardState, SnapshotMeta};
 use super::recover::{Replay, first_of_run, segments};
 use super::segment::Segment;
-use crate::wal::disk::{Disk, read_file};
+use crate::wal::disk::Disk;
 use crate::wal::error::StorageError;
-use crate::wal::snapshot::snapshot_file::decode_snapshot;
-use crate::wal::snapshot::{self, snapshots};
+use crate::wal::snapshot::{Snapshot, read_checked_meta, snapshots};
 
 /// The readable part of a damaged log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,17 +26,24 @@ pub struct Intact {
 ///
 /// [`StorageError::Io`]: the disk failed.
 pub fn read_intact<D: Disk>(disk: &D) -> Result<Option<Intact>, StorageError> {
-    let mut whole = None;
-    for (index, term) in snapshots(disk)?.into_iter().rev() {
-        let name = snapshot::snapshot_name(index, term);
-        let file =
-            read_file(disk, &name, usize::MAX).map_err(StorageError::io(disk, "read", &name))?;
-        if let Ok((meta, image)) = decode_snapshot(&file.unwrap_or_default()) {
-            whole = Some((meta, image.to_vec()));
-            break;
-        }
-    }
-    let Some((snapshot, image)) = whole else {
+    let Some((snapshot, hard_state, entries)) = read_intact_log(disk)? else {
+        return Ok(None);
+    };
+    Ok(Some(Intact {
+        image: Snapshot::open(disk, &snapshot)?.image()?,
+        snapshot,
+        entries,
+        hard_state,
+    }))
+}
+
+/// Reads what [`read_intact`] does, except the image.
+pub(crate) fn read_intact_log<D: Disk>(
+    disk: &D,
+) -> Result<Option<(SnapshotMeta, HardState, Vec<Entry>)>, StorageError> {
+    let newest_first = snapshots(disk)?.into_iter().rev();
+    let mut checked = newest_first.map(|name| readable(read_checked_meta(disk, name)));
+    let Some(snapshot) = checked.find_map(Result::transpose).transpose()? else {
         return Ok(None);
     };
     let (hard_state, mut entries) = replay(disk)?;
@@ -49,12 +55,7 @@ pub fn read_intact<D: Disk>(disk: &D) -> Result<Option<Intact>, StorageError> {
         // Those between were removed when a later snapshot was taken, which is the damaged one.
         entries.clear();
     }
-    Ok(Some(Intact {
-        snapshot,
-        image,
-        entries,
-        hard_state,
-    }))
+    Ok(Some((snapshot, hard_state, entries)))
 }
 
 /// Replay the records up to the damage.

@@ -13,6 +13,7 @@
 //! A file is written under a temporary name, and gets its final name once it is complete and synced: a file
 //! with a snapshot's name is complete. The log determines which one is used.
 
+mod chunks;
 pub(crate) mod digest;
 pub(super) mod snapshot_file;
 
@@ -21,7 +22,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::codec::{Fields, put_snapshot_meta, put_u32, put_u64};
-use super::disk::{Disk, DiskFile, read_up_to};
+use super::disk::{Disk, DiskFile, read_file, read_up_to};
 use super::error::StorageError;
 use super::log::entry::SnapshotMeta;
 use super::log::segment::hex;
@@ -39,6 +40,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The bytes written between two syncs: a single large sync at the end would delay those of the log.
 const SYNC_BYTES: u64 = 1 << 20;
+
+/// The size up to which the snapshot before the current one is kept although it is much larger, in bytes.
+const PREVIOUS_BYTES_MAX: u64 = 8 << 20;
 
 /// The limit on concurrent writers of one snapshot; another one is refused.
 const WRITERS_MAX: u32 = 16;
@@ -278,8 +282,28 @@ impl<D: Disk> Snapshot<D> {
     }
 }
 
+/// Returns the metadata in the file of the snapshot with this index and term, if the whole file is valid.
+///
+/// # Errors
+///
+/// As for [`Snapshot::open`].
+pub(super) fn read_checked_meta<D: Disk>(
+    disk: &D,
+    (index, term): (u64, u64),
+) -> Result<SnapshotMeta, StorageError> {
+    let name = snapshot_name(index, term);
+    let head = read_file(disk, &name, FIXED_BYTES + META_BYTES_MAX);
+    let head = head.map_err(StorageError::io(disk, "read", &name))?;
+    let meta = head.and_then(|head| Fields::new(head.get(FIXED_BYTES..)?).snapshot_meta());
+    let meta = meta.filter(|meta| (meta.index, meta.term) == (index, term));
+    let meta = meta.ok_or_else(|| StorageError::damaged(disk, &name, 16, "invalid metadata"))?;
+    Snapshot::open(disk, &meta)?;
+    Ok(meta)
+}
+
 /// Remove the snapshots that are no longer needed once the log begins with `meta`: all older ones except the
-/// latest of them. Newer ones may be in the process of being written, and are kept.
+/// latest of them, and that one too if the store has shrunk well below it. Newer ones may be in the process of being written,
+/// and are kept.
 ///
 /// # Errors
 ///
@@ -290,7 +314,11 @@ pub fn remove_old_snapshots<D: Disk>(disk: &D, meta: &SnapshotMeta) -> Result<()
         .into_iter()
         .filter(|found| *found < named)
         .collect();
-    older.pop();
+    let length = |(index, term)| disk.open(&snapshot_name(index, term))?.length();
+    older.pop_if(|previous| match (length(*previous), length(named)) {
+        (Ok(previous), Ok(current)) => previous <= PREVIOUS_BYTES_MAX.max(current + current / 2),
+        (Err(_), _) | (_, Err(_)) => true,
+    });
     let names = older.into_iter().map(|(i, t)| snapshot_name(i, t));
     remove(disk, names, D::remove_large)
 }

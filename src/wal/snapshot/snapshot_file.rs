@@ -1,9 +1,15 @@
-//! A whole snapshot file in memory, or on its way to another host: the same bytes as [`snapshot`](super)
-//! writes.
+//! A snapshot file outside a data directory, such as a backup: the same bytes as [`snapshot`](super) writes.
+
+use std::convert::Infallible;
+use std::io::{self, Cursor, Read, Seek};
 
 use bytes::Bytes;
 
-use super::{MAGIC, SNAPSHOT_VERSION, TRAILER_LENGTH, put_head};
+use super::chunks::{read_at, read_chunks};
+use super::digest::length_without_digest;
+use super::{
+    FIXED_BYTES, MAGIC, META_BYTES_MAX, SNAPSHOT_VERSION, TRAILER_BYTES, TRAILER_LENGTH, put_head,
+};
 use crate::wal::codec::{Fields, put_u32, put_u64};
 use crate::wal::log::entry::SnapshotMeta;
 
@@ -24,6 +30,17 @@ pub enum InvalidSnapshot {
     /// They are not those that were written.
     #[error("the file is damaged: its checksum is wrong")]
     Damaged,
+}
+
+/// An error in reading a snapshot file, or one of the consumer of its image.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError<E> {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Invalid(#[from] InvalidSnapshot),
+    #[error("{0}")]
+    Image(E),
 }
 
 /// The file of a snapshot, in pieces.
@@ -59,29 +76,63 @@ pub fn encode_snapshot(
 ///
 /// [`InvalidSnapshot`].
 pub fn decode_snapshot(file: &[u8]) -> Result<(SnapshotMeta, &[u8]), InvalidSnapshot> {
-    let mut fields = Fields::new(file);
+    match check::<Infallible>(&mut Cursor::new(file), file.len() as u64) {
+        Ok((meta, start)) => Ok((meta, &file[start..file.len() - TRAILER_LENGTH])),
+        Err(ReadError::Invalid(error)) => Err(error),
+        Err(ReadError::Io(_)) => Err(InvalidSnapshot::WrongLength),
+    }
+}
+
+/// Checks a whole file, with or without a [digest](super::digest), and then passes its image to `feed` in chunks. Returns its
+/// metadata.
+///
+/// # Errors
+///
+/// [`ReadError`].
+pub(crate) fn read_snapshot<E>(
+    input: &mut (impl Read + Seek),
+    mut feed: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<SnapshotMeta, ReadError<E>> {
+    let length = length_without_digest(input)?;
+    let (meta, start) = check::<E>(input, length)?;
+    for chunk in read_chunks(input, start as u64..length - TRAILER_BYTES) {
+        feed(&chunk?).map_err(ReadError::Image)?;
+    }
+    Ok(meta)
+}
+
+/// Checks the file in the first `length` bytes of `input`. Returns its metadata, and the offset of its image.
+fn check<E>(
+    input: &mut (impl Read + Seek),
+    length: u64,
+) -> Result<(SnapshotMeta, usize), ReadError<E>> {
+    let head = read_at(input, 0..length.min((FIXED_BYTES + META_BYTES_MAX) as u64))?;
+    let mut fields = Fields::new(&head);
     if fields.bytes(MAGIC.len()) != Some(&MAGIC) {
-        return Err(InvalidSnapshot::NotASnapshot);
+        return Err(InvalidSnapshot::NotASnapshot.into());
     }
     let short = InvalidSnapshot::WrongLength;
     let version = fields.u32().ok_or(short)?;
     if version > SNAPSHOT_VERSION {
-        return Err(InvalidSnapshot::Newer(version));
+        return Err(InvalidSnapshot::Newer(version).into());
     }
     let meta_bytes = fields.u32().ok_or(short)? as usize;
     let meta = fields.bytes(meta_bytes).ok_or(short)?;
-    let image_start = MAGIC.len() + 8 + meta_bytes;
-    let trailer_start = file.len().checked_sub(TRAILER_LENGTH).ok_or(short)?;
-    let image = file.get(image_start..trailer_start).ok_or(short)?;
-    let mut trailer = Fields::new(&file[trailer_start..]);
-    if trailer.u64() != Some(image.len() as u64) {
-        return Err(short);
+    let start = FIXED_BYTES + meta_bytes;
+    let image_bytes = length.checked_sub(start as u64 + TRAILER_BYTES);
+    let image_bytes = image_bytes.ok_or(short)?;
+    let trailer = read_at(input, length - TRAILER_BYTES..length)?;
+    let mut trailer = Fields::new(&trailer);
+    if trailer.u64() != Some(image_bytes) {
+        return Err(short.into());
     }
-    if trailer.u32() != Some(crc32c::crc32c(&file[..file.len() - 4])) {
-        return Err(InvalidSnapshot::Damaged);
+    let mut sum = 0;
+    for chunk in read_chunks(input, 0..length - 4) {
+        sum = crc32c::crc32c_append(sum, &chunk?);
     }
     let meta = Fields::new(meta).snapshot_meta();
-    Ok((meta.ok_or(InvalidSnapshot::Damaged)?, image))
+    let meta = meta.filter(|_| trailer.u32() == Some(sum));
+    Ok((meta.ok_or(InvalidSnapshot::Damaged)?, start))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::Path;
 use tracing::{info, warn};
 
 use super::found::draw_cluster;
-use super::local::{PreparedMember, RecoveredState, identify, open_log, single_voter};
+use super::local::{PreparedMember, RecoveredState, identify, load_store, open_log, single_voter};
 use crate::cluster::{ClusterId, Member, MemberId, MemberSpec};
 use crate::config::OWN_FOLDER;
 use crate::consensus::core::Recovered;
@@ -15,7 +15,7 @@ use crate::host::Failure;
 use crate::store::{Command, HistoryLimits, Stamped, Store, codec, image};
 use crate::wal::{
     Batch, DataDir, Entry, EntryKind, Founding, Note, RealDisk, SnapshotMeta, draw_member,
-    read_intact, write_snapshot,
+    read_intact_log, write_snapshot,
 };
 
 /// The content of [`Note::Forced`] while damaged data is set aside and the new cluster does not exist yet: each start then goes on
@@ -59,10 +59,10 @@ pub(super) fn force_new_cluster(
     };
     let RecoveredState {
         wal,
-        recovered,
+        mut recovered,
         mut store,
     } = state;
-    replay(&mut store, &recovered.entries)?;
+    replay(&mut store, &mut recovered.entries)?;
     let (cluster, id) = (draw_cluster()?, draw_member()?);
     let member = spec.clone().into_member(id, key);
     let others = replace_members(&mut store, &member)?;
@@ -183,7 +183,7 @@ fn continue_with_store(
     PreparedMember::new(directory, state, spec)
 }
 
-/// The store as far as the data of a damaged member is intact, and the log that it was made from. None if no snapshot can
+/// The store as far as the data of a damaged member is intact, and the log that it was made from, without payloads. None if no snapshot can
 /// be read.
 ///
 /// # Errors
@@ -193,16 +193,15 @@ pub(super) fn read_intact_store(
     disk: &RealDisk,
     limits: HistoryLimits,
 ) -> Result<Option<(Store, Recovered)>, Failure> {
-    let Some(intact) = read_intact(disk)? else {
+    let Some((snapshot, hard_state, mut entries)) = read_intact_log(disk)? else {
         return Ok(None);
     };
-    let store = image::decode(&intact.image, limits);
-    let mut store = store.map_err(|error| Failure::Directory(error.to_string()))?;
-    replay(&mut store, &intact.entries)?;
+    let mut store = load_store(disk, &snapshot, limits)?;
+    replay(&mut store, &mut entries)?;
     let recovered = Recovered {
-        hard_state: intact.hard_state,
-        snapshot: intact.snapshot,
-        entries: intact.entries,
+        hard_state,
+        snapshot,
+        entries,
         is_end_incomplete: true,
     };
     Ok(Some((store, recovered)))
@@ -318,13 +317,14 @@ impl PreparedMember {
     }
 }
 
-/// Apply all entries after the snapshot.
-fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), Failure> {
+/// Applies all entries after the snapshot. It takes their payloads, so that the log and the store do not both hold the data.
+fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
     let mut events = Vec::new();
     for entry in entries {
+        let data = std::mem::take(&mut entry.data);
         let command = match entry.kind {
-            EntryKind::Command => Some(entry.data.clone()),
-            EntryKind::Membership => command_of(entry.data.clone()),
+            EntryKind::Command => Some(data),
+            EntryKind::Membership => command_of(data),
         };
         let unreadable =
             || Failure::Directory(format!("entry {} of the log cannot be read", entry.index));

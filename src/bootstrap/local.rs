@@ -15,6 +15,9 @@ use crate::wal::{
     Snapshot, SnapshotMeta, StorageError, Wal, random_number,
 };
 
+/// Bytes of entries after which [`describe`] stops at the first client's key: it holds their data a second time.
+const DESCRIBED_BYTES_MAX: usize = 1 << 20;
+
 /// A member or a standby that can run.
 pub enum Started {
     /// A member.
@@ -364,7 +367,8 @@ fn read_data(
 }
 
 /// Describe what the directory holds, for the plan. A directory whose member has no data yet counts as empty, except
-/// with `force`, and except for a standby's.
+/// with `force`, and except for a standby's. Without `force`, the clients' keys of a long log are counted at an earlier entry
+/// that has some.
 ///
 /// # Errors
 ///
@@ -391,8 +395,13 @@ pub(super) fn describe(
     let entries = &state.recovered.entries;
     let mut store = state.store.clone();
     let mut events = Vec::new();
+    let mut bytes = 0;
     // Entries that are not committed count as well: no client's key is ever set aside.
     for entry in entries.iter().filter(|e| e.kind == EntryKind::Command) {
+        if !force && bytes > DESCRIBED_BYTES_MAX && store.client_keys() > 0 {
+            break;
+        }
+        bytes += entry.data.len();
         if let Ok(stamped) = codec::decode_entry(&entry.data) {
             // Its result does not matter here.
             let _ = store.apply_entry(&stamped, entry.term, &mut events);

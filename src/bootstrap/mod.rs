@@ -361,6 +361,10 @@ impl Executor<'_> {
                     start: Start::Restart,
                 }
             }
+            // The error names the number of keys, so all entries count.
+            Err(PlanError::WouldLoseKeys { .. }) => {
+                plan_start(&describe(directory, state, true)?, &inputs)?
+            }
             plan => plan?,
         };
         // In its own cluster, the key of the old member is the proof.

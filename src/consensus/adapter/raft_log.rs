@@ -118,6 +118,18 @@ impl RaftLog {
         }
     }
 
+    /// Returns the index up to which a follower that has applied `applied` forgets entries: all but the trailing ones.
+    pub(crate) fn before_trailing(&self, applied: u64) -> u64 {
+        let mut bytes = self.bytes;
+        let excess = self.entries.iter().take_while(|entry| {
+            let is_excess = entry.index <= applied && bytes > TRAILING_BYTES_MAX;
+            bytes -= size(entry);
+            is_excess
+        });
+        let by_size = excess.last().map_or(0, |entry| entry.index);
+        by_size.max(applied.saturating_sub(self.trailing_entries))
+    }
+
     /// Returns the latest snapshot that is durable here.
     pub(crate) fn snapshot_meta(&self) -> &SnapshotMeta {
         &self.snapshot
@@ -215,4 +227,34 @@ impl Storage for RaftLog {
 /// Returns the size of an entry as counted towards limits: its payload and a constant overhead.
 fn size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 32) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::wal::EntryKind;
+
+    #[test]
+    fn a_follower_keeps_fewer_entries_if_they_are_large() {
+        let log = |bytes: usize| {
+            let data = Bytes::from(vec![0; bytes]);
+            let entries = (1..=100).map(|index| crate::wal::Entry {
+                index,
+                term: 1,
+                kind: EntryKind::Command,
+                data: data.clone(),
+            });
+            let (state, snapshot) = Default::default();
+            RaftLog::new(state, snapshot, entries.collect(), 50)
+        };
+        assert_eq!(log(100).before_trailing(100), 50);
+        assert_eq!(log(1_000_000).before_trailing(100), 84);
+        assert_eq!(
+            log(1_000_000).before_trailing(7),
+            7,
+            "the rest is not applied"
+        );
+    }
 }

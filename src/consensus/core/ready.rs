@@ -170,7 +170,7 @@ impl Core {
             let matched = others.map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
         } else {
-            applied.saturating_sub(self.settings.trailing_entries)
+            self.raft.store().before_trailing(applied)
         };
         self.raft.mut_store().forget(unneeded);
     }

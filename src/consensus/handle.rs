@@ -125,6 +125,17 @@ impl Handle {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
 
+    /// Replaces the applied entries of the log by a snapshot. Returns whether it could be written.
+    ///
+    /// # Errors
+    ///
+    /// [`Refused::Stopping`]: the driver has stopped.
+    pub(crate) async fn take_snapshot(&self) -> Result<bool, Refused> {
+        let (response, receiver) = oneshot::channel();
+        submit(&self.inputs, DriverRequest::Snapshot(response));
+        receiver.await.map_err(|_| Refused::Stopping)
+    }
+
     /// Returns the index of the v3 watches, which the driver advances.
     pub(crate) fn watch_index(&self) -> &Arc<WatchIndex> {
         &self.shared.watches

@@ -86,6 +86,8 @@ pub(crate) enum DriverRequest {
     },
     /// Continue work on live watches.
     WatchTask(WatchTask),
+    /// Replace the applied entries of the log by a snapshot, and respond whether it could be written.
+    Snapshot(oneshot::Sender<bool>),
     /// Transfer leadership to this member: any voter if this member leads, otherwise only this member itself.
     TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.

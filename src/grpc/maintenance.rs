@@ -87,14 +87,17 @@ fn to_type(alarm: Alarm) -> AlarmType {
     }
 }
 
-/// Responds once the compacted versions are freed. The store has no other unused space. As in etcd, there is no header.
+/// Responds once the compacted versions are freed, and a snapshot has replaced the log. As in etcd, there is no header.
 pub(super) async fn defragment(
     call: &Call,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, Status> {
     call.admit(Restriction::Root).await?;
-    let compacted = call.service.applied().store.keyspace().compacted();
-    call.service.wait_for_sweep(compacted).await?;
+    if !call.service.defragment().await? {
+        return Err(Status::internal(
+            "cannot write a snapshot: check the free space of the data directory, and the member's log",
+        ));
+    }
     Ok(DefragmentResponse::default())
 }
 

@@ -76,7 +76,8 @@ impl Core {
         }
         let is_idle = oldest.is_none()
             && now.saturating_sub(self.disk.last_write.1) >= self.settings.heartbeat;
-        self.disk.is_commit_due = is_idle && self.hard_state.commit > self.disk.commit_written;
+        let is_behind = self.hard_state.commit > self.disk.commit_written;
+        self.disk.is_commit_due = is_idle && (is_behind || self.snapshots.has_note());
     }
 
     fn set_disk_status(&mut self, status: DiskStatus) {
@@ -146,8 +147,8 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a write of the commit index, if the log became idle without it; on a full disk also of a snapshot, which
-    /// shortens the log.
+    /// Returns a write of the commit index, and of a snapshot that shortens the log, if the log became idle without
+    /// them. On a full disk a snapshot does not wait for that.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

@@ -54,7 +54,7 @@ use crate::wal::{HardState, SnapshotMeta};
 use apply::Applier;
 use clock::Clock;
 use hashes::{Agreement, Hashes};
-use snapshot_schedule::SnapshotSchedule;
+use snapshot_schedule::{SnapshotSchedule, weigh};
 
 pub use work::{Recovered, WalWrite, Work};
 
@@ -147,6 +147,7 @@ impl Core {
         let metrics = read(&applied).metrics.clone();
         let subscriptions = Subscriptions::new(watch_tasks, metrics.clone());
         let raft_status = read(&applied).raft_status;
+        let store_bytes = weigh(&read(&applied).store);
         let mut core = Self {
             ticked_until: now,
             clock,
@@ -157,7 +158,7 @@ impl Core {
             disk: disk::DiskWatch::new(hard_state.commit),
             alarms: alarms::OwnAlarms::default(),
             known_entries: lost_entries::KnownEntries::default(),
-            snapshots: SnapshotSchedule::new(&settings, applied_index),
+            snapshots: SnapshotSchedule::new(&settings, applied_index, store_bytes),
             hashes: Hashes::default(),
             hard_state,
             proposals: Vec::new(),
@@ -214,6 +215,9 @@ impl Core {
             DriverRequest::WatchTask(WatchTask::Remove(id)) => self.applier.unwatch(&id),
             DriverRequest::WatchTask(WatchTask::Deliver(delivery)) => {
                 self.applier.continue_delivery(delivery)
+            }
+            DriverRequest::Snapshot(response) => {
+                self.snapshots.request_up_to(self.applied_index(), response)
             }
             DriverRequest::TransferLeadership(member) => self.request_leader(member),
             DriverRequest::Change { change, response } => {

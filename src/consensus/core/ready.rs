@@ -9,10 +9,9 @@ use tracing::info;
 use super::{Core, WalWrite, Work};
 use crate::cluster::MemberId;
 use crate::consensus::adapter::convert;
-use crate::consensus::core::snapshot_schedule::SnapshotJob;
+use crate::consensus::core::snapshot_schedule::{SnapshotJob, weigh};
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
-use crate::store::Store;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
@@ -148,7 +147,8 @@ impl Core {
         );
         self.raft.advance_apply_to(self.applier.applied_index());
         self.forget_entries();
-        let written = self.applier.with_store(Store::clock);
+        let (written, store_bytes) =
+            (self.applier).with_store(|store| (store.clock(), weigh(store)));
         self.clock.advance_to(written, now);
         self.clock_proposed = self.clock_proposed.filter(|stamp| *stamp > written);
         self.maintenance_proposed.take_if(|stamp| *stamp <= written);
@@ -158,7 +158,7 @@ impl Core {
         if let Some((index, hash)) = outcome.hash {
             self.compare_store(index, hash);
         }
-        self.snapshots.add_applied(outcome.bytes);
+        self.snapshots.add_applied(outcome.bytes, store_bytes);
     }
 
     /// Drops the entries from memory that all members have. Only the leader knows what they have; another member keeps the last
@@ -191,7 +191,7 @@ impl Core {
         self.clock.follow(meta.term, store.clock(), now);
         self.clock.advance_to(store.clock(), now);
         self.raft.mut_store().reset(meta.clone());
-        self.snapshots.record_installed(meta);
+        self.snapshots.record_installed(meta, weigh(&store));
         self.applier.install(meta, store);
     }
 

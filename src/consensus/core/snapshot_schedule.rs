@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use super::apply::Applier;
 use crate::backoff::Backoff;
 use crate::consensus::settings::Settings;
@@ -15,6 +17,13 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// Log size that makes a snapshot due, as a multiple of the last snapshot's size, up to [`LOG_BYTES_MAX`]: a
 /// restart applies them again, and each snapshot encodes the whole store.
 const LOG_SHARE: u64 = 4;
+
+/// Obsolete data in the last snapshot and the log makes a snapshot due at one part in so many of the store, from
+/// [`LOG_BYTES_MAX`] on: a restart holds that data in memory.
+const OBSOLETE_SHARE: u64 = 5;
+
+/// Number of bytes by which a store must shrink, besides to half its size, to make a snapshot due.
+const SHRUNK_BYTES_MIN: u64 = 8 << 20;
 
 /// The delay between two attempts to shorten the log by a snapshot while the disk is full. New entries, such as deletes,
 /// reset it.
@@ -35,7 +44,8 @@ pub struct SnapshotJob {
 }
 
 /// When a snapshot is due: after a number of entries or [`LOG_BYTES_MAX`], and once the entries since the last one take
-/// [more bytes](LOG_SHARE) than that one, so that the cost of snapshots stays in proportion to the writes.
+/// [more bytes](LOG_SHARE) than that one, so that the cost of snapshots stays in proportion to the writes. Also when the
+/// last one and the log take much more than the store.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
     /// The index of the last snapshot that was started.
@@ -44,6 +54,11 @@ pub(crate) struct SnapshotSchedule {
     durable_index: u64,
     last_bytes: u64,
     log_bytes: u64,
+    /// The [size](weigh) of the store now, and when the last snapshot was started.
+    store_bytes: u64,
+    last_store_bytes: u64,
+    /// The callers that wait for a snapshot, each with the index that it must contain. Bounded by the requests of clients.
+    waiting: Vec<(u64, oneshot::Sender<bool>)>,
     running: bool,
     /// When the last one was started, and how many have failed since one succeeded.
     started: Duration,
@@ -71,8 +86,8 @@ struct SpaceAttempt {
 }
 
 impl SnapshotSchedule {
-    /// Creates the schedule of a member whose last snapshot is at index `last`.
-    pub(crate) fn new(settings: &Settings, last: u64) -> Self {
+    /// Creates the schedule of a member whose last snapshot is at index `last`, with a store of this [size](weigh).
+    pub(crate) fn new(settings: &Settings, last: u64, store_bytes: u64) -> Self {
         let every = settings.snapshot_every;
         Self {
             every,
@@ -80,6 +95,9 @@ impl SnapshotSchedule {
             durable_index: last,
             last_bytes: 0,
             log_bytes: 0,
+            store_bytes,
+            last_store_bytes: store_bytes,
+            waiting: Vec::new(),
             running: false,
             started: Duration::ZERO,
             failures: 0,
@@ -91,9 +109,27 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Counts the bytes of applied entries.
-    pub(crate) fn add_applied(&mut self, bytes: u64) {
+    /// Counts the bytes of applied entries, after which the store has this [size](weigh).
+    pub(crate) fn add_applied(&mut self, bytes: u64, store_bytes: u64) {
         self.log_bytes += bytes;
+        self.store_bytes = store_bytes;
+    }
+
+    /// Requests a snapshot that contains the entry `index`. `response` receives true when it replaces the log, and false if it
+    /// cannot be written.
+    pub(crate) fn request_up_to(&mut self, index: u64, response: oneshot::Sender<bool>) {
+        self.waiting.retain(|(_, response)| !response.is_closed());
+        self.waiting.push((index, response));
+        if self.to_note.is_none() {
+            self.respond(self.durable_index, true);
+        }
+    }
+
+    fn respond(&mut self, up_to: u64, is_written: bool) {
+        for (_, response) in self.waiting.extract_if(.., |(index, _)| *index <= up_to) {
+            // The caller may have stopped waiting.
+            let _ = response.send(is_written);
+        }
     }
 
     /// Records that a follower needs a newer snapshot.
@@ -142,6 +178,7 @@ impl SnapshotSchedule {
         self.is_damaged = false;
         self.last_index = index;
         self.log_bytes = 0;
+        self.last_store_bytes = self.store_bytes;
         let configuration = applier.configuration().clone();
         let store = applier.with_store(Store::clone);
         Some(SnapshotJob {
@@ -157,7 +194,9 @@ impl SnapshotSchedule {
     /// Returns whether a snapshot is due at this index. If the last one failed, a follower that needs it does not
     /// have to wait for the next write, only for a pause.
     pub(crate) fn is_due(&self, index: u64, now: Duration) -> bool {
-        let wanted = self.wanted && index > self.durable_index;
+        let is_awaited = |(index, _): &(u64, _)| *index > self.durable_index;
+        let wanted =
+            self.wanted && index > self.durable_index || self.waiting.iter().any(is_awaited);
         let pause = match self.failures {
             0 => Duration::ZERO,
             failures => RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * failures),
@@ -173,7 +212,16 @@ impl SnapshotSchedule {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
         let share = self.last_bytes.saturating_mul(LOG_SHARE);
         let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
-        entries > 0 && self.every.is_some_and(is_long) && self.log_bytes >= bytes
+        let is_enough = |every| is_long(every) && self.log_bytes >= bytes || self.is_obsolete();
+        entries > 0 && self.every.is_some_and(is_enough)
+    }
+
+    /// Returns whether much of the last snapshot and of the log was since overwritten, deleted or compacted.
+    fn is_obsolete(&self) -> bool {
+        let shrunk = self.last_store_bytes.saturating_sub(self.store_bytes);
+        let obsolete = (self.last_store_bytes + self.log_bytes).saturating_sub(self.store_bytes);
+        shrunk >= SHRUNK_BYTES_MIN.max(self.store_bytes)
+            || obsolete >= LOG_BYTES_MAX.max(self.store_bytes / OBSOLETE_SHARE)
     }
 
     /// Records that the snapshot is durable and has this size in bytes.
@@ -196,6 +244,7 @@ impl SnapshotSchedule {
     pub(crate) fn record_failed(&mut self) {
         self.running = false;
         self.failures = self.failures.saturating_add(1);
+        self.respond(u64::MAX, false);
     }
 
     /// Records that the snapshot is no longer needed.
@@ -208,12 +257,14 @@ impl SnapshotSchedule {
         self.failures >= 2 && self.is_needed
     }
 
-    /// Records that a snapshot from the leader replaced the store.
-    pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta) {
+    /// Records that a snapshot from the leader replaced the store by one of this [size](weigh).
+    pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta, store_bytes: u64) {
         self.last_index = meta.index;
         self.durable_index = meta.index;
         self.log_bytes = 0;
+        (self.store_bytes, self.last_store_bytes) = (store_bytes, store_bytes);
         self.to_note = None;
+        self.respond(meta.index, true);
     }
 
     /// Returns whether [`SnapshotSchedule::take_note`] has a snapshot.
@@ -223,8 +274,16 @@ impl SnapshotSchedule {
 
     /// Returns a durable snapshot that the write-ahead log does not begin with yet.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
-        self.to_note.take()
+        let meta = self.to_note.take()?;
+        self.respond(meta.index, true);
+        Some(meta)
     }
+}
+
+/// Returns the size of a store with its history, in bytes: roughly that of its snapshot, and of its memory.
+pub(crate) fn weigh(store: &Store) -> u64 {
+    let size = store.size();
+    (size.bytes + size.event_bytes) as u64
 }
 
 #[cfg(test)]
@@ -239,11 +298,11 @@ mod tests {
         let cluster = ClusterId::new(9).expect("not zero");
         let mut settings = Settings::new(cluster, member, 1);
         settings.snapshot_every = Some(100);
-        let mut snapshots = SnapshotSchedule::new(&settings, 0);
-        snapshots.add_applied(LOG_BYTES_MAX - 1);
+        let mut snapshots = SnapshotSchedule::new(&settings, 0, 0);
+        snapshots.add_applied(LOG_BYTES_MAX - 1, LOG_BYTES_MAX);
         assert!(snapshots.is_enough(100));
         assert!(!snapshots.is_enough(99));
-        snapshots.add_applied(1);
+        snapshots.add_applied(1, LOG_BYTES_MAX);
         assert!(snapshots.is_enough(1), "few entries, but large ones");
         snapshots.last_bytes = LOG_BYTES_MAX * 2;
         assert!(
@@ -252,20 +311,73 @@ mod tests {
         );
         (snapshots.last_bytes, snapshots.log_bytes) = (1000, 1000 * LOG_SHARE - 1);
         assert!(!snapshots.is_enough(100), "the log is short");
-        snapshots.add_applied(1);
+        snapshots.add_applied(1, LOG_BYTES_MAX);
         assert!(snapshots.is_enough(100));
 
         settings.snapshot_every = None;
-        let mut never = SnapshotSchedule::new(&settings, 0);
-        never.add_applied(LOG_BYTES_MAX);
+        let mut never = SnapshotSchedule::new(&settings, 0, 0);
+        never.add_applied(LOG_BYTES_MAX, 0);
         assert!(!never.is_enough(100));
+    }
+
+    fn schedule(store_bytes: u64) -> SnapshotSchedule {
+        let member = MemberId::new(1).expect("not zero");
+        let cluster = ClusterId::new(9).expect("not zero");
+        let mut snapshots =
+            SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5, store_bytes);
+        snapshots.last_bytes = store_bytes;
+        snapshots
+    }
+
+    #[test]
+    fn due_when_much_of_the_disk_is_obsolete() {
+        // The store at the last snapshot, the log since, and the store now, in MiB.
+        for (before, log, now, is_due) in [
+            (256, 24, 4, true),
+            (20, 0, 10, true),
+            (20, 0, 11, false),
+            (7, 0, 0, false),
+            (1000, 900, 1900, false),
+            (1000, 199, 1000, false),
+            (1000, 200, 1000, true),
+            (1000, 0, 800, true),
+            (100, 63, 100, false),
+        ] {
+            let mut snapshots = schedule(before << 20);
+            snapshots.add_applied(log << 20, now << 20);
+            let found = snapshots.is_due(6, Duration::ZERO);
+            assert_eq!(found, is_due, "{before} {log} {now}");
+        }
+    }
+
+    #[test]
+    fn a_caller_waits_until_a_snapshot_with_its_index_replaces_the_log() {
+        let mut snapshots = schedule(0);
+        let [mut old, mut new, mut later] = [5, 6, 7].map(|index| {
+            let (response, receiver) = oneshot::channel();
+            snapshots.request_up_to(index, response);
+            receiver
+        });
+        assert_eq!(old.try_recv(), Ok(true));
+        let meta = SnapshotMeta {
+            index: 6,
+            ..SnapshotMeta::default()
+        };
+        snapshots.record_written(meta, 1);
+        assert!(new.try_recv().is_err());
+        snapshots.take_note();
+        assert_eq!(new.try_recv(), Ok(true));
+        assert!(snapshots.is_due(7, Duration::ZERO));
+        snapshots.record_failed();
+        assert_eq!(later.try_recv(), Ok(false));
+        assert!(!snapshots.is_due(7, RETRY_PAUSE_MAX));
     }
 
     #[test]
     fn on_a_full_disk_a_snapshot_is_tried_again_and_sooner_after_deletes() {
         let member = MemberId::new(1).expect("not zero");
         let cluster = ClusterId::new(9).expect("not zero");
-        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5);
+        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5, 0);
         let mut attempts = Vec::new();
         for second in 0..60 {
             // A delete is applied after 40 seconds.
@@ -285,7 +397,7 @@ mod tests {
     fn a_failed_snapshot_is_retried_for_a_follower_that_needs_it() {
         let member = MemberId::new(1).expect("not zero");
         let cluster = ClusterId::new(9).expect("not zero");
-        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5);
+        let mut snapshots = SnapshotSchedule::new(&Settings::new(cluster, member, 1), 5, 0);
         let now = Duration::from_secs(5);
         snapshots.request();
         assert!(!snapshots.is_due(5, Duration::ZERO), "there is none newer");

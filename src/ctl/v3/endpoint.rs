@@ -64,7 +64,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn defrag_command() -> Command {
-    let about = "Wait until each endpoint has freed the compacted versions.";
+    let about = "Free the compacted versions at each endpoint, and their disk space by a snapshot.";
     describe("defrag --cluster", about, 0).arg(cluster_flag())
 }
 

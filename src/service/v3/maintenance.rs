@@ -31,6 +31,13 @@ impl Service {
         Ok((hash.map_err(|_| Refused::Stopping)??, compacted, header))
     }
 
+    /// Frees the memory of the compacted versions, and their disk space by a snapshot. Returns whether that could be written.
+    pub(crate) async fn defragment(&self) -> Result<bool, Refused> {
+        let compacted = self.applied().store.keyspace().compacted();
+        self.wait_for_sweep(compacted).await?;
+        self.handle.take_snapshot().await
+    }
+
     /// Makes the voter `target` the leader. Returns whether another member led. A follower can ask only for its own
     /// leadership, so one that is not the target leads in between.
     pub(crate) async fn move_leader(&self, own: MemberId, target: u64) -> Result<bool, AdminError> {

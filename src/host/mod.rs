@@ -4,7 +4,7 @@
 //! - [`block_device`]: whether a disk responds.
 //! - [`exit`]: why a program fails, its exit status, and what a panic does.
 //! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
-//! - [`memory`]: returning freed memory to the system.
+//! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
 //! - [`owner`]: running as the owner of the data directory.
 //! - [`process`]: what this process uses, and the space left on a disk.
 //! - [`signals`]: SIGINT, SIGTERM and SIGHUP.
@@ -18,6 +18,7 @@ pub mod exit;
 pub mod log_limit;
 pub mod logging;
 pub mod memory;
+pub(crate) mod memory_limit;
 pub mod owner;
 pub mod process;
 pub mod signals;

@@ -164,6 +164,7 @@ pub static TABLE: &[Metric] = &[
 
     row("process_cpu_seconds_total", Counter, Seconds, &[], "Processor time that this process has used."),
     row("process_resident_memory_bytes", Gauge, Bytes, &[], "Memory of this process."),
+    row("oxetcd_memory_limit_bytes", Gauge, Bytes, &[], "Memory of the host, or the limit of this process's cgroup if that is lower."),
     row("process_open_fds", Gauge, Count, &[], "Open file descriptors."),
     row("process_max_fds", Gauge, Count, &[], "Limit of open file descriptors."),
     row("process_start_time_seconds", Gauge, Seconds, &[], "When the process started, in seconds since 1970."),

@@ -123,6 +123,7 @@ impl Server {
         log_addresses(&config, &urls);
         let v3_url = client.reserve_v3(&config).await?;
         warn_if_closed(&config, &tls);
+        monitoring::warn_if_quota_exceeds_memory(&config);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
         // Its connections end when there is a member or a standby to ask.
         let (_starting, stopped) = watch::channel(false);

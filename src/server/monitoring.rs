@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tokio::runtime::Handle;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Port, Tls};
 use crate::cluster::Address;
 use crate::config::MemberConfig;
-use crate::host::Failure;
+use crate::host::{Failure, memory_limit};
 use crate::http::{Endpoint, Protocols, ServerMetrics};
 use crate::limits;
 
@@ -56,6 +56,22 @@ pub(super) fn show(port: &mut Option<Port>, endpoint: Endpoint) -> Result<(), Fa
         port.show(endpoint)?;
     }
     Ok(())
+}
+
+/// Warns if a member would run out of memory before the quota refuses a write.
+pub(super) fn warn_if_quota_exceeds_memory(config: &MemberConfig) {
+    let Some((quota_bytes, memory_bytes)) = config.quota_bytes.zip(memory_limit::read()) else {
+        return;
+    };
+    let largest = memory_limit::largest_quota(memory_bytes);
+    if quota_bytes > largest {
+        warn!(
+            quota_bytes,
+            memory_bytes,
+            "the memory of this host or cgroup cannot hold the quota: set -quota-backend-bytes to at most {largest}, or \
+             add memory"
+        );
+    }
 }
 
 /// What a server with these ports measures besides its member.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
 use crate::cluster::ClusterVersion;
+use crate::ctl::terminal::table::format_bytes;
+use crate::host::memory_limit::largest_quota;
 use crate::plural::counted;
 
 /// The severity of a finding.
@@ -49,7 +51,7 @@ type Member<'a> = (&'a str, &'a Report);
 type Check = fn(&Metrics) -> Option<(Level, String, &'static str)>;
 
 /// The checks of each member, with what is said if nothing is wrong with any of them.
-const CHECKS: [(&str, Check, &str); 9] = [
+const CHECKS: [(&str, Check, &str); 10] = [
     ("alarms", alarms, "no alarm is active"),
     (
         "disk latency",
@@ -58,6 +60,7 @@ const CHECKS: [(&str, Check, &str); 9] = [
     ),
     ("disk space", disk_space, "there is room on the disks"),
     ("quota", quota_used, "the store is below its quota"),
+    ("memory", memory, "the memory can hold the quota"),
     (
         "round trips",
         round_trips,
@@ -397,6 +400,22 @@ fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     let advice =
         "delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members";
     (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, advice))
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "they are whole numbers of bytes"
+)]
+fn memory(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+    let quota = metrics.number("etcd_server_quota_backend_bytes")? as u64;
+    let memory = metrics.number("oxetcd_memory_limit_bytes")? as u64;
+    let largest = largest_quota(memory);
+    let text = format!(
+        "{} of memory can hold a quota of {largest} bytes, not of {quota}",
+        format_bytes(memory)
+    );
+    let advice = "lower -quota-backend-bytes, or add memory to the host or cgroup";
+    (quota > largest).then_some((Level::Warning, text, advice))
 }
 
 fn round_trips(metrics: &Metrics) -> Option<(Level, String, &'static str)> {

@@ -60,6 +60,11 @@ fn each_check_finds_what_it_is_for() {
             "quota",
         ),
         (
+            "etcd_server_quota_backend_bytes 2147483648\noxetcd_memory_limit_bytes 2147483648",
+            Level::Warning,
+            "memory",
+        ),
+        (
             "oxetcd_wal_longest_write_seconds 3.0",
             Level::Problem,
             "disk latency",

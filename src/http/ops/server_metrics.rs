@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::requests::Requests;
 use crate::config::help::COMMIT;
 use crate::grpc::VERSION;
-use crate::host::process;
+use crate::host::{memory_limit, process};
 use crate::limits::{Budget, Resource};
 use crate::metrics::Sample;
 use crate::net::tls::Acceptor;
@@ -85,15 +85,24 @@ impl ServerMetrics {
     /// Adds what the system tells, unless it takes too long: the disk may be stuck.
     async fn sample_system(&self, sample: &mut Sample) {
         let data_dir = self.data_dir.clone();
-        let measured =
-            tokio::task::spawn_blocking(move || (process::usage(), process::disk_space(&data_dir)));
-        let Ok(Ok((usage, space))) = tokio::time::timeout(SYSTEM_TIMEOUT, measured).await else {
+        let measured = tokio::task::spawn_blocking(move || {
+            (
+                process::usage(),
+                process::disk_space(&data_dir),
+                memory_limit::read(),
+            )
+        });
+        let Ok(Ok((usage, space, memory))) = tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
+        else {
             return;
         };
         sample.set_fraction("process_cpu_seconds_total", usage.cpu.as_secs_f64());
         sample.set("process_resident_memory_bytes", usage.memory);
         sample.set("process_open_fds", usage.files);
         sample.set("process_max_fds", usage.files_max);
+        if let Some(memory) = memory {
+            sample.set("oxetcd_memory_limit_bytes", memory);
+        }
         if let Some(space) = space {
             sample.set("oxetcd_disk_free_bytes", space.free);
             sample.set("oxetcd_disk_size_bytes", space.size);

@@ -4,6 +4,7 @@ pub(super) mod accept;
 pub(super) mod activity;
 mod authority;
 pub(super) mod balance;
+mod burst;
 mod connection;
 mod http2;
 mod http2_requests;

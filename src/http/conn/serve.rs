@@ -28,7 +28,7 @@ use super::connection::Connection;
 use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt, interrupts};
 use super::protocols::{HttpStream, Opened, Protocols};
-use super::{balance, http2};
+use super::{balance, burst, http2};
 use crate::host::log_limit::{LogLimit, network};
 use crate::http::http1::body;
 use crate::http::http1::events::Events;
@@ -310,9 +310,12 @@ pub(super) async fn serve_protocols<S>(
                 None
             }
         };
+        let entered = burst::enter().await;
         // Boxed, so that an idle connection holds no memory for either.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
-        let left = match Box::pin(requests).await {
+        let served = Box::pin(requests).await;
+        drop(entered);
+        let left = match served {
             Some((left, Some(events))) => {
                 Box::pin(send_events(left, events, &mut interrupts)).await
             }

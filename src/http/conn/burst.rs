@@ -1,0 +1,28 @@
+//! Pacing of connections that begin a request at the same time.
+//!
+//! hyper allocates two buffers for each, which a watch needs only until its head is sent. Unpaced, a thread parses all
+//! requests of a burst before it sends the first head. The buffers of all are then resident at once, and stay so until the
+//! allocator [returns them](crate::host::memory).
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+/// Number of connections that enter hyper in one turn of a thread, once it serves that many.
+const TURN_CONNECTIONS: usize = 32;
+
+thread_local! {
+    /// Has a reference for each connection that is in hyper, or waits to enter it.
+    static GATE: Arc<Semaphore> = Arc::new(Semaphore::new(TURN_CONNECTIONS));
+}
+
+/// Waits until a connection may enter hyper. Returns a guard to hold until it leaves. A permit lasts for one turn, so no
+/// connection waits for the request of another.
+pub(super) async fn enter() -> impl Send {
+    let gate = GATE.with(Arc::clone);
+    if Arc::strong_count(&gate) > TURN_CONNECTIONS {
+        let _permit = gate.acquire().await;
+        tokio::task::yield_now().await;
+    }
+    gate
+}

@@ -1,0 +1,136 @@
+"""Memory and disk space follow the data. Memory is the resident set, as the kernel reports it."""
+
+import contextlib
+import json
+import re
+import resource
+import signal
+import socket
+import sys
+from pathlib import Path
+
+from fixture.gateway import get_revision
+from fixture.members import Member
+from fixture.processes import TIMEOUT, run, wait_for
+
+MB = 1_000_000
+WATCHERS = 10_000
+# A process inherits the peak of its parent, so a small one starts it.
+MEASURE = """import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True)
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss * 1024)"""
+
+
+def read_memory(member, field="VmRSS"):
+    return int(re.search(rf"{field}:\s*(\d+) kB", Path(f"/proc/{member.pid}/status").read_text())[1]) * 1024
+
+
+def read_peak(member):
+    return read_memory(member, "VmHWM")
+
+
+def run_measured(*command):
+    """Return the JSON output and the peak memory of a command."""
+    output, peak = run(sys.executable, "-S", "-c", MEASURE, *command).splitlines()
+    return json.loads(output), int(peak)
+
+
+def measure_folder(folder):
+    size = 0
+    for file in folder.iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            size += file.stat().st_size
+    return size
+
+
+def put_megabytes(etcdctl, member, keys):
+    for key in keys:
+        run(etcdctl, "--endpoints", member.url, "--command-timeout", f"{TIMEOUT}s", "put", key, stdin="v" * MB)
+
+
+def count_keys(member):
+    return int(member.gateway.call("kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True})["count"])
+
+
+def test_backups_and_starts_do_not_hold_the_data_twice(start_cluster, programs, upstream35, folder):
+    cluster = start_cluster(size=1)
+    member, count = cluster.members[0], 60
+    # Half is in a snapshot, and half in the log.
+    put_megabytes(upstream35 / "etcdctl", member, map(str, range(count // 2)))
+    member.gateway.call("maintenance/defragment")
+    put_megabytes(upstream35 / "etcdctl", member, map(str, range(count // 2, count)))
+    peak_max = 1.25 * read_memory(member)
+
+    etcdctl = [programs / "etcdctl", "-C", member.client_url, "-o", "json", "snapshot"]
+    for verb in ("save", "status"):
+        output, peak = run_measured(*etcdctl, verb, folder / "backup.snap")
+        assert (output["keys"], output["v3"]["keys"]) == (count, count)
+        assert peak < 64 * MB, verb
+    _, peak = run_measured(*etcdctl, "restore", folder / "backup.snap", "--data-dir", folder / "restored")
+    assert peak <= peak_max
+
+    for options in ([], ["-force-new-cluster"]):
+        member.kill()
+        member.options = options
+        member.start()
+        cluster.wait_until_serving()
+        assert count_keys(member) == count
+        assert read_peak(member) <= peak_max, options
+
+    new = Member(cluster, "new")
+    new.start()
+    wait_for(new.is_voter, "the new member votes")
+    assert count_keys(new) == count
+    assert read_peak(new) <= peak_max
+
+
+def test_disk_space_is_freed_after_a_compaction_and_by_defragment(start_cluster, upstream35):
+    cluster = start_cluster(size=1)
+    member = cluster.members[0]
+    snapshots = member.directory / "snap"
+    put_megabytes(upstream35 / "etcdctl", member, ["key"] * 12)
+    member.gateway.call("maintenance/defragment")
+    assert measure_folder(snapshots) > 12 * MB
+
+    member.gateway.call("kv/compaction", {"revision": get_revision(member.gateway.put("small", "1"))})
+    wait_for(lambda: measure_folder(snapshots) < 2 * MB, "an idle member replaces the large snapshot")
+    member.kill()
+    member.start()
+    cluster.wait_until_serving()
+    assert count_keys(member) == 2
+
+
+def test_keys_at_the_end_of_a_long_log_are_not_set_aside(start_cluster, upstream35):
+    member = start_cluster(size=1).members[0]
+    put_megabytes(upstream35 / "etcdctl", member, "abcd")
+    member.kill()
+    member.options = ["-peers", f"127.0.0.1:{member.v3_port}"]
+    member.start()
+    assert member.process.wait(TIMEOUT) != 0
+    assert "with 4 client keys" in member.read_log()
+
+
+def test_a_quota_above_the_memory_is_reported(start_cluster, programs):
+    for quota, level in ((1 << 50, "warning"), (MB, "ok")):
+        member = start_cluster(size=1, options=["-quota-backend-bytes", str(quota)]).members[0]
+        doctor = run("sh", "-c", '"$@" || true', "sh", programs / "etcdctl", "-C", member.client_url, "-o", "json", "doctor")
+        assert [found["level"] for found in json.loads(doctor) if found["check"] == "memory"] == [level]
+        assert (f"quota_bytes={quota} " in member.read_log()) == (level == "warning")
+
+
+def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    limits = ["-max-connections-per-address", str(2 * WATCHERS), "-max-watches-per-address", str(2 * WATCHERS)]
+    member = start_cluster(size=1, options=limits).members[0]
+    before = read_memory(member)
+    with contextlib.ExitStack() as stack:
+        address = ("127.0.0.1", member.client_port)
+        watchers = [stack.enter_context(socket.create_connection(address, TIMEOUT)) for _ in range(WATCHERS)]
+        # It finds all requests at once, however fast it is.
+        member.process.send_signal(signal.SIGSTOP)
+        for watcher in watchers:
+            watcher.sendall(b"GET /v2/keys/w?wait=true&recursive=true HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        member.process.send_signal(signal.SIGCONT)
+        assert all(watcher.recv(1024).startswith(b"HTTP/1.1 200") for watcher in watchers)
+        assert (read_memory(member) - before) / WATCHERS <= 8000

@@ -77,7 +77,8 @@ pub fn normalize(
     Ok(words)
 }
 
-fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+/// Returns the flag with this long name, short name or alias.
+pub(crate) fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     let mut chars = name.chars();
     let short = chars.next().filter(|_| chars.next().is_none());
     let is_alias = |flag: &Arg| {

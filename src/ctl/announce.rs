@@ -173,10 +173,9 @@ async fn run_check(check: &str) -> std::io::Result<std::process::ExitStatus> {
             let _ = killpg(self.0, Signal::SIGKILL);
         }
     }
-    let mut child = tokio::process::Command::new("/bin/sh")
+    let mut child = crate::hook::use_own_api(&mut tokio::process::Command::new("/bin/sh"))
         .args(["-c", check])
         .env_remove("NOTIFY_SOCKET")
-        .env(crate::hook::DEFAULT_API, "2")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .process_group(0)

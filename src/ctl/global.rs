@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use jiff::SignedDuration;
 
 use super::client_config::{ClientConfig, CredentialFiles};
-use super::mode::Mode;
+use super::mode::{ETCD_VARIABLES, Mode};
 use super::terminal::password;
 use super::{Exit, Output, args};
 use crate::cluster::Address;
@@ -20,25 +20,8 @@ use crate::net::tls::Connector;
 /// The longest `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
-/// The flags that have a variable in etcd's program.
-const ETCD_VARIABLES: [(&str, &str); 13] = [
-    ("peers", "ETCDCTL_ENDPOINTS"),
-    ("ca-file", "ETCDCTL_CACERT"),
-    ("cert-file", "ETCDCTL_CERT"),
-    ("key-file", "ETCDCTL_KEY"),
-    ("username", "ETCDCTL_USER"),
-    ("password", "ETCDCTL_PASSWORD"),
-    ("write-out", "ETCDCTL_WRITE_OUT"),
-    ("hex", "ETCDCTL_HEX"),
-    ("debug", "ETCDCTL_DEBUG"),
-    ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),
-    ("total-timeout", "ETCDCTL_COMMAND_TIMEOUT"),
-    ("insecure-transport", "ETCDCTL_INSECURE_TRANSPORT"),
-    (
-        "insecure-skip-tls-verify",
-        "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
-    ),
-];
+/// The longest timeout of etcd's commands, in seconds. Longer ones are cut to it, so that a deadline can be computed.
+const ETCD_TIMEOUT_MAX: f64 = 1e9;
 
 /// The settings that every command takes, from flags, variables and the client configuration.
 #[derive(Clone)]
@@ -144,7 +127,7 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     let flags = flags.into_iter().chain(output).map(|flag| {
         let is_global = flag.get_id() != "version";
         let flag = flag.global(is_global).help_heading("Global options");
-        match find_variable(mode, flag.get_id().as_str()) {
+        match mode.find_variable(flag.get_id().as_str()) {
             Some(name) if flag.get_action().takes_values() => flag.env(name).hide_env_values(true),
             Some(name) => flag.env(name).value_parser(BoolishValueParser::new()),
             None => flag,
@@ -153,10 +136,47 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     flags.collect()
 }
 
-/// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
-fn find_variable(mode: Mode, id: &str) -> Option<&'static str> {
-    let (_, name) = ETCD_VARIABLES.iter().find(|(flag, _)| *flag == id)?;
-    (mode == Mode::Etcd && args::variable(name).is_some()).then_some(name)
+/// Gives our flags in a message the names that they have in etcd's program.
+pub(super) fn rename_flags(message: &str) -> String {
+    let names = [
+        ("--peers", "--endpoints"),
+        ("--ca-file", "--cacert"),
+        ("--cert-file", "--cert"),
+        ("--key-file", "--key"),
+        ("--username", "--user"),
+        ("--total-timeout", "--command-timeout"),
+    ];
+    names.iter().fold(message.to_owned(), |text, (own, etcd)| {
+        text.replace(own, etcd)
+    })
+}
+
+/// Returns etcd's variables for TLS and the user under our names, for commands that we start without the setting.
+pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
+    let read = args::variable;
+    let user = read("ETCDCTL_USER").and_then(|name| match read("ETCDCTL_PASSWORD") {
+        // Ours cannot express a name with a colon.
+        Some(password) => (!name.contains(':')).then(|| format!("{name}:{password}")),
+        None => Some(name),
+    });
+    let (ca, cert) = (read("ETCDCTL_CACERT"), read("ETCDCTL_CERT"));
+    let add_scheme = |url: &str| match url.trim() {
+        url if url.is_empty() || url.contains("://") => url.to_owned(),
+        url => format!("https://{url}"),
+    };
+    // Without the setting, certificates do not decide on TLS.
+    let urls = read("ETCDCTL_ENDPOINTS").filter(|_| ca.is_some() || cert.is_some());
+    let urls = urls.map(|urls| Vec::from_iter(urls.split(',').map(add_scheme)).join(","));
+    let own = [
+        ("ETCDCTL_CA_FILE", ca),
+        ("ETCDCTL_CERT_FILE", cert),
+        ("ETCDCTL_KEY_FILE", read("ETCDCTL_KEY")),
+        ("ETCDCTL_USERNAME", user),
+    ];
+    let unset = own.into_iter().filter(|(name, _)| read(name).is_none());
+    let all = unset.chain([("ETCDCTL_ENDPOINTS", urls)]);
+    all.filter_map(|(name, value)| Some((name, value?)))
+        .collect()
 }
 
 /// Returns a variable of etcd's program whose flag is given too, to a command that connects.
@@ -165,7 +185,7 @@ pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static
         .iter()
         .filter(|(id, _)| is_given(matches, id));
     flags
-        .find_map(|(id, _)| find_variable(mode, id))
+        .find_map(|(id, _)| mode.find_variable(id))
         .filter(|_| uses_cluster(matches))
 }
 
@@ -268,7 +288,7 @@ impl GlobalOptions {
         let uses_cluster = uses_cluster(matches);
         let is_endless = is_endless(matches);
         let matches = innermost(matches);
-        let mut config = ClientConfig::from_flags(matches, uses_cluster)?;
+        let mut config = ClientConfig::from_flags(matches, uses_cluster, mode, is_etcd_command)?;
         let mut credential_files = None;
         if uses_cluster {
             let flags = config.clone();
@@ -290,6 +310,11 @@ impl GlobalOptions {
         } else {
             password::ask
         };
+        let timeout = |name| timeout(matches, name, is_etcd_command || mode == Mode::Etcd);
+        // etcd's program does not log in with an empty name or password.
+        let is_used = |(name, password): &(String, String)| {
+            !is_etcd_command || !name.is_empty() && !password.is_empty()
+        };
         // etcd's program takes 0 for no limit.
         let has_dial_timeout = matches.get_one::<f64>("dial-timeout") != Some(&0.0);
         Ok(Self {
@@ -298,17 +323,17 @@ impl GlobalOptions {
             mode,
             is_etcd_command,
             dial_timeout: if has_dial_timeout {
-                timeout(matches, "dial-timeout")?
+                timeout("dial-timeout")?
             } else {
                 None
             },
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
             sync: !config.no_sync,
-            timeout: timeout(matches, "timeout")?,
-            total_timeout: timeout(matches, "total-timeout")?.filter(|_| !is_endless),
+            timeout: timeout("timeout")?,
+            total_timeout: timeout("total-timeout")?.filter(|_| !is_endless),
             tls: config.connector()?,
-            credentials: config.credentials(ask)?,
+            credentials: config.credentials(ask)?.filter(is_used),
             credential_files,
         })
     }
@@ -351,12 +376,15 @@ fn parse_seconds(text: &str) -> Result<f64, &'static str> {
         .map_err(|_| "expected a number of seconds, or a duration such as 500ms or 1m30s")
 }
 
-fn timeout(matches: &ArgMatches, name: &str) -> Result<Option<Duration>, Exit> {
+fn timeout(matches: &ArgMatches, name: &str, is_etcd: bool) -> Result<Option<Duration>, Exit> {
     let Some(seconds) = matches.get_one::<f64>(name).copied() else {
         return Ok(None);
     };
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(limit) if seconds <= TIMEOUT_MAX && !limit.is_zero() => Ok(Some(limit)),
+    match Duration::try_from_secs_f64(seconds.clamp(0.0, ETCD_TIMEOUT_MAX)) {
+        Ok(limit) if (is_etcd || seconds <= TIMEOUT_MAX) && !limit.is_zero() => Ok(Some(limit)),
+        _ if is_etcd => Err(Exit::usage(format!(
+            "--{name}: expected a duration above 0"
+        ))),
         _ => Err(Exit::usage(format!(
             "--{name}: expected a number of seconds above 0, at most 86400"
         ))),

@@ -202,6 +202,9 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     }
     let global = GlobalOptions::read(mode, &matches)?;
     v3::hints::explain_api_variable(name, &global);
+    if mode == Mode::Etcd {
+        crate::hook::export_variables(global::translate_variables());
+    }
     match verbs().find(|verb| (verb.command)().get_name() == name) {
         Some(verb) => (verb.run)(&global, inner),
         None => Err(Exit::usage(format!("unknown command {name}"))),
@@ -231,6 +234,9 @@ impl Parser {
             return Ok(parsed);
         }
         let mut command = command(self.mode);
+        if let Some(moved) = etcd::move_early_flags(self.mode, &command, arguments) {
+            return self.parse(&moved);
+        }
         let words = argv::normalize(&command, arguments.iter().cloned());
         let words = words.map_err(|error| Exit::usage(error.to_string()))?;
         let error = match command.try_get_matches_from_mut(&words) {
@@ -404,7 +410,10 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
             return terminal::output::print(&help.unwrap_or_default().to_string())
                 .map_or_else(Exit::from, |()| Exit::success());
         }
-        return Exit::plain(etcd::parse_status(error, name), text.trim_end());
+        return Exit::plain(
+            etcd::parse_status(error, name),
+            global::rename_flags(text.trim_end()),
+        );
     }
     let message = unsupported_format(error).or_else(|| foreign_name(error, name));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))

@@ -11,6 +11,26 @@ use crate::user_file;
 /// The file of the setting. `client.conf` cannot have it: earlier releases refuse unknown keys.
 const FILE: &str = "/etc/etcd/default-api";
 
+/// The flags that have a variable in etcd's program.
+pub(super) const ETCD_VARIABLES: [(&str, &str); 13] = [
+    ("peers", "ETCDCTL_ENDPOINTS"),
+    ("ca-file", "ETCDCTL_CACERT"),
+    ("cert-file", "ETCDCTL_CERT"),
+    ("key-file", "ETCDCTL_KEY"),
+    ("username", "ETCDCTL_USER"),
+    ("password", "ETCDCTL_PASSWORD"),
+    ("write-out", "ETCDCTL_WRITE_OUT"),
+    ("hex", "ETCDCTL_HEX"),
+    ("debug", "ETCDCTL_DEBUG"),
+    ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),
+    ("total-timeout", "ETCDCTL_COMMAND_TIMEOUT"),
+    ("insecure-transport", "ETCDCTL_INSECURE_TRANSPORT"),
+    (
+        "insecure-skip-tls-verify",
+        "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
+    ),
+];
+
 /// The meaning of a command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -42,12 +62,23 @@ impl Mode {
         }
     }
 
+    /// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
+    pub(super) fn find_variable(self, id: &str) -> Option<&'static str> {
+        let (_, name) = ETCD_VARIABLES.iter().find(|(flag, _)| *flag == id)?;
+        (self == Self::Etcd && variable(name).is_some()).then_some(name)
+    }
+
     /// Returns how to get etcd's commands.
     pub(super) fn remedy(self) -> String {
         if self == Self::OwnByRequest {
-            String::from("unset ETCDCTL_API")
-        } else {
-            format!("set {DEFAULT_API}=3 (for the whole host: echo 3 >{FILE})")
+            return String::from("unset ETCDCTL_API");
+        }
+        let is_2 = variable("ETCDCTL_API").is_some_and(|api| api == "2");
+        let first = if is_2 { "unset ETCDCTL_API and " } else { "" };
+        match variable(DEFAULT_API) {
+            // It overrides the file.
+            Some(_) => format!("{first}set {DEFAULT_API}=3 instead of 2"),
+            None => format!("{first}set {DEFAULT_API}=3 (for the whole host: echo 3 >{FILE})"),
         }
     }
 }

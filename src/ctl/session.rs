@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
@@ -212,7 +213,7 @@ impl Session {
 
 /// Returns whether a response of `/version` is that of etcd 3.
 pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
-    let json: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
+    let json: Value = serde_json::from_slice(version).unwrap_or_default();
     json["etcdserver"]
         .as_str()
         .is_some_and(|number| number.starts_with("3."))
@@ -272,7 +273,25 @@ fn format_curl(url: &str, request: &Request) -> String {
         Some(Body::Form(form)) => form_urlencoded::parse(form)
             .map(|(name, value)| format!(" -d {name}={value}"))
             .collect(),
-        Some(Body::Json(json)) => format!(" -d {}", String::from_utf8_lossy(json)),
+        Some(Body::Json(json)) => {
+            let mut parsed = serde_json::from_slice(json).unwrap_or_default();
+            if mask_passwords(&mut parsed) {
+                format!(" -d {parsed}")
+            } else {
+                format!(" -d {}", String::from_utf8_lossy(json))
+            }
+        }
     };
     format!("curl -X {} {url}{}{data}", request.method, request.target)
+}
+
+/// Replaces passwords and their hashes, and returns whether there were any.
+fn mask_passwords(json: &mut Value) -> bool {
+    let mut has_masked = false;
+    for (name, value) in json.as_object_mut().into_iter().flatten() {
+        if name.to_ascii_lowercase().contains("password") && value.is_string() {
+            (*value, has_masked) = (Value::from("***"), true);
+        }
+    }
+    has_masked
 }

@@ -21,6 +21,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 
 use super::environment::Variables;
+use super::inherit::use_own_api;
 use super::shutdown::{KILL_AFTER, Stage};
 use super::user::User;
 
@@ -36,9 +37,6 @@ const CODE_SIGNALLED: i32 = 128;
 
 /// Variables of systemd's notification protocol; a command does not inherit them.
 const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
-
-/// The variable that decides whether `etcdctl get` reads v2 or v3 keys. Our commands have `2`, whatever the host has.
-pub(crate) const DEFAULT_API: &str = "ETCDCTL_DEFAULT_API";
 
 /// The credentials of this process; a command that runs as another user does not inherit them.
 const CREDENTIALS: [&str; 10] = [
@@ -240,6 +238,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
         None => Stdio::null(),
     };
     command.args(words).stdin(stdin).process_group(0);
+    use_own_api(&mut command);
     for name in NOT_INHERITED {
         command.env_remove(name);
     }
@@ -249,7 +248,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
             command.env_remove(name);
         }
     }
-    command.env(DEFAULT_API, "2").envs(input.context);
+    command.envs(input.context);
     command.envs(spec.environment.iter().map(|(name, value)| (name, value)));
     for (name, _) in &input.variables.left_out {
         command.env_remove(name);

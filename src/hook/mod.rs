@@ -19,6 +19,7 @@ mod coverage;
 mod elsewhere;
 mod environment;
 mod event;
+mod inherit;
 mod listing;
 mod lookout;
 mod notify;
@@ -38,7 +39,7 @@ mod watch;
 mod tests;
 
 pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
-pub(crate) use command::DEFAULT_API;
+pub(crate) use inherit::{DEFAULT_API, export_variables, use_own_api};
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::HookKind;
 

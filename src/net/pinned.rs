@@ -33,6 +33,14 @@ impl<V: ?Sized> Pinned<V> {
         mut certificates: Vec<CertificateDer<'static>>,
     ) -> Arc<Self> {
         certificates.retain(certificate::is_self_issued);
+        Self::with_any_issuer(library, certificates)
+    }
+
+    /// Also trusts those of the certificates that a CA has issued.
+    pub(super) fn with_any_issuer(
+        library: Arc<V>,
+        certificates: Vec<CertificateDer<'static>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             library,
             certificates,
@@ -77,7 +85,7 @@ macro_rules! delegate_signatures {
 }
 pub(super) use delegate_signatures;
 
-impl<V: ServerCertVerifier> ServerCertVerifier for Pinned<V> {
+impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for Pinned<V> {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,

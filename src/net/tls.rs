@@ -595,6 +595,10 @@ pub(super) fn client_config(
     let mut roots = RootCertStore::empty();
     let mut listed = Vec::new();
     match trust {
+        Trust::Only(path) if policy.pins_servers => {
+            listed = certificates(path)?;
+            roots.add_parsable_certificates(listed.iter().cloned());
+        }
         Trust::Only(path) => listed = add_ca_certificates(&mut roots, path)?,
         Trust::SystemAnd(paths) => {
             // Damaged certificates are skipped, as by other programs of the system.
@@ -612,7 +616,11 @@ pub(super) fn client_config(
         WebPkiServerVerifier::builder_with_provider(to_issuers(&listed), provider.clone())
             .build()
             .map_err(|_| Error::NoCaCertificates)?;
-    let servers: Arc<dyn ServerCertVerifier> = Pinned::new(servers, listed);
+    let servers: Arc<dyn ServerCertVerifier> = if policy.pins_servers {
+        Pinned::with_any_issuer(servers, listed)
+    } else {
+        Pinned::new(servers, listed)
+    };
     let servers = Restricted::new(servers, policy, Vec::new());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)

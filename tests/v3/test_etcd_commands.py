@@ -27,6 +27,15 @@ get c/a surplus ignored
 get --prefix c/ --limit=-1 --rev -1 --keys-only
 get c/ --prefix=true --print-value-only -wsimple
 get c/ --prefix=false
+--prefix=true get c/
+--limit 1 -w simple --keys-only=true get c/ --prefix
+--prefix get c/
+--prefix=true get
+--bogus=1 get c/a
+--cluster=true endpoint hashkv --rev 2
+endpoint --rev 2 hashkv
+get c/a --discovery-srv ''
+get c/a --command-timeout=48h --dial-timeout=100000h
 get c/a --rev 9999
 get c/a --dial-timeout 3s --command-timeout=1m --keepalive-time 1s --keepalive-timeout 2s --insecure-transport
 get ''
@@ -236,6 +245,13 @@ def test_reads_and_errors(pair):
     assert pair.compare(["get c/a"], ETCDCTL_API="4") == [1]
     assert pair.compare(["get c/a --endpoints " + pair.variables["ETCDCTL_ENDPOINTS"]]) == [1]
     pair.compare(["watch --rev 2 -- false"], ETCDCTL_WATCH_KEY="c/a")
+    leftovers = {f"ETCDCTL_{name}": "missing" for name in ("CA_FILE", "CERT_FILE", "KEY_FILE", "USERNAME", "PASSWORD_FILE")}
+    assert pair.compare(["get c/a"], **leftovers) == [0]
+    bracketed = pair.variables["ETCDCTL_ENDPOINTS"].replace("127.0.0.1", "[127.0.0.1]")
+    assert pair.compare(["get c/a", "endpoint health"], ETCDCTL_ENDPOINTS=bracketed) == [0, 0]
+    for flag, value in (("--endpoints", "ftp://127.0.0.1"), ("--cert", "missing"), ("--command-timeout", "x")):
+        message = pair.run(pair.ours, f"get c/a {flag} {value}", ETCDCTL_ENDPOINTS="" if flag == "--endpoints" else bracketed).stderr
+        assert re.search(rf"{flag}[ :]", message), message
     pair.compare(["version"], mask=r"\.\d+(?=\nAPI)")
 
 
@@ -283,6 +299,43 @@ def test_both_programs_share_a_queue(verb, pair, processes):
     assert processes.read_log("observer") == "".join(map(processes.read_log, queue))
 
 
+def test_nohup_protects_from_a_hangup(pair, processes):
+    environment = pair.environment(pair.ours, {})
+    leader = processes.start("leader", "nohup", pair.ours, "elect", "q", "one", env=environment)
+    wait_for(lambda: "one\n" in processes.read_log("leader"), "it leads")
+    leader.send_signal(signal.SIGHUP)
+    command = ["nohup", pair.ours, "lock", "l", "--", "sh", "-c", "kill -HUP $$; echo alive"]
+    assert subprocess.check_output(command, env=environment, timeout=TIMEOUT) == b"alive\n"
+    assert pair.succeed("get q/ --prefix --print-value-only") == "one\n" and leader.poll() is None
+
+
+def test_debug_masks_passwords(pair):
+    for line in ("user add u:hidden", "user passwd u --interactive=false <<< hidden\\n", "v3 user add v:hidden"):
+        done = pair.run(pair.ours, line, ETCDCTL_DEBUG="true")
+        assert done.returncode == 0 and '"password":"***"' in done.stderr and "hidden" not in done.stderr
+    for line in ("user add w:hidden", "user passwd w <<< hidden\\n"):
+        done = pair.run(pair.ours, f"--debug {line}", ETCDCTL_API="2")
+        assert done.returncode == 0 and '"password":"***"' in done.stderr and "hidden" not in done.stderr
+
+
+def test_without_a_quorum(start_cluster, programs, upstream35, processes, folder):
+    cluster = start_cluster(size=2, election_ms=500)
+    left, gone = cluster.follower(), cluster.leader()
+    pair = Pair(programs, upstream35, left.url)
+    assert len(pair.succeed("endpoint health", ETCDCTL_CLUSTER="true").splitlines()) == 2
+    assert pair.compare(["defrag", "endpoint hashkv"], mask=r"127.*", ETCDCTL_CLUSTER="true") == [0, 0]
+    gone.kill()
+    holder = pair.start(processes, "holder", pair.ours, "lock q --command-timeout 200ms echo in")
+    short = {"ETCDCTL_COMMAND_TIMEOUT": "300ms"}
+    assert pair.compare(["endpoint health -w json"], **short) == [1]
+    for line in ("get k", "put k v"):
+        assert pair.run(pair.ours, line, **short).stderr.startswith("Error: context deadline exceeded\n")
+    assert pair.compare([f"snapshot save {folder}/saved"]) == [0]
+    assert holder.poll() is None
+    gone.start()
+    assert holder.wait(TIMEOUT) == 0 and processes.read_log("holder") == "in\n"
+
+
 def test_a_lock_ends_with_its_lease(pair, processes):
     holder = pair.start(processes, "holder", pair.ours, "lock q --ttl 3")
     key = wait_for(lambda: processes.read_log("holder").strip(), "it holds the lock")
@@ -310,6 +363,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
     identity = f"--cert {cluster.cert} --key {cluster.key}"
     pair.succeed("put /p/a 1 --command-timeout 50s", **files)
     pair.compare([f"get /p/a {identity} --insecure-skip-tls-verify", f"{identity} --cacert {cluster.ca} get /p/a"])
+    assert pair.compare([f"get /p/a {identity} --cacert {cluster.cert}"]) == [0]
     lines = [f"get /p/a {identity}", f"get /p/a --cacert {cluster.ca}"]
     assert pair.compare([f"{line} --command-timeout 300ms" for line in lines]) == [1, 1]
 
@@ -321,6 +375,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
     assert pair.succeed("auth enable") == "Authentication Enabled\n"
     allowed = [
         "get /p/a", "put /p/b 2", "lock /p/l echo in", "endpoint health", "member list", "user get member",
+        "get /p/a --user root:",
         f"get /other {root}", f"user list --user root --password {ROOT[1]}", f"auth status {root}",
         f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2", f"defrag {root}",
     ]
@@ -331,6 +386,11 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
     assert not (folder / "denied").exists()
     pair.compare(["user list", f"snapshot save {folder}/saved"], ETCDCTL_USER="root", ETCDCTL_PASSWORD=ROOT[1])
     pair.succeed(f"snapshot status {folder}/saved")
+    if server == "ours":
+        # The command has our meaning of etcdctl, and the certificates and the user of its parent.
+        nested = f"v3 lock l -- {pair.ours} v3 get /other --print-value-only"
+        pair.succeed(f"put /other 3 {root}")
+        assert pair.succeed(nested, ETCDCTL_USER="root", ETCDCTL_PASSWORD=ROOT[1]) == "3\n"
     if server == "theirs":
         pair.compare(in_all_formats([f"snapshot status {folder}/saved"]))
     assert pair.succeed(f"auth disable {root}") == "Authentication Disabled\n"
@@ -367,9 +427,9 @@ def test_members(start_cluster, programs, upstream35):
 
 
 @pytest.mark.parametrize("is_upstream", [False, True])
-def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, start_cluster, programs, processes, folder):
+def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, start_cluster, programs, upstream35, processes, folder):
     source = start_cluster(size=1, election_ms=500, is_upstream=is_upstream).members[0]
-    pair = Pair(programs, programs, source.url)
+    pair = Pair(programs, upstream35, source.url)
     pair.succeed("put k saved")
     assert pair.succeed(f"snapshot save {folder}/saved") == f"Snapshot saved at {folder}/saved\n"
     source.stop()
@@ -384,15 +444,20 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
 
     def restore(one):
         peer = f"--initial-advertise-peer-urls http://{one.peer_address} --initial-cluster-token new"
-        return f"snapshot restore {folder}/saved --name {one.name} --data-dir {one.directory} {peer}"
+        return f"--data-dir {one.directory} snapshot --name {one.name} restore {folder}/saved {peer}"
 
     for member in cluster.members:
-        refused = pair.run(pair.ours, f"{restore(member)} --initial-cluster {everyone}")
-        assert refused.returncode == 1 and "member add" in refused.stderr and not member.directory.exists()
+        for flag in (f"--initial-cluster {everyone}", "", f"--initial-cluster {member.name}=http://127.0.0.1:1"):
+            refused = pair.run(pair.ours, f"{restore(member)} {flag}")
+            assert refused.returncode == 1 and "member add" in refused.stderr and not member.directory.exists()
     first, *others = cluster.members
+    alone = f"{restore(first)} --initial-cluster {first.name}=http://{first.peer_address}"
+    if is_upstream:
+        assert pair.compare([restore(first), f"{restore(first)} --initial-cluster {first.name}=http://127.0.0.1:1"]) == [1, 1]
     # Some guides give only the directory.
-    assert pair.succeed(restore(first) if is_upstream else f"snapshot restore {folder}/saved --data-dir {first.directory}") == ""
-    assert "not empty" in pair.run(pair.ours, restore(first)).stderr
+    done = pair.run(pair.ours, alone if is_upstream else f"snapshot restore {folder}/saved --data-dir {first.directory}")
+    assert (done.returncode, done.stdout) == (0, "") and "a cluster of one member" in done.stderr
+    assert "not empty" in pair.run(pair.ours, alone).stderr
     first.start()
     pair.variables.update(ETCDCTL_ENDPOINTS=first.url, ETCDCTL_COMMAND_TIMEOUT="30s")
     pair.succeed("user add " + ":".join(ROOT))
@@ -421,6 +486,7 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     for line in ("put a b", "del a", "lease list", "elect e p", "compaction 2", "get a --prefix", "member list -w table"):
         refused = pair.run(pair.ours, line, **own)
         assert refused.returncode == 1 and "ETCDCTL_DEFAULT_API=3" in refused.stderr and "etcdctl v3" in refused.stderr
+        assert "default-api" not in refused.stderr
     pair.succeed("user add u:secret", **own)
     pair.succeed("role add r", **own)
     both = ["-w table endpoint hashkv --dial-timeout 5s --command-timeout 30s", "endpoint health", "defrag", "move-leader",
@@ -438,3 +504,6 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     assert pair.succeed(f"lock l {pair.ours} get c/a") == "c/a\n1\n"
     pair.start(processes, "hook", pair.ours, f"exec-watch c/a --initial -- {pair.ours} get c/a")
     wait_for(lambda: "tree\n" in processes.read_log("hook"), "the command of a hook reads the tree")
+    pair.variables.update(ETCDCTL_USER="u", ETCDCTL_PASSWORD="secret")
+    pair.start(processes, "user", pair.ours, "exec-watch c/a --initial -- printenv ETCDCTL_USERNAME")
+    wait_for(lambda: "u:secret\n" in processes.read_log("user"), "the command of a hook has the user")

@@ -17,7 +17,7 @@ use super::args::variable;
 use super::mode::Mode;
 use super::terminal::password;
 use super::{Exit, args};
-use crate::cluster::Address;
+use crate::cluster::{Address, InvalidAddress};
 use crate::config::TlsFiles;
 use crate::host::stderr;
 use crate::net::tls::Connector;
@@ -57,6 +57,8 @@ pub(super) struct ClientConfig {
     requires_tls: bool,
     /// Whether any certificate of a server is accepted.
     skips_verification: bool,
+    /// Whether `ca` may be the server's own certificate, as in etcd's program.
+    pins_certificates: bool,
     /// Whether only the configured endpoints are used.
     pub(super) no_sync: bool,
 }
@@ -84,7 +86,21 @@ enum Urls {
 
 impl ClientConfig {
     /// Reads the flags and their variables. A user in variables counts only if the command `uses_cluster`.
-    pub(super) fn from_flags(matches: &ArgMatches, uses_cluster: bool) -> Result<Self, Exit> {
+    /// `is_etcd` tells whether it is one of etcd's.
+    pub(super) fn from_flags(
+        matches: &ArgMatches,
+        uses_cluster: bool,
+        mode: Mode,
+        is_etcd: bool,
+    ) -> Result<Self, Exit> {
+        // etcd 2 had the names of our variables, and etcd 3 ignores what is left of them.
+        let is_ignored = |id: &str| {
+            is_etcd
+                && mode == Mode::Etcd
+                && matches.value_source(id) == Some(ValueSource::EnvVariable)
+                && mode.find_variable(id).is_none()
+        };
+        let tls_file = |id| Ok::<_, Exit>(path(matches, id)?.filter(|_| !is_ignored(id)));
         let given = matches.get_many::<String>("peers").into_iter().flatten();
         let given = Some(given.cloned().collect::<Vec<_>>().join(","));
         let peers = given
@@ -93,7 +109,7 @@ impl ClientConfig {
             .or_else(|| variable("ETCDCTL_ENDPOINT"));
         let needs_srv =
             uses_cluster && peers.is_none() && variable("ETCDCTL_DISCOVERY_SRV").is_some();
-        if needs_srv || matches.contains_id("discovery-srv") {
+        if needs_srv || args::read_condition(matches, "discovery-srv").is_some() {
             return Err(Exit::usage(format!(
                 "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: name the members with --peers, or in {FILE}"
             )));
@@ -101,8 +117,11 @@ impl ClientConfig {
         let is_flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
         let username = args::text(matches, "username")
             .filter(|name| !name.is_empty() && (uses_cluster || is_flag("username")));
+        let has_ignored_user = username.is_some() && is_ignored("username");
+        let username = username.filter(|_| !has_ignored_user);
         // The password in the variable is not that of a user on the command line.
-        let has_password = is_flag("password-file") || uses_cluster && !is_flag("username");
+        let has_password =
+            is_flag("password-file") || uses_cluster && !is_flag("username") && !has_ignored_user;
         let peers = peers.unwrap_or_default();
         Ok(Self {
             file: if uses_cluster {
@@ -113,8 +132,8 @@ impl ClientConfig {
             peers: parse_peers(&peers)
                 .map_err(|problem| Exit::usage(format!("--peers: {problem}")))?,
             names: split(&peers).map(String::from).collect(),
-            ca: path(matches, "ca-file")?,
-            identity: identity(path(matches, "cert-file")?, path(matches, "key-file")?)
+            ca: tls_file("ca-file")?,
+            identity: identity(tls_file("cert-file")?, tls_file("key-file")?)
                 .ok_or_else(|| Exit::usage("--cert-file and --key-file must be given together"))?,
             username: username.map(String::from),
             password_file: path(matches, "password-file")?.filter(|_| has_password),
@@ -123,6 +142,7 @@ impl ClientConfig {
                 .map(String::from),
             requires_tls: matches.get_one("insecure-transport") == Some(&false),
             skips_verification: matches.get_flag("insecure-skip-tls-verify"),
+            pins_certificates: is_etcd,
             no_sync: matches.get_flag("no-sync"),
         })
     }
@@ -221,8 +241,8 @@ impl ClientConfig {
             } else {
                 PORT
             };
-            let mut address = Address::parse_server(&name, port)
-                .map_err(|error| Exit::usage(error.to_string()))?;
+            let mut address =
+                parse_endpoint(&name, port).map_err(|error| Exit::usage(error.to_string()))?;
             address.tls |= is_tls && !name.contains("://");
             Ok((name, address))
         };
@@ -236,7 +256,10 @@ impl ClientConfig {
 
     /// Loads the certificates.
     pub(super) fn connector(&self) -> Result<Connector, Exit> {
-        let connector = Connector::of_client(self.ca.clone(), self.identity.clone());
+        let connector = match self.ca.clone() {
+            Some(ca) if self.pins_certificates => Connector::pinning(ca, self.identity.clone()),
+            ca => Connector::of_client(ca, self.identity.clone()),
+        };
         let adjusted = connector.and_then(|connector| {
             if self.skips_verification {
                 connector.skip_verification()?;
@@ -329,9 +352,22 @@ fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
                 "{url:?} has a path or a query; the API must be at the root of the server"
             ));
         }
-        Address::parse_server(url, PORT).map_err(|problem| format!("{url:?} {problem}"))
+        parse_endpoint(url, PORT).map_err(|problem| format!("{url:?} {problem}"))
     };
     urls.map(parse).collect()
+}
+
+/// Parses the URL of a server. As in Go, any host may be in brackets.
+pub(super) fn parse_endpoint(url: &str, port: u16) -> Result<Address, InvalidAddress> {
+    if let Some((scheme, rest)) = url.split_once('[')
+        && let Some((host, rest)) = rest.split_once(']')
+        && (scheme.is_empty() || scheme.ends_with("://"))
+        && (rest.is_empty() || rest.starts_with([':', '/']))
+        && !host.contains([':', '/'])
+    {
+        return Address::parse_server(&format!("{scheme}{host}{rest}"), port);
+    }
+    Address::parse_server(url, port)
 }
 
 /// Pairs a certificate with its key; returns `None` if only one of them is given.

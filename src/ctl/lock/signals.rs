@@ -32,6 +32,13 @@ impl Signals {
         Ok(signals)
     }
 
+    /// Handles SIGINT and SIGTERM from now on. The others stay as they were inherited, as SIGHUP under `nohup`.
+    pub(in crate::ctl) fn interrupts() -> Result<Self, Exit> {
+        let mut signals = Self::default();
+        signals.add([SIGINT as i32, SIGTERM as i32])?;
+        Ok(signals)
+    }
+
     /// Also handles the signals of job control.
     pub(super) fn add_job_control(&mut self) -> Result<(), Exit> {
         self.add([SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH, SIGCHLD].map(|signal| signal as i32))

@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::failure::{Failure, Outcome, Status};
+use super::failure::{DEADLINE_EXCEEDED, Failure, Outcome, Status};
 use super::print::Printer;
 use crate::client::{self, Cause, Client};
 use crate::ctl::GlobalOptions;
 use crate::ctl::mode::Mode;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::unreachable;
-use crate::hook::DEFAULT_API;
+use crate::hook::use_own_api;
 use crate::host::stderr;
 use crate::net::ConnectError;
 
@@ -29,9 +29,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before the members are tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-
-/// etcd's text for a member that was not reached in time.
-pub(super) const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 /// The kind of a command, which decides how long it waits by default.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +77,7 @@ impl Context {
     pub(super) fn command(&self, program: &OsStr) -> Command {
         let mut command = Command::new(program);
         if !self.global.is_etcd_command && self.global.mode == Mode::Etcd {
-            command.env(DEFAULT_API, "2");
+            use_own_api(&mut command);
         }
         command
     }

@@ -6,18 +6,17 @@ use clap::{Arg, ArgMatches, Command};
 use futures_util::future::join_all;
 use tonic::Code;
 
-use super::context::DEADLINE_EXCEEDED;
-use super::failure::{Failure, Status};
+use super::failure::{DEADLINE_EXCEEDED, Failure, Status};
 use super::json::{self, Object};
 use super::print::{Format, field, header_fields, quote};
 use super::report::{Report, format_size};
 use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, subcommand};
 use crate::client::Client;
 use crate::client::v3::Call;
-use crate::cluster::Address;
+use crate::ctl::client_config::parse_endpoint;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, PORT, args};
+use crate::ctl::{Exit, PORT, args, global};
 use crate::host::stderr;
 use crate::proto::{
     AlarmRequest, DefragmentRequest, HashKVRequest, HashKVResponse, MemberListRequest,
@@ -144,7 +143,7 @@ async fn list(context: &Context, session: &Session, is_cluster: bool) -> Outcome
     let request = MemberListRequest { linearizable: true };
     let members = session.client.call(&request).await?.members;
     let urls = members.iter().flat_map(|member| &member.client_urls);
-    urls.map(|url| match Address::parse_server(url, PORT) {
+    urls.map(|url| match parse_endpoint(url, PORT) {
         Ok(address) => Ok(open(url, address)),
         Err(problem) => Err(Exit::refused(format!("a member's URL {url:?} {problem}")).into()),
     })
@@ -192,12 +191,13 @@ async fn call_all<'e, C: Call>(
 
 /// Returns etcd's text for a failure. The cause of a timeout, which that lacks, goes to stderr.
 fn summarize(failure: &Failure) -> String {
-    match failure.reason.split_once('\n') {
+    let reason = global::rename_flags(&failure.reason);
+    match reason.split_once('\n') {
         Some((DEADLINE_EXCEEDED, cause)) => {
             stderr::line(format_args!("warning: {cause}"));
             String::from(DEADLINE_EXCEEDED)
         }
-        Some(_) | None => failure.reason.replace('\n', ": "),
+        Some(_) | None => reason.replace('\n', ": "),
     }
 }
 

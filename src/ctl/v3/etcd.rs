@@ -1,11 +1,14 @@
 //! The commands without `v3` before them, where they take and report what etcd's program does.
 
-use clap::builder::Resettable;
+use std::ffi::OsString;
+
+use clap::builder::{BoolishValueParser, Resettable};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use super::VERBS;
 use super::failure::{Failure, Status};
+use crate::config::argv;
 use crate::ctl::mode::Mode;
 use crate::ctl::{Exit, GlobalOptions, args, context, global};
 
@@ -30,6 +33,9 @@ const UNAMBIGUOUS: [&str; 14] = [
 /// The commands that only etcd's program has.
 pub(in crate::ctl) const MISSING: [&str; 2] = ["check", "make-mirror"];
 
+/// The variable for `--cluster` of `endpoint`. That of `defrag` has none.
+const CLUSTER: &str = "ETCDCTL_CLUSTER";
+
 /// Returns whether etcd's program has the command `name`.
 pub(in crate::ctl) fn has(name: &str) -> bool {
     name == "compaction" || VERBS.iter().any(|verb| verb.name == name)
@@ -50,7 +56,14 @@ pub(in crate::ctl) fn commands(mode: Mode) -> Vec<Command> {
     if mode != Mode::Etcd {
         return commands.collect();
     }
-    let all = Command::new("etcdctl").subcommands(commands);
+    let mut all = Command::new("etcdctl").subcommands(commands);
+    if args::variable(CLUSTER).is_some() {
+        let read = |flag: Arg| flag.env(CLUSTER).value_parser(BoolishValueParser::new());
+        all = all.mut_subcommands(|verb| match verb.get_name() {
+            "endpoint" => verb.mut_arg("cluster", read),
+            _ => verb,
+        });
+    }
     abbreviate(all).get_subcommands().cloned().collect()
 }
 
@@ -127,6 +140,49 @@ fn abbreviate(command: Command) -> Command {
         let starts = starts.filter(|start| *start != inner.get_name());
         let starts: Vec<String> = starts.map(String::from).collect();
         abbreviate(inner).aliases(starts)
+    })
+}
+
+/// Moves the flags that precede their command behind it; returns none if there are none, or if it is not etcd's.
+///
+/// As in etcd's program, such a flag takes the next word unless it has `=`.
+pub(in crate::ctl) fn move_early_flags(
+    mode: Mode,
+    root: &Command,
+    arguments: &[OsString],
+) -> Option<Vec<OsString>> {
+    let mut words = arguments.iter();
+    let (mut kept, mut early) = (vec![words.next()?], Vec::new());
+    let (mut command, mut path) = (root, Vec::new());
+    while command.has_subcommands() {
+        let word = words.next()?;
+        let text = word.to_str()?;
+        let Some((name, value)) = argv::split_flag(text) else {
+            command = command.find_subcommand(text)?;
+            path.push(command.get_name());
+            kept.push(word);
+            continue;
+        };
+        let (list, takes_value) = match argv::find_flag(command, name) {
+            Some(flag) => (
+                &mut kept,
+                flag.get_action().takes_values() && !flag.is_require_equals_set(),
+            ),
+            None => (&mut early, text.starts_with("--") || name.len() == 1),
+        };
+        list.push(word);
+        if takes_value && value.is_none() {
+            list.push(words.next()?);
+        }
+    }
+    let (name, inner) = (*path.first()?, path.get(1).copied().unwrap_or_default());
+    let is_wanted = !early.is_empty() && (name == "v3" || is_active(mode, name, inner));
+    is_wanted.then(|| {
+        kept.into_iter()
+            .chain(early)
+            .chain(words)
+            .cloned()
+            .collect()
     })
 }
 

@@ -2,8 +2,11 @@
 
 use std::io;
 
-use crate::client::v3;
-use crate::ctl::Exit;
+use crate::client::{self, Cause, v3};
+use crate::ctl::{Exit, global};
+
+/// etcd's text for a member that did not respond in time.
+pub(super) const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 /// An exit status of etcd's program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,12 +52,18 @@ impl Failure {
         if self.reason.is_empty() {
             return Exit::plain(self.status, "");
         }
-        Exit::plain(self.status, format!("Error: {}", self.reason))
+        Exit::plain(
+            self.status,
+            format!("Error: {}", global::rename_flags(&self.reason)),
+        )
     }
 
     /// Adds the action that failed to etcd's message.
     pub(super) fn during(self, action: &str) -> Self {
-        let reason = format!("failed to {action} ({})", self.reason);
+        let (first, rest) = self
+            .reason
+            .split_at(self.reason.find('\n').unwrap_or(self.reason.len()));
+        let reason = format!("failed to {action} ({first}){rest}");
         Self { reason, ..self }
     }
 }
@@ -71,11 +80,22 @@ impl From<Exit> for Failure {
 
 impl From<v3::Error> for Failure {
     fn from(error: v3::Error) -> Self {
+        let reason = if is_timeout(&error) {
+            format!("{DEADLINE_EXCEEDED}\n{error}")
+        } else {
+            error.to_string()
+        };
         Self {
-            reason: error.to_string(),
+            reason,
             ..Exit::from(error).into()
         }
     }
+}
+
+fn is_timeout(error: &v3::Error) -> bool {
+    let is_late = |cause: &Cause| matches!(cause, Cause::Timeout(_));
+    matches!(error, v3::Error::Client(client::Error::NoMember(tried)) if tried.iter().any(|(_, cause)| is_late(cause)))
+        || matches!(error, v3::Error::Client(client::Error::NoResponse { cause, .. }) if is_late(cause))
 }
 
 impl From<io::Error> for Failure {

@@ -77,7 +77,7 @@ pub(super) fn elect(context: &Context, matches: &ArgMatches) -> Outcome {
     match read_bytes(matches, "proposal") {
         Some(proposal) => contend(context, &prefix, proposal, SESSION_TTL, &[]),
         None => context.run(async |session| {
-            let mut signals = Signals::fatal()?;
+            let mut signals = Signals::interrupts()?;
             tokio::select! {
                 _ = signals.next() => Ok(()),
                 ended = observe(context, &session.client, &prefix) => ended,
@@ -101,8 +101,12 @@ fn contend(
     words: &[OsString],
 ) -> Outcome {
     context.run(async |session| {
-        let (client, mut signals) = (&session.client, Signals::fatal()?);
-        let lease = client.call(&LeaseGrantRequest { ttl, id: 0 }).await?;
+        let (client, mut signals) = (&session.client, Signals::interrupts()?);
+        let grant = LeaseGrantRequest { ttl, id: 0 };
+        let lease = tokio::select! {
+            _ = signals.next() => return Err(canceled()),
+            lease = persist(client, &grant) => lease?,
+        };
         let put = PutRequest {
             key: [&prefix[..], format!("{:x}", lease.id).as_bytes()].concat().into(),
             value,
@@ -112,7 +116,7 @@ fn contend(
         let mut expiry = pin!(renew(client, lease.id, lease.ttl));
         let holding = async {
             let own = tokio::select! {
-                _ = signals.next() => return Err(Exit::usage("context canceled").into()),
+                _ = signals.next() => return Err(canceled()),
                 () = &mut expiry => return Err(expired()),
                 own = wait_until_first(client, prefix, &put) => own?,
             };
@@ -136,6 +140,10 @@ fn contend(
     })
 }
 
+fn canceled() -> Failure {
+    Exit::usage("context canceled").into()
+}
+
 fn expired() -> Failure {
     Exit::refused("session expired").into()
 }
@@ -156,7 +164,8 @@ async fn renew(client: &Client, id: i64, ttl: i64) {
     }
 }
 
-/// Makes a call until it does not fail for an outage. A second put of a key keeps its place.
+/// Makes a call until it does not fail for an outage. A second put of a key keeps its place, and a surplus
+/// lease expires.
 async fn persist<C: v3::Call>(client: &Client, request: &C) -> Result<C::Response, v3::Error> {
     loop {
         match client.call(request).await {

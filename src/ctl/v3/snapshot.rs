@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
@@ -13,13 +14,23 @@ use super::print::field;
 use super::report::{Report, format_size};
 use super::{Context, Outcome, describe, subcommand};
 use crate::backup::Backup;
+use crate::cluster::Address;
 use crate::config::OWN_FOLDER;
 use crate::ctl::backup::snapshot;
+use crate::ctl::client_config::parse_endpoint;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::etcd3;
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::{stderr, systemd};
+
+/// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
+const DEFAULT_NAME: &str = "default";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// The way to add a host to a restored cluster.
+const ADD_HOST: &str = "run 'etcdctl member add NAME --peer-urls URL', and start etcd there with an empty data directory \
+                        and ETCD_INITIAL_CLUSTER_STATE=existing";
 
 pub(super) fn command() -> Command {
     let path = |arg: Arg| {
@@ -42,7 +53,7 @@ pub(super) fn command() -> Command {
             describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
                 .arg(file("Backup, or snapshot of etcd 3.4 or 3.5.")),
             describe(
-                "snapshot restore etcd.snap --data-dir /var/lib/etcd --name n1",
+                "snapshot restore etcd.snap --data-dir /var/lib/etcd",
                 "Create the data directory of a new cluster of one member. Others are added to it afterwards.",
                 1,
             )
@@ -50,12 +61,12 @@ pub(super) fn command() -> Command {
                 file("Backup, or snapshot of etcd 3.4 or 3.5."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
                 args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
-                args::option("initial-cluster", "NAME=URL", "This member with its peer URL; other members are refused."),
+                args::option("initial-cluster", "NAME=URL", "This member with its peer URL; needed with --name. Other members are refused."),
+                args::option("initial-advertise-peer-urls", "URL,...", "Peer URLs of this member, as in --initial-cluster."),
                 args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
                     .value_parser(value_parser!(u64)),
                 args::switch("mark-compacted", "Has no effect: the history is always compacted."),
                 args::switch("skip-hash-check", "Accept a copy of etcd's member/snap/db, which has no checksum and can lack the last writes."),
-                unused("initial-advertise-peer-urls"),
                 unused("initial-cluster-token"),
                 unused("initial-memory-map-size"),
                 unused("wal-dir"),
@@ -171,11 +182,8 @@ fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
     let name = args::text(matches, "name").map(String::from);
     let name = name.or_else(|| systemd::member_name(given.as_ref()?));
-    let name = name.as_deref().unwrap_or("default");
-    check_alone(
-        name,
-        args::text(matches, "initial-cluster").unwrap_or_default(),
-    )?;
+    let name = name.as_deref().unwrap_or(DEFAULT_NAME);
+    check_alone(matches)?;
     let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
     if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let shown = data_dir.display();
@@ -195,31 +203,54 @@ fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         backup.keep_etcd_membership();
         Ok(backup)
     })?;
-    stderr::line(text.trim_end());
+    stderr::line(format_args!(
+        "{text}This is a cluster of one member. Do not restore on the other hosts: for each in turn, {ADD_HOST}."
+    ));
     Ok(())
 }
 
-/// Fails unless `cluster` names only this member: each restore founds a cluster of its own.
-fn check_alone(name: &str, cluster: &str) -> Result<(), Exit> {
-    let entries = cluster
-        .split(',')
-        .map(str::trim)
-        .filter(|entry| !entry.is_empty());
-    let (own, others): (Vec<&str>, Vec<&str>) =
-        entries.partition(|entry| entry.split('=').next() == Some(name));
-    if others.is_empty() {
+/// Fails unless `--initial-cluster` has only this member, with its peer URLs: each restore founds a cluster of its own.
+fn check_alone(matches: &ArgMatches) -> Result<(), Exit> {
+    let name = args::text(matches, "name").unwrap_or(DEFAULT_NAME);
+    let urls = args::text(matches, "initial-advertise-peer-urls").unwrap_or(DEFAULT_PEER_URL);
+    let default = format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}");
+    let cluster = args::text(matches, "initial-cluster").unwrap_or(&default);
+    let entries = split(cluster).map(|entry| entry.split_once('=').unwrap_or((entry, "")));
+    let (own, others): (Vec<_>, Vec<_>) = entries.partition(|(member, _)| *member == name);
+    let is_listed = |url| own.iter().any(|(_, listed)| is_same_url(listed, url));
+    let problem = if own.is_empty() {
+        format!("couldn't find local name {name:?} in the initial cluster configuration")
+    } else if !others.is_empty() {
+        String::from("not restored: --initial-cluster has other members")
+    } else if split(urls).count() != own.len() || !split(urls).all(is_listed) {
+        format!("--initial-advertise-peer-urls={urls} does not match --initial-cluster={cluster}")
+    } else {
         return Ok(());
-    }
-    if own.is_empty() {
-        return Err(Exit::usage(format!(
-            "couldn't find local name {name:?} in the initial cluster configuration; set --name"
-        )));
-    }
+    };
     Err(Exit::usage(format!(
-        "not restored: a restore on each host of --initial-cluster would make separate clusters. Do this instead:\n\
+        "{problem}\nA restore on each host would make separate clusters. Do this instead:\n\
          1. On every host, stop etcd and move its data directory away.\n\
-         2. On ONE host, repeat this command without --initial-cluster, give the directory to the user of etcd, and start etcd.\n\
-         3. For each other host in turn, run 'etcdctl member add NAME --peer-urls URL', and start etcd there with an empty \
-         data directory and ETCD_INITIAL_CLUSTER_STATE=existing."
+         2. On ONE host, restore with that member alone: --name NAME --initial-cluster NAME=URL \
+         --initial-advertise-peer-urls URL. Give the directory to the user of etcd, and start etcd.\n\
+         3. For each other host in turn, {ADD_HOST}."
     )))
+}
+
+fn split(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+}
+
+/// Returns whether two URLs are equal, or resolve to a common address.
+fn is_same_url(first: &str, second: &str) -> bool {
+    let resolve = |url| -> Option<Vec<_>> {
+        let Address { host, port, tls } = parse_endpoint(url, 0).ok()?;
+        let found = (host, port).to_socket_addrs().ok()?;
+        Some(found.map(|address| (address, tls)).collect())
+    };
+    first == second
+        || resolve(first)
+            .zip(resolve(second))
+            .is_some_and(|(first, second)| first.iter().any(|one| second.contains(one)))
 }

@@ -1,5 +1,6 @@
 //! The variants of a connector that `etcdctl` needs.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio_rustls::TlsConnector;
@@ -9,10 +10,31 @@ use tokio_rustls::rustls::client::danger::{
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::{Connecting, Connector};
+use super::{Connecting, Connector, TlsPolicy, Trust};
+use crate::config::TlsFiles;
 use crate::net::pinned::delegate_signatures;
 
 impl Connector {
+    /// Opens the connector of a client whose file `ca` may also have the server's own certificate.
+    ///
+    /// # Errors
+    ///
+    /// The error of the first file that cannot be used.
+    pub(crate) fn pinning(ca: PathBuf, identity: Option<TlsFiles>) -> Result<Self, super::Error> {
+        let policy = TlsPolicy {
+            pins_servers: true,
+            ..TlsPolicy::default()
+        };
+        let connector = Self {
+            trust: Arc::new(Trust::Only(ca)),
+            identity: identity.map(Arc::new),
+            policy: Arc::new(policy),
+            ..Self::default()
+        };
+        connector.load()?;
+        Ok(connector)
+    }
+
     /// Offers HTTP/2 and nothing else, until a reload.
     ///
     /// # Errors

@@ -366,6 +366,22 @@ fn read_data(
     }))
 }
 
+/// The contents of a data directory.
+pub(super) struct Contents {
+    pub(super) state: LocalState,
+    /// Whether clients have left anything in its store: also a lease, a user or a role.
+    pub(super) is_used: bool,
+    /// Whether its cluster was formed from etcd 3's options or data.
+    pub(super) is_etcd3: bool,
+}
+
+impl Contents {
+    /// Returns whether it holds an unused cluster of one member, which a start may set aside.
+    pub(super) fn is_untouched(&self) -> bool {
+        self.state.is_untouched() && !self.is_used
+    }
+}
+
 /// Describe what the directory holds, for the plan. A directory whose member has no data yet counts as empty, except
 /// with `force`, and except for a standby's. Without `force`, the clients' keys of a long log are counted at an earlier entry
 /// that has some.
@@ -377,10 +393,10 @@ pub(super) fn describe(
     directory: &DataDir,
     state: Option<&RecoveredState>,
     force: bool,
-) -> Result<LocalState, Failure> {
+) -> Result<Contents, Failure> {
     let Some((identity, state)) = directory.identity().zip(state) else {
         let founding = directory.identity().map(|identity| identity.founding);
-        return Ok(match founding {
+        let state = match founding {
             Some(founding) if force => LocalState::Member {
                 founding,
                 members: 0,
@@ -390,6 +406,11 @@ pub(super) fn describe(
             _ if force => LocalState::Empty,
             _ if read_standby_file(directory)?.is_some() => LocalState::Standby,
             _ => LocalState::Empty,
+        };
+        return Ok(Contents {
+            state,
+            is_used: false,
+            is_etcd3: false,
         });
     };
     let entries = &state.recovered.entries;
@@ -413,10 +434,15 @@ pub(super) fn describe(
         && !store.is_forming()
         && (store.join_permits().next().is_some() || store.removed_ids().next().is_some());
     let has_changed = is_managed || entries.iter().any(|e| e.kind == EntryKind::Membership);
-    Ok(LocalState::Member {
+    let state = LocalState::Member {
         founding: identity.founding,
         members: store.members().count() + usize::from(has_changed),
         client_keys: store.client_keys(),
+    };
+    Ok(Contents {
+        state,
+        is_used: store.is_used(),
+        is_etcd3: store.is_etcd3(),
     })
 }
 

@@ -6,6 +6,7 @@
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
 //! - `join`: one more member of a cluster, or a standby.
 //! - `migration`: converts a data directory of the first release.
+//! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
@@ -18,6 +19,7 @@ mod heal;
 mod join;
 pub mod local;
 mod migration;
+mod peer_url;
 pub mod plan;
 mod survey;
 mod takeover;
@@ -27,18 +29,16 @@ mod discovery {
     pub(super) mod token;
 }
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use futures_util::future::join_all;
 use tracing::{info, warn};
 
 use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
-use crate::config::{Listen, MemberConfig, is_of_earlier_release};
+use crate::config::{MemberConfig, is_of_earlier_release};
 use crate::host::systemd::sandbox;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
-use crate::membership::members_file::read_own_record;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
 use crate::store::HistoryLimits;
@@ -49,7 +49,7 @@ use force_new_cluster::{PENDING, continue_with_intact, is_unfinished};
 use found::{InitialCluster, found_cluster};
 use heal::START_TIMEOUT;
 use join::join_or_stand_by;
-use local::{LogCondition, RecoveredState, describe, read_standby_file, recover};
+use local::{Contents, LogCondition, RecoveredState, describe, read_standby_file, recover};
 use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
 pub use crate::compat::server::{history_limits, start};
@@ -109,13 +109,11 @@ pub(crate) async fn start_host(
             .await;
         }
     };
-    let local_state = describe(&directory, state.as_ref(), config.force)?;
-    let name = choose_name(config, &directory, &local_state)?;
+    let contents = describe(&directory, state.as_ref(), config.force)?;
+    let name = choose_name(config, &directory, contents.is_untouched())?;
     let mut spec = spec_of(name);
-    if config.is_etcd3 && !config.force {
-        follow_update(config, &directory, &mut spec)?;
-    }
     if force_new_cluster || !config.force && is_unfinished(&directory, state.as_ref()) {
+        peer_url::follow_record(config, &directory, &mut spec, None).await?;
         let member = force_new_cluster::force_new_cluster(directory, state, spec, limits)?;
         return started_by_force(member);
     }
@@ -126,11 +124,15 @@ pub(crate) async fn start_host(
         is_called: false,
     };
     let plan = executor
-        .plan(&directory, &local_state, state.as_ref(), &spec)
+        .plan(&directory, &contents, state.as_ref(), &spec)
         .await?;
     // Not earlier: a start that is refused decides nothing about the data that comes here later.
     if has_variables {
         directory.permit_etcd3_options()?;
+    }
+    if plan.start == Start::Restart {
+        let marked = contents.is_etcd3.then_some(access);
+        peer_url::follow_record(config, &directory, &mut spec, marked).await?;
     }
     let (mut directory, state) = prepare(plan.data_dir, directory, state, &config.data_dir)?;
     if state.is_none() && is_stale_identity(directory.identity(), &plan.start, &spec.name) {
@@ -261,38 +263,6 @@ fn list_peers(
     Ok(peers)
 }
 
-/// Uses the peer URL that `member update` has recorded, if the member listens there and not at the URL in its options: etcd
-/// reads `initial-advertise-peer-urls` only at its first start.
-fn follow_update(
-    config: &MemberConfig,
-    directory: &DataDir,
-    spec: &mut MemberSpec,
-) -> Result<(), Failure> {
-    let is_served = |url: &str| {
-        peer_address(url).is_ok_and(|address| match &config.peer.listen {
-            Listen::Everywhere { port } => *port == address.port,
-            Listen::At(all) => all.iter().any(|own| {
-                // A name may stand for any of them.
-                let is_name = address.host.parse::<IpAddr>().is_err();
-                own.port == address.port
-                    && (is_name || own.is_unspecified() || own.host == address.host)
-            }),
-        })
-    };
-    if let Some(recorded) = read_own_record(directory)?
-        && is_served(&recorded.peer_url)
-        && !is_served(&spec.peer_url)
-    {
-        let (configured, used) = (&spec.peer_url, &recorded.peer_url);
-        warn!(
-            configured,
-            used, "the advertised peer URL is outdated: using the one in the member list"
-        );
-        spec.peer_url = recorded.peer_url;
-    }
-    Ok(())
-}
-
 /// Check that no option is misspelled: a member without data might found a cluster of its own.
 fn check_spelling(config: &MemberConfig) -> Result<(), Failure> {
     let advice = "correct or remove it; a first start would otherwise found the wrong cluster";
@@ -316,17 +286,17 @@ impl Executor<'_> {
     async fn plan(
         &mut self,
         directory: &DataDir,
-        local_state: &LocalState,
+        contents: &Contents,
         state: Option<&RecoveredState>,
         spec: &MemberSpec,
     ) -> Result<Plan, Failure> {
-        let config = self.config;
+        let (config, local_state) = (self.config, &contents.state);
         let cluster = directory.identity().and_then(|identity| identity.cluster);
         let mut peers = list_peers(config, directory, local_state)?;
         if *local_state == LocalState::Empty {
             systemd::check_environment()?;
         }
-        if *local_state == LocalState::Empty || local_state.is_untouched() || config.force {
+        if *local_state == LocalState::Empty || contents.is_untouched() || config.force {
             check_spelling(config)?;
             if peers.is_empty() && self.tokens.is_none() {
                 peers.extend(survey::listen_for_members(config, self.access, cluster).await?);
@@ -345,27 +315,33 @@ impl Executor<'_> {
                 .is_some_and(|identity| identity.name != spec.name),
         };
         let others = spec.list_others([], &peers);
-        let plan = match plan_start(local_state, &inputs) {
-            Err(PlanError::WouldLoseKeys { .. })
-                // etcd reads `initial-cluster` only at its first start.
-                if config.is_etcd3 && state.is_some_and(|state| state.store.is_etcd3())
-                    || self.has_founded_list(spec, state)
-                    && self
-                        .find_clusters(spec, &others)
-                        .await?
-                        .iter()
-                        .all(|it| Some(*it) == cluster) =>
-            {
-                Plan {
-                    data_dir: DataDirAction::Keep,
-                    start: Start::Restart,
-                }
+        let planned = plan_start(local_state, &inputs);
+        let would_lose_data = match &planned {
+            Ok(plan) => plan.data_dir == DataDirAction::SetAside && contents.is_used,
+            Err(error) => matches!(error, PlanError::WouldLoseKeys { .. }),
+        };
+        let plan = if !would_lose_data {
+            planned?
+        // etcd reads `initial-cluster` only at its first start.
+        } else if config.is_etcd3 && contents.is_etcd3
+            || self.has_founded_list(spec, state)
+                && self
+                    .find_clusters(spec, &others)
+                    .await?
+                    .iter()
+                    .all(|it| Some(*it) == cluster)
+        {
+            Plan {
+                data_dir: DataDirAction::Keep,
+                start: Start::Restart,
             }
+        } else {
             // The error names the number of keys, so all entries count.
-            Err(PlanError::WouldLoseKeys { .. }) => {
-                plan_start(&describe(directory, state, true)?, &inputs)?
-            }
-            plan => plan?,
+            plan_start(&describe(directory, state, true)?.state, &inputs)?;
+            return Err(Failure::Directory(String::from(
+                "the data directory holds a cluster of one member, started without -discovery and -peers, with users, roles or \
+                 leases: start without both to keep using it, or with -force to set it aside and join with an empty directory",
+            )));
         };
         // In its own cluster, the key of the old member is the proof.
         if let Some(cluster) = cluster.filter(|_| config.force || self.is_called)
@@ -508,14 +484,14 @@ fn prepare(
 fn choose_name(
     config: &MemberConfig,
     directory: &DataDir,
-    local_state: &LocalState,
+    is_untouched: bool,
 ) -> Result<String, Failure> {
     match directory.identity() {
         Some(identity) if identity.name == config.name || config.force => Ok(config.name.clone()),
         // It never belonged to a cluster.
         Some(identity) if identity.cluster.is_none() => Ok(config.name.clone()),
         // It was started before it was configured.
-        Some(_) if config.name_chosen && local_state.is_untouched() => Ok(config.name.clone()),
+        Some(_) if config.name_chosen && is_untouched => Ok(config.name.clone()),
         Some(identity) if !config.name_chosen => Ok(identity.name.clone()),
         // Many guides restore a snapshot without `--name`, and etcd then starts under any.
         Some(identity)
@@ -545,14 +521,7 @@ fn choose_damaged_name(config: &MemberConfig, directory: &DataDir) -> Result<Str
     let successor = directory.successor().map(|successor| &successor.name);
     match successor.filter(|_| directory.identity().is_none()) {
         Some(name) => Ok(name.clone()),
-        None => {
-            let used = LocalState::Member {
-                founding: Founding::Peers,
-                members: 1,
-                client_keys: 1,
-            };
-            choose_name(config, directory, &used)
-        }
+        None => choose_name(config, directory, false),
     }
 }
 

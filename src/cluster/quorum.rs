@@ -194,7 +194,7 @@ pub fn is_removal_confirmed(voters: usize, reports: usize) -> bool {
 }
 
 /// The majority of so many voters.
-fn majority(voters: usize) -> usize {
+pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 

@@ -7,7 +7,7 @@ use crate::cluster::reconfiguration::{
 };
 use crate::cluster::{
     Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, Permit,
-    PermitChange, Refusal, RefusalKind, Settings, admit, check_permit,
+    PermitChange, Refusal, RefusalKind, Settings, admit, check_permit, peer_address,
 };
 use crate::store::{Command, Store};
 use crate::wal::Configuration;
@@ -104,12 +104,16 @@ pub(super) fn plan(
         ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id))
             if *id == liveness.leader =>
         {
-            liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
+            with_missing_voters(liveness, store)
+                .check_removal(*id)
+                .map_err(Refusal::CannotRemove)?;
             Ok(Plan::TransferLeadership)
         }
         ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id)) => {
             let name = find_name(*id, store, configuration)?;
-            liveness.check_removal(*id).map_err(Refusal::CannotRemove)?;
+            with_missing_voters(liveness, store)
+                .check_removal(*id)
+                .map_err(Refusal::CannotRemove)?;
             let command = Command::RemoveMember { id: *id, name };
             Ok(Plan::Propose(command, removal(*id, configuration)))
         }
@@ -118,7 +122,9 @@ pub(super) fn plan(
         }
         ClusterChange::MarkAsEtcd3 => Ok(Plan::ChangePermits(PermitChange::Mark, Vec::new())),
         ClusterChange::MayStop(id) => {
-            liveness.check_absence(*id).map_err(Refusal::CannotRemove)?;
+            with_missing_voters(liveness, store)
+                .check_absence(*id)
+                .map_err(Refusal::CannotRemove)?;
             Ok(Plan::Nothing)
         }
         ClusterChange::Configure(settings) => {
@@ -126,6 +132,13 @@ pub(super) fn plan(
             Ok(Plan::Propose(Command::PutSettings(text), Vec::new()))
         }
     }
+}
+
+/// Counts the initial voters that have not joined as voters.
+fn with_missing_voters(liveness: &Liveness, store: &Store) -> Liveness {
+    let mut all = liveness.clone();
+    all.voters.extend(store.missing_voters());
+    all
 }
 
 fn decide_admission(
@@ -186,6 +199,10 @@ fn plan_addition(permit: &Permit, store: &Store, liveness: &Liveness) -> Result<
         return Ok(Plan::Nothing);
     }
     let voters = check_addition(permit, &members, liveness)?;
+    if store.missing_voters().next().is_some() {
+        // It has joined, and has not caught up.
+        return Err(ChangeError::Unhealthy.into());
+    }
     let size = read_settings(store).active_size();
     if !store.is_etcd3() && members.len() as u64 >= size {
         return Err(Refusal::Reported {
@@ -203,11 +220,29 @@ fn plan_addition(permit: &Permit, store: &Store, liveness: &Liveness) -> Result<
     })
 }
 
-/// Plans a change of peer URLs. A member that has joined has one: it keeps its own if that is among them.
+/// Plans a change of peer URLs. A member that has joined has one.
 fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Refusal> {
     let members = store.listed_members();
     find_listed(id, &members)?;
     check_peer_urls(id, urls, &members)?;
+    let refuse = |message: &str| {
+        let (kind, message) = (RefusalKind::Conflict, message.to_owned());
+        Err(Refusal::Reported { kind, message })
+    };
+    if urls.len() > 1 && store.member(id).is_some() {
+        return refuse("a member that has joined has one peer URL: name only that one");
+    }
+    let is_https = |url: &str| peer_address(url).is_ok_and(|address| address.tls);
+    let is_dialled = |url: &String| {
+        let mut joined = store.members();
+        joined.any(|member| is_https(&member.peer_url) == is_https(url))
+    };
+    if store.members().any(|other| other.id != id) && !urls.iter().all(is_dialled) {
+        return refuse(
+            "members cannot mix http and https at their peer ports. To change the scheme, stop all members, change it in \
+             listen-peer-urls, initial-advertise-peer-urls and initial-cluster, and start them all; member update is not needed",
+        );
+    }
     Ok(match (store.member(id), store.permit(id), urls.first()) {
         (Some(member), _, Some(first)) if !urls.contains(&member.peer_url) => {
             let peer_url = first.clone();

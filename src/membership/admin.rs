@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::ask_leader;
 use super::requests::AdminRequest;
+use crate::cluster::reconfiguration::MemberChange;
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, Settings};
 use crate::consensus::{ClusterChange, Handle, Refused, Role};
 use crate::transport::Local;
@@ -79,6 +80,9 @@ impl Administration {
     pub async fn remove_id(&self, id: MemberId) -> Result<(), Refusal> {
         self.catch_up().await?;
         let member = self.find_member(|member| member.id == id);
+        if member.is_none() && self.handle.applied().store.permit(id).is_some() {
+            return self.change_member(&MemberChange::Remove(id)).await;
+        }
         member.ok_or(Refusal::UnknownMember)?;
         self.remove_member(id, false).await
     }

@@ -34,6 +34,10 @@ impl Membership {
     ///
     /// Those of [`Membership::find_permit`], and one of the kind [`RefusalKind::Unproved`] if the host has no permit.
     pub(super) async fn require_permit(&self, joiner: &Member) -> Result<MemberId, Refusal> {
+        // Without a barrier, which may need this very host.
+        if let Ok(Some(permit)) = self.find_permit(joiner).await {
+            return Ok(permit);
+        }
         // The refusal is final, so it must not come from a member that lags.
         let is_current = self.handle.barrier().await;
         is_current.map_err(|_| Refusal::NotLeader { leader: None })?;

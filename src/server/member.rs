@@ -174,14 +174,9 @@ impl Member {
         })
     }
 
-    /// Shows this state of the takeover from etcd at its peer port, for the hosts that switch later, and stops if `guard` ends.
-    pub(super) fn follow_takeover(
-        &mut self,
-        state: watch::Receiver<Bytes>,
-        guard: impl Future<Output = Failure> + Send + 'static,
-    ) {
+    /// Shows this state of the takeover from etcd at its peer port, for the hosts that switch later.
+    pub(super) fn follow_takeover(&mut self, state: watch::Receiver<Bytes>) {
         self.membership.takeover = Some(state);
-        self.superseded.spawn(guard);
     }
 
     /// Has the cluster record the URL of `-v3-addr`, and the client URLs if there are several.

@@ -179,9 +179,7 @@ impl Server {
                     &server.tls.access,
                 )?;
                 if let Some(takeover) = &server.takeover {
-                    let guard = takeover.guard(&server.tls.access, member.handle());
-                    guard.check().await?;
-                    member.follow_takeover(takeover.subscribe(), guard.run());
+                    member.follow_takeover(takeover.subscribe());
                 }
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));
@@ -240,6 +238,10 @@ impl Server {
             Role::Standby(standby) => {
                 standby.end_requests();
                 None
+            }
+            // It has never had a leader, so it was removed before this start.
+            Role::Removed(member) if member.handle().metrics().leader_changes.get() == 0 => {
+                return Err(Failure::Directory(describe_removal(&self.config)));
             }
             Role::Removed(member) => {
                 warn!("{}", describe_removal(&self.config));
@@ -332,7 +334,8 @@ impl Server {
         Ok(())
     }
 
-    /// Turns a member that was removed into a standby, and sets its data aside. One that behaves as etcd 3 keeps it, and stops.
+    /// Turns a member that was removed into a standby, and sets its data aside. In a cluster that was formed from etcd 3's
+    /// options or data it keeps it, and stops.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,
@@ -342,7 +345,7 @@ impl Server {
             }
             Role::Standby(_) | Role::Removed(_) | Role::None => return Ok(()),
         };
-        if self.config.is_etcd3 || member.handle().applied().store.is_etcd3() {
+        if member.handle().applied().store.is_etcd3() {
             self.role = Role::Removed(member);
             return Ok(());
         }

@@ -80,7 +80,7 @@ impl OtherClusters {
         let own = peer_address(&self.spec.peer_url).ok()?.to_string();
         let is_unused = || {
             let store = &self.handle.applied().store;
-            store.is_forming() && store.members().count() == 1 && store.client_keys() == 0
+            store.is_forming() && store.members().count() == 1 && !store.is_used()
         };
         while self.founding == Some(Founding::Alone) && is_unused() {
             sleep(RECHECK_INTERVAL).await;
@@ -178,8 +178,7 @@ impl OtherClusters {
     /// Returns whether the next start would set this cluster aside for the caller's.
     fn may_yield(&self) -> bool {
         let (config, store) = (&self.config, &self.handle.applied().store);
-        let is_unused =
-            store.members().count() == 1 && store.client_keys() == 0 && !store.access().enabled;
+        let is_unused = store.members().count() == 1 && !store.is_used();
         is_unused
             && self.founding == Some(Founding::Alone)
             && listen_time(config).is_some()

@@ -234,6 +234,16 @@ impl Store {
         keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
     }
 
+    /// Returns whether clients have left a key, a lease, a user or a role, or have enabled access control.
+    pub(crate) fn is_used(&self) -> bool {
+        let access = self.access();
+        self.client_keys() > 0
+            || self.leases().count() > 0
+            || access.enabled
+            || !access.users.is_empty()
+            || !access.roles.is_empty()
+    }
+
     /// Returns its size.
     pub fn size(&self) -> Size {
         Size {

@@ -1,15 +1,18 @@
 """Forming and changing a cluster with etcd 3's options and upstream's etcdctl. `--against-upstream` checks the expectations."""
 
+import json
 import re
 import shutil
 import signal
 import subprocess
 
 import pytest
-from fixture.gateway import Gateway, Refused
+from fixture.gateway import Gateway, Refused, encode
 from fixture.members import ROOT, Member, UpstreamCluster
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, wait_for
+
+DATA_ERROR = 65
 
 
 class Hosts(UpstreamCluster):
@@ -114,6 +117,7 @@ def test_a_majority_forms_and_a_late_host_joins_after_auth_enable(create_hosts, 
         Gateway(second.v3_port).call("cluster/member/add", {"peerURLs": ["http://127.0.0.1:1"]})
 
     late_id = hosts.list(second)[late.peer_url][0]
+    assert hosts.run(second, "remove", hosts.list(second)[third.peer_url][0]) == "unhealthy cluster"
     hosts.start(late)
     hosts.wait_until_listed(third, late, late_id)
     assert late.gateway.list("/") == {"/a": "1"}
@@ -219,6 +223,17 @@ def check_removals(hosts):
     assert set(hosts.list(first)) == {first.peer_url, second.peer_url}
 
 
+def run_ours(programs, at, *arguments):
+    login = ["-u", ":".join(at.cluster.login)] if at.cluster.login else []
+    command = [programs / "etcdctl", "-C", at.url, *login, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
+
+
+def list_states(programs, at):
+    """Return the states that our own `member list` shows, by id."""
+    return {row["id"]: row["state"] for row in json.loads(run_ours(programs, at, "-o", "json", "member", "list").stdout)}
+
+
 def test_a_single_member_with_our_options_grows_with_those_of_etcd(programs, upstream35, processes):
     """As after an installation, which starts a member. Nobody is removed for silence, and a secret stays necessary."""
     hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes, size=1)
@@ -240,12 +255,14 @@ def test_a_single_member_with_our_options_grows_with_those_of_etcd(programs, ups
         host.options = ["-peer-secret-file", secret]
     hosts.start(first, second)
     third_id = hosts.add(second, third, "--learner")
+    assert list_states(programs, first)[third_id] == "unstarted"
     third.start()
     assert third.process.wait(TIMEOUT) == 1
     assert "give all members and this host the same secret" in third.read_log()
     third.options = first.options
     hosts.start(third)
     hosts.wait_until_listed(first, third, third_id, is_learner=True)
+    assert list_states(programs, first)[third_id] == "learner"
     doctor = [programs / "etcdctl", "-C", first.url, "-u", ":".join(ROOT), "doctor"]
     report = subprocess.run(doctor, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert "2 of 2 members are up" in report.stdout, report
@@ -262,7 +279,8 @@ def test_a_single_member_with_our_options_grows_with_those_of_etcd(programs, ups
     hosts.expect(f"Member +{second_id} removed", second, "remove", second_id)
     assert second.process.wait(TIMEOUT) == 0
     second.start()
-    second.process.wait(TIMEOUT)
+    assert second.process.wait(TIMEOUT) == DATA_ERROR
+    assert f"empty {second.directory}," in second.read_log()
     assert second.read_log().count("this member was removed from its cluster") == 2
     assert set(hosts.list(first)) == {first.peer_url, third.peer_url}
 
@@ -289,3 +307,97 @@ def test_a_founder_serves_only_with_a_majority_and_yields_to_a_lower_one(program
     hosts.start(middle, highest)
     lowest.gateway.put("/a", "1")
     assert middle.gateway.list("/") == highest.gateway.list("/") == {"/a": "1"}
+
+
+def test_hosts_that_have_not_joined_count_for_the_quorum(programs, upstream35, processes):
+    hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes, size=5)
+    first, second, third, fourth, fifth = hosts.members
+    # The third host counts for the founding, and joins nobody.
+    listed = dict(third.variables)
+    third.variables["INITIAL_CLUSTER"] = f"{third.name}={third.peer_url},x={hosts.to_peer_url(*free_ports(1))}"
+    third.variables["INITIAL_CLUSTER_STATE"] = "existing"
+    for host in (third, first, second):
+        host.start()
+    wait_for(lambda: "waiting for a majority" in second.read_log(), "the second host has the data")
+    # The loss of a host that has joined does not stop the forming.
+    for host in (second, third):
+        host.kill()
+        shutil.rmtree(host.directory)
+    third.variables = listed
+    hosts.start(second, third)
+    wait_for(first.is_serving, "three of five serve")
+    first.gateway.put("/a", "1")
+
+    leader = next(host for host in (first, second, third) if host.is_leader())
+    follower, dead = (host for host in (first, second, third) if host is not leader)
+    assert hosts.run(leader, "remove", hosts.list(leader)[dead.peer_url][0]) == "unhealthy cluster"
+    dead.kill()
+    for host in (leader, follower):
+        assert not host.gateway.try_call("kv/put", {"key": encode("/a"), "value": encode("1")}, timeout=0.5)
+        assert not host.gateway.try_call("kv/range", {"key": encode("/a")}, timeout=0.5)
+    hosts.start(fourth)
+    follower.gateway.put("/b", "2")
+    assert fourth.gateway.list("/") == {"/a": "1", "/b": "2"}
+
+    ids = {url: row[0] for url, row in hosts.list(leader).items()}
+    assert run_ours(programs, follower, "member", "remove", ids[fifth.peer_url]).stderr == ""
+    assert "it exits" in run_ours(programs, follower, "member", "remove", dead.name).stderr
+    assert set(hosts.list(follower)) == {leader.peer_url, follower.peer_url, fourth.peer_url}
+
+
+def test_a_longer_list_keeps_a_member_that_has_only_users(create_hosts, upstream35):
+    hosts = create_hosts(upstream35, size=1)
+    host, other = hosts.members[0], hosts.create_host("m1")
+    hosts.start(host)
+    hosts.enable_access_control()
+    host.stop()
+    host.variables["INITIAL_CLUSTER"] += f",m1={other.peer_url}"
+    hosts.start(host)
+    assert host.gateway.call("auth/user/list")["users"] == ["root"]
+    with pytest.raises(Refused, match="user name is empty"):
+        Gateway(host.v3_port).put("/a", "1")
+
+
+def test_peer_urls_change_by_member_update_and_their_scheme_on_all_hosts_at_once(programs, upstream35, processes):
+    hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes)
+    at, named, moved = hosts.members
+    hosts.start(*hosts.members)
+    ids = {host: hosts.list(at)[host.peer_url][0] for host in hosts.members}
+
+    def update(host, urls):
+        return hosts.run(at, "update", ids[host], f"--peer-urls={urls}")
+
+    assert "has one peer URL" in update(moved, f"{moved.peer_url},http://127.0.0.1:1")
+    assert "stop all members" in update(moved, moved.peer_url.replace("http", "https"))
+    moved.stop()
+    moved.peer_url = hosts.to_peer_url(*free_ports(1))
+    assert "updated" in update(moved, moved.peer_url)
+    hosts.start(moved)
+    by_name = named.peer_url.replace("127.0.0.1", "localhost")
+    assert "updated" in update(named, by_name)
+    named.stop()
+    hosts.start(named)
+    assert f"used={by_name}" in named.read_log().replace('"', "")
+    assert set(hosts.list(named)) == {at.peer_url, by_name, moved.peer_url}
+
+    hosts.has_peer_tls = True
+    hosts.create_certificates()
+    for host in hosts.members:
+        host.stop()
+        host.peer_url = host.variables["INITIAL_ADVERTISE_PEER_URLS"] = host.peer_url.replace("http", "https")
+    for host in hosts.members:
+        host.variables["INITIAL_CLUSTER"] = ",".join(f"{peer.name}={peer.peer_url}" for peer in hosts.members)
+    hosts.start(*hosts.members)
+    for host in hosts.members:
+        hosts.wait_until_listed(at, host, ids[host])
+
+
+def test_a_member_of_a_cluster_with_our_options_rejoins_with_those_of_etcd(programs, upstream35, processes):
+    hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes, size=2)
+    first, second = hosts.members
+    own = ["-addr", f"127.0.0.1:{first.v3_port}", "-peer-addr", first.peer_address, "-cluster-sync-interval", "1"]
+    first.process = processes.start(first.name, hosts.program, "-name", first.name, "-data-dir", first.directory, *own)
+    wait_for(first.is_serving, "it serves")
+    hosts.start(second)
+    assert "becomes a standby" in run_ours(programs, first, "member", "remove", second.name).stderr
+    wait_for(lambda: second.read_log().count("serving clients") == 2, "it has joined again")

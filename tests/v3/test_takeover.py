@@ -484,11 +484,10 @@ def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd):
     returning.kill()
     returning.start()
     for member in switched:
-        assert member.process.wait(TIMEOUT) == 1
-        cluster.start_ours(member)
-        assert member.process.wait(TIMEOUT) == 1
-        log = cluster.read_our_log(member)
-        assert (log.count("so this member does not serve"), log.count("serving clients")) == (2, 1)
+        assert not member.gateway.try_call("kv/put", {"key": encode("/ours")}, timeout=1)
+        assert not member.gateway.try_call("kv/range", {"key": encode("/ours")}, timeout=1)
+    wait_for(returning.is_serving, "etcd has its quorum again")
+    assert any("no quorum, since initial members" in cluster.read_our_log(member) for member in switched)
 
 
 def test_a_damaged_host_joins_without_its_data_and_later_keys_go_back(start_etcd, programs, folder):

@@ -1,11 +1,9 @@
 //! The first start on the data of etcd 3.4 or 3.5: the hosts of etcd's cluster choose a founder, which makes a new cluster of its
 //! data, and the others join it by their permits. etcd's files are only read, and each step can be repeated after a crash.
 //!
-//! `election` has the choice, `survey` asks the other hosts, `record` keeps the state of this one, and `guard` watches for etcd
-//! afterwards.
+//! `election` has the choice, `survey` asks the other hosts, and `record` keeps the state of this one.
 
 mod election;
-mod guard;
 mod record;
 mod survey;
 
@@ -18,16 +16,15 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use self::election::{Founder, Phase, State, Step, decide};
-use self::guard::Guard;
 use self::record::Record;
 use self::survey::{Survey, list_addresses, name_member};
 use super::found::found_from_etcd;
 use super::join::{JoinAttempt, try_to_join};
 use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
-use crate::cluster::{Address, MemberId, MemberSpec, Permit};
+use crate::cluster::{MemberId, MemberSpec, Permit};
 use crate::config::{EtcdFiles, MemberConfig};
-use crate::consensus::{Handle, wall_clock};
+use crate::consensus::wall_clock;
 use crate::etcd_data::{self, Content, Directory, Member};
 use crate::host::{Failure, systemd};
 use crate::membership::PeerAccess;
@@ -75,8 +72,11 @@ impl Takeover {
                 config.name.clone_from(&own.name);
             }
             let advertised = &mut config.peer.advertised;
-            if takeover.record.outdated_peer_url == Some(advertised.url())
-                && let Some(address) = list_addresses(own).into_iter().next()
+            let addresses = list_addresses(own);
+            // Later the member list of the new cluster has it.
+            if takeover.record.state.phase != Phase::Serving
+                && !addresses.iter().any(|one| one.is_same_endpoint(advertised))
+                && let Some(address) = addresses.into_iter().next()
             {
                 info!(
                     peer_url = address.url(),
@@ -91,15 +91,6 @@ impl Takeover {
     /// Subscribes to the state that the peer port shows.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Bytes> {
         self.shown.subscribe()
-    }
-
-    /// Returns the watch for etcd of the member behind `handle`.
-    pub(crate) fn guard(&self, access: &PeerAccess, handle: Handle) -> Guard {
-        Guard {
-            own: self.record.state.clone(),
-            tls: access.pages.clone(),
-            handle,
-        }
     }
 
     /// Waits for a majority of etcd's voters, and founds the cluster or joins it. Returns none if the data directory has a member
@@ -241,11 +232,7 @@ impl Takeover {
                     founder: stored.and_then(|stored| stored.state.founder),
                     phase,
                 };
-                let outdated = find_outdated_url(&state, &config.peer.advertised);
-                (
-                    Record::new(state, checksum, outdated),
-                    Some((directory, content)),
-                )
+                (Record::new(state, checksum), Some((directory, content)))
             }
             (_, None) => return Record::remove(path).map(|()| None),
         };
@@ -402,13 +389,6 @@ fn is_superseded(config: &MemberConfig, content: &Content) -> Result<bool, Failu
 fn find_own(state: &State) -> Option<&Member> {
     let mut members = state.data.members.iter();
     members.find(|member| member.id == state.data.member)
-}
-
-/// Returns the URL of `advertised` if the member has others in etcd.
-fn find_outdated_url(state: &State, advertised: &Address) -> Option<String> {
-    let addresses = list_addresses(find_own(state)?);
-    let is_known = addresses.iter().any(|one| one.is_same_endpoint(advertised));
-    (!is_known).then(|| advertised.url())
 }
 
 fn explain_later_writes(config: &MemberConfig, etcd: &Directory) -> Failure {

@@ -20,17 +20,14 @@ pub(super) struct Record {
     pub(super) state: State,
     /// The checksum of etcd's log when it was last read.
     pub(super) checksum: u32,
-    /// The configured peer URL at that time, if etcd's data has another. As in etcd, the data wins over it.
-    pub(super) outdated_peer_url: Option<String>,
 }
 
 impl Record {
-    pub(super) fn new(state: State, checksum: u32, outdated_peer_url: Option<String>) -> Self {
+    pub(super) fn new(state: State, checksum: u32) -> Self {
         Self {
             format: FORMAT,
             state,
             checksum,
-            outdated_peer_url,
         }
     }
 

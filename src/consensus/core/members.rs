@@ -8,7 +8,7 @@ use raft::ProgressState;
 use tracing::{debug, info, warn};
 
 use super::Core;
-use crate::cluster::quorum::is_removal_confirmed;
+use crate::cluster::quorum::{is_removal_confirmed, majority};
 use crate::cluster::reconfiguration::{ChangeError, MemberChange};
 use crate::cluster::{Liveness, Member, MemberId, Refusal, Settings};
 use crate::consensus::change::{self, ClusterChange};
@@ -112,6 +112,7 @@ impl Core {
         }
         self.record_learners(now);
         self.log_silent_members(now);
+        self.watch_full_quorum(now);
         self.promote_learners(now);
         if now.saturating_sub(self.peer_activity.last_removal_check) >= REMOVAL_CHECK_EVERY {
             self.peer_activity.last_removal_check = now;
@@ -165,7 +166,15 @@ impl Core {
         };
         let learners = self.applier.configuration().learners.iter();
         let learners = learners.filter_map(|id| MemberId::new(*id));
-        for id in learners.filter(is_due).collect::<Vec<_>>() {
+        let due: Vec<MemberId> = learners.filter(is_due).collect();
+        let voters = self.applier.configuration().voters.len();
+        // A forming cluster that loses one of its first two voters would lose its leader, and could admit nobody.
+        let is_early = self.applier.with_store(|store| {
+            let ready = store.missing_voters().filter(|id| due.contains(id)).count();
+            let all = voters + store.missing_voters().count();
+            store.is_forming() && voters + ready < majority(all)
+        });
+        for id in due.into_iter().filter(|_| !is_early) {
             self.changes.add(ClusterChange::Promote(id), None, now);
         }
     }
@@ -380,7 +389,7 @@ impl Core {
         self.removed
     }
 
-    fn liveness(&self, now: Duration) -> Liveness {
+    pub(super) fn liveness(&self, now: Duration) -> Liveness {
         let configuration = self.applier.configuration();
         let ids = |ids: &[u64]| -> BTreeSet<_> {
             ids.iter().filter_map(|id| MemberId::new(*id)).collect()

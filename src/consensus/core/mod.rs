@@ -13,6 +13,7 @@ pub(super) mod hashes;
 mod history;
 mod lost_entries;
 mod members;
+mod missing_voters;
 mod pipeline;
 mod propose;
 mod reads;
@@ -97,6 +98,7 @@ pub struct Core {
     /// The wall time at the origin of this process's monotonic time, if it is known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
+    full_quorum: missing_voters::FullQuorum,
     /// Whether a member's peer URL changed; for the next work.
     has_new_address: bool,
     /// The number of the `Ready` that makes the last membership change durable on this disk.
@@ -172,6 +174,7 @@ impl Core {
             keeps_history: false,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
+            full_quorum: missing_voters::FullQuorum::default(),
             has_new_address: false,
             membership_ready: None,
             removed_ids: Some(removed_ids),
@@ -270,6 +273,9 @@ impl Core {
                 if raft.kind == RaftKind::ReadIndex {
                     return self.take_query(message.from, &mut raft);
                 }
+                if raft.kind == RaftKind::HeartbeatResponse && self.leads() {
+                    self.count_response(message.from, &mut raft);
+                }
                 if !self.has_space_for_entries(&raft) {
                     debug!(from = %message.from, "entries dropped, the disk is full");
                     return;
@@ -367,7 +373,7 @@ impl Core {
         self.tick_reads(now);
         self.forward_retries(now);
         self.maintain_members(now);
-        if self.leads() {
+        if self.leads() && !self.full_quorum.is_lost {
             self.propose_clock(now);
             self.propose_maintenance(now);
         }
@@ -521,6 +527,7 @@ impl Core {
             let leader = leader.and_then(|id| self.applier.member(id));
             self.changes.refuse_all(leader.as_ref());
             self.proposals.clear();
+            self.full_quorum = missing_voters::FullQuorum::default();
             self.pipeline = pipeline::Pipeline::default();
             self.resize_windows();
         }

@@ -58,9 +58,18 @@ impl Core {
         }
     }
 
+    /// Queues commands for proposal, or holds them until enough voters have responded.
+    pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
+        if self.leads() && self.full_quorum_size().is_some() {
+            self.hold_writes(commands);
+        } else {
+            self.queue_commands(commands, now);
+        }
+    }
+
     /// Stamps commands and queues them for proposal. A member that does not lead drops them; the sender sends
     /// them to the new leader.
-    pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
+    pub(super) fn queue_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if !self.leads() {
             return;
         }

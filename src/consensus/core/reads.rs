@@ -31,7 +31,7 @@ impl Core {
     pub(super) fn query_due_at(&self) -> Option<Duration> {
         let due = self.reads.query_due_at(self.term())?;
         let can_query = if self.leads() {
-            self.knows_commit()
+            self.knows_commit() && self.may_reach_full_quorum()
         } else {
             self.leader().is_some() && self.is_term_on_disk()
         };
@@ -78,7 +78,11 @@ impl Core {
             .reads
             .confirm(&state.request_ctx, state.index, self.term(), now);
         for (to, context) in receiver {
-            self.respond_to_query(to, state.index, context);
+            if to == self.settings.member {
+                self.release_writes(&context, now);
+            } else {
+                self.respond_to_query(to, state.index, context);
+            }
         }
     }
 
@@ -103,6 +107,7 @@ impl Core {
         let voters = &configuration.voters;
         let both = [self.settings.member, other];
         configuration.voters_outgoing.is_empty()
+            && self.full_quorum_size().is_none()
             && voters.len() < 2 * both.len()
             && both.iter().all(|id| voters.contains(&id.get()))
     }

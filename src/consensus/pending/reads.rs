@@ -86,7 +86,7 @@ impl PendingReads {
         });
     }
 
-    /// Adds the query of a follower, at the leader.
+    /// Adds the query of a follower at the leader, or the one for which the leader holds writes.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }

@@ -64,23 +64,27 @@ struct Row<'a> {
 }
 
 async fn list(session: &Session) -> Result<(), Exit> {
-    let survey = Survey::take(session).await?;
+    let page = members::read_page(session).await?;
+    let survey = Survey::take_of(session, page.members).await;
     let has_leader = survey.members.iter().any(|one| one.member.is_leader);
-    let rows = survey
-        .members
-        .iter()
-        .map(|Answered { member, answer }| Row {
-            name: &member.name,
-            id: &member.id,
-            state: match answer {
-                Err(absence) if absence.is_absent() => absence.state(),
-                _ if member.is_leader => "leader",
-                _ if has_leader => "follower",
-                _ => "unknown",
-            },
-            client_urls: &member.client_urls,
-            peer_urls: &member.peer_urls,
-        });
+    let joined = survey.members.iter().map(|Answered { member, answer }| {
+        let state = match answer {
+            Err(absence) if absence.is_absent() => absence.state(),
+            _ if member.is_leader => "leader",
+            _ if page.learners.contains(&member.id) => "learner",
+            _ if has_leader => "follower",
+            _ => "unknown",
+        };
+        (member, state)
+    });
+    let unstarted = page.unstarted.iter().map(|member| (member, "unstarted"));
+    let rows = joined.chain(unstarted).map(|(member, state)| Row {
+        name: &member.name,
+        id: &member.id,
+        state,
+        client_urls: &member.client_urls,
+        peer_urls: &member.peer_urls,
+    });
     match session.output {
         Output::Json => {
             let rows: Vec<Row<'_>> = rows.collect();
@@ -109,30 +113,64 @@ async fn list(session: &Session) -> Result<(), Exit> {
 }
 
 async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
-    let members = members::list(session).await?;
+    let page = members::read_page(session).await?;
     survey::refuse_split(&survey::foreign_endpoints(session).await)?;
-    let Some(member) = members
-        .iter()
-        .find(|member| member.name == wanted || !member.id.is_empty() && member.id == wanted)
+    let all = || page.members.iter().chain(&page.unstarted);
+    let Some(member) =
+        all().find(|member| !wanted.is_empty() && (member.name == wanted || member.id == wanted))
     else {
-        let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+        let names: Vec<&str> = all().map(name_or_id).collect();
         return Err(Exit::refused(format!(
             "member {wanted:?} not found; the members are {}",
             names.join(", ")
         )));
     };
-    let answer = send_removal(session, &members, member).await?;
+    let has_joined = page.members.contains(member);
+    let answer = if has_joined {
+        send_removal(session, &page.members, member).await?
+    } else {
+        send_removal_by_id(session, member).await?
+    };
     if !answer.is_success() {
         return Err(Exit::from_answer(&answer));
     }
-    let text = format!("Removed member {} from cluster\n", member.name);
+    let text = format!("Removed member {} from cluster\n", name_or_id(member));
     let json = json!({ "removed": { "name": member.name, "id": member.id } });
     session.output.print_result(&text, &json)?;
-    stderr::line(format_args!(
-        "if etcd still runs on that host, it becomes a standby and joins again when the cluster has room; to remove the host \
-         for good, stop its etcd"
-    ));
+    if has_joined && page.is_etcd3 {
+        stderr::line(format_args!(
+            "if etcd still runs on that host, it exits; to use the host again, empty its data directory and run member add"
+        ));
+    } else if has_joined {
+        stderr::line(format_args!(
+            "if etcd still runs on that host, it becomes a standby and joins again when the cluster has room; to remove the \
+             host for good, stop its etcd"
+        ));
+    }
     Ok(())
+}
+
+fn name_or_id(member: &Member) -> &str {
+    if member.name.is_empty() {
+        &member.id
+    } else {
+        &member.name
+    }
+}
+
+fn delete(path: &str) -> Request {
+    Request {
+        method: Method::DELETE,
+        ..Request::page(path)
+    }
+}
+
+async fn send_removal_by_id(session: &Session, member: &Member) -> Result<Answer, Exit> {
+    let id = utf8_percent_encode(&member.id, NON_ALPHANUMERIC);
+    Ok(session
+        .client
+        .send(&delete(&format!("/v2/members/{id}")))
+        .await?)
 }
 
 /// Sends the removal by name, or by id to etcd 2 and 3.
@@ -141,19 +179,13 @@ async fn send_removal(
     members: &[Member],
     member: &Member,
 ) -> Result<Answer, Exit> {
-    let delete = |path: &str| Request {
-        method: Method::DELETE,
-        ..Request::page(path)
-    };
     // The member to be removed is tried last: it may not respond.
     let mut members = members.to_vec();
     members.sort_by_key(|other| other == member);
     let request = delete(&PeerPage::member_path(&member.name));
     let answer = members::send_admin(session, &members, &request).await?;
     if members::is_unsupported(&answer) && !member.id.is_empty() {
-        let id = utf8_percent_encode(&member.id, NON_ALPHANUMERIC);
-        let request = delete(&format!("/v2/members/{id}"));
-        return Ok(session.client.send(&request).await?);
+        return send_removal_by_id(session, member).await;
     }
     Ok(answer)
 }

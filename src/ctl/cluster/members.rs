@@ -34,9 +34,21 @@ pub(crate) struct Member {
     pub(crate) is_leader: bool,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    members: Vec<Member>,
+/// The members of a cluster, with the states that `member add` creates.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Page {
+    /// Those that have joined.
+    pub(crate) members: Vec<Member>,
+    /// Those that were added and have not joined.
+    #[serde(default)]
+    pub(crate) unstarted: Vec<Member>,
+    /// The ids of those that stay learners until they are promoted.
+    #[serde(default)]
+    pub(crate) learners: Vec<String>,
+    /// Whether the cluster was formed from etcd 3's options or data.
+    #[serde(default)]
+    pub(crate) is_etcd3: bool,
 }
 
 /// All members, sorted by name.
@@ -45,20 +57,32 @@ struct Page {
 ///
 /// No member can be reached, or none returns a list of members.
 pub(crate) async fn list(session: &Session) -> Result<Vec<Member>, Exit> {
+    Ok(read_page(session).await?.members)
+}
+
+/// Reads the members as [`list`] does, with their states.
+///
+/// # Errors
+///
+/// Those of [`list`].
+pub(crate) async fn read_page(session: &Session) -> Result<Page, Exit> {
     let answer = session.client.send(&Request::page("/v2/members")).await?;
     let page = serde_json::from_slice::<Page>(&answer.body);
-    let mut members = match page.ok().filter(|_| answer.is_success()) {
-        Some(page) => page.members,
-        None => list_of_0_4(session).await?,
+    let mut page = match page.ok().filter(|_| answer.is_success()) {
+        Some(page) => page,
+        None => Page {
+            members: list_of_0_4(session).await?,
+            ..Page::default()
+        },
     };
     let leader = find_leader(session).await?;
-    for member in &mut members {
+    for member in &mut page.members {
         member.is_leader = leader
             .as_ref()
             .is_some_and(|leader| *leader == member.id || member.peer_urls.contains(leader));
     }
-    members.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(members)
+    page.members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(page)
 }
 
 /// The members in the tree of etcd 0.4.

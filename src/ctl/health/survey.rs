@@ -93,8 +93,12 @@ impl Survey {
     ///
     /// No member returns a list of members.
     pub(crate) async fn take(session: &Session) -> Result<Self, Exit> {
-        let members = members::list(session).await?.into_iter();
-        let asked = members.map(async |member| {
+        Ok(Self::take_of(session, members::list(session).await?).await)
+    }
+
+    /// Asks these members, as [`Survey::take`] does.
+    pub(crate) async fn take_of(session: &Session, members: Vec<Member>) -> Self {
+        let asked = members.into_iter().map(async |member| {
             let answer = ask(session, &member).await;
             Answered { member, answer }
         });
@@ -106,7 +110,7 @@ impl Survey {
                 conflicts.push(text.clone());
             }
         }
-        Ok(Self { members, conflicts })
+        Self { members, conflicts }
     }
 }
 

@@ -2,16 +2,22 @@
 
 use bytes::{BufMut, BytesMut};
 use hyper::Method;
+use serde_json::{Value, json};
 
 use super::about::member_by_id;
 use super::json;
 use crate::cluster::{Member, MemberId, Refusal};
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
+use crate::store::Store;
 
 /// Returns all members.
 pub(crate) fn list(api: &ApiState) -> Reply {
-    let members: Vec<_> = api.service.applied().store.members().cloned().collect();
+    let (members, additions) = {
+        let store = &api.service.applied().store;
+        let members: Vec<_> = store.members().cloned().collect();
+        (members, list_additions(store))
+    };
     let mut out = BytesMut::from("{\"members\":[");
     for (position, member) in members.iter().enumerate() {
         if position > 0 {
@@ -19,8 +25,32 @@ pub(crate) fn list(api: &ApiState) -> Reply {
         }
         write_member(&mut out, member);
     }
-    out.extend_from_slice(b"]}\n");
+    out.put_u8(b']');
+    for (name, value) in additions {
+        out.extend_from_slice(format!(",\"{name}\":{value}").as_bytes());
+    }
+    out.extend_from_slice(b"}\n");
     reply::json(out.freeze())
+}
+
+/// Lists the fields that describe the membership of cluster version 4, without those that are empty or false.
+fn list_additions(store: &Store) -> Vec<(&'static str, Value)> {
+    let unstarted = store.unused_permits().map(|permit| {
+        json!({"id": permit.id.to_short(), "name": permit.name, "peerURLs": permit.peer_urls})
+    });
+    let learners = store
+        .members()
+        .filter(|member| store.stays_learner(member.id));
+    let mut fields = vec![
+        ("unstarted", unstarted.collect()),
+        (
+            "learners",
+            learners.map(|member| member.id.to_short()).collect(),
+        ),
+        ("isEtcd3", Value::from(store.is_etcd3())),
+    ];
+    fields.retain(|(_, value)| *value != json!([]) && *value != json!(false));
+    fields
 }
 
 /// Returns the leader.

@@ -38,6 +38,15 @@ impl Store {
         self.permits.origin == Origin::Etcd3Forming
     }
 
+    /// Returns the initial voters that do not vote yet. They count for the quorum that clients need.
+    pub(crate) fn missing_voters(&self) -> impl Iterator<Item = MemberId> {
+        let are_initial = self.is_forming() || self.permits.origin == Origin::Etcd3Incomplete;
+        let voters = self
+            .join_permits()
+            .filter(move |permit| are_initial && !permit.is_learner);
+        voters.map(|permit| permit.id)
+    }
+
     /// Returns the member with this id.
     pub(crate) fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(id).map(|entry| &entry.member)
@@ -89,7 +98,11 @@ impl Store {
         }
         match change {
             PermitChange::Put(permit) => {
-                self.permits.by_id.insert(permit.id, permit.clone());
+                let before = self.permits.by_id.insert(permit.id, permit.clone());
+                // A member is added only when no initial voter is missing.
+                if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
+                    self.permits.origin = Origin::Etcd3;
+                }
             }
             PermitChange::Hold(id) => {
                 if self.permits.remove(*id) {
@@ -108,12 +121,11 @@ impl Store {
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();
-        let missing = self
-            .join_permits()
-            .filter(|permit| !permit.is_learner)
-            .count();
-        if self.is_forming() && (joined > missing || missing == 0) {
+        let missing = self.missing_voters().count();
+        if self.is_forming() && missing == 0 {
             self.permits.origin = Origin::Etcd3;
+        } else if self.is_forming() && joined > missing {
+            self.permits.origin = Origin::Etcd3Incomplete;
         }
     }
 }

@@ -15,11 +15,18 @@ pub(crate) enum Origin {
     Etcd3Forming,
     /// From etcd 3's options or data.
     Etcd3,
+    /// The same, and all permits of voters are those of initial voters, of which a majority has joined.
+    Etcd3Incomplete,
 }
 
 impl Origin {
     /// All origins, in the order of their numbers.
-    pub(crate) const ALL: [Self; 3] = [Self::Native, Self::Etcd3Forming, Self::Etcd3];
+    pub(crate) const ALL: [Self; 4] = [
+        Self::Native,
+        Self::Etcd3Forming,
+        Self::Etcd3,
+        Self::Etcd3Incomplete,
+    ];
 }
 
 /// The state that `member add` and `member promote` change.

@@ -51,10 +51,22 @@ fn a_cluster_forms_when_a_majority_of_its_voters_has_joined() {
     change(&mut run, &PermitChange::Promote(id(3)));
     assert!(run.store.is_etcd3() && !run.store.is_forming());
     assert!(run.store.unused_permits().eq([&permit(5, false)]));
+    assert!(run.store.missing_voters().eq([id(4), id(5)]));
+    change(&mut run, &PermitChange::Promote(id(4)));
+    change(
+        &mut run,
+        &PermitChange::Put(Permit {
+            name: String::new(),
+            ..permit(5, false)
+        }),
+    );
+    assert!(run.store.missing_voters().eq([id(5)]), "it has moved");
+    assert_eq!(run.apply(remove(5, "")), Ok(None));
     for number in 7..12 {
         change(&mut run, &PermitChange::Put(permit(number, false)));
     }
     assert!(!run.store.is_forming(), "it forms once");
+    assert_eq!(run.store.missing_voters().count(), 0);
 }
 
 #[test]

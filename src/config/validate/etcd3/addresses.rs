@@ -389,7 +389,12 @@ impl Urls {
                 let urls: Vec<String> = self.listen.iter().map(Address::url).collect();
                 let problem = InvalidValue {
                     what: format!("has no https URL, so {prefix}cert-file would protect nothing"),
-                    expected: "https, or no certificate and CA for this port",
+                    expected: if prefix.is_empty() {
+                        "https, or no certificate and CA for this port"
+                    } else {
+                        "https, or no certificate and CA for this port (to change the scheme, stop all members, change \
+                         all peer URLs in their options, and start them all)"
+                    },
                 };
                 Err(ConfigError::invalid(
                     self.source.clone(),

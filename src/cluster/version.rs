@@ -20,8 +20,8 @@ impl ClusterVersion {
     /// The v3 API: its commands in the log, and its state in images.
     pub(crate) const V3: Self = Self(3);
 
-    /// Join permits, learners that wait for an operator, the mark of a cluster formed from etcd 3, bcrypt password hashes, and
-    /// maintenance that does not compact.
+    /// Join permits, learners that wait for an operator, the mark of a cluster formed from etcd 3, bcrypt password hashes,
+    /// certificates that name no user, a recorded role `root`, and maintenance that does not compact.
     pub(crate) const V4: Self = Self(4);
 
     /// The highest version that this program supports.

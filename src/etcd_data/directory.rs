@@ -77,7 +77,7 @@ pub(crate) enum Error {
     #[error(
         "{0}. If etcd still starts on these files, let it repair them. Otherwise move the folder 'member' away, and join the \
          other members with initial-cluster-state=existing once they have switched, or restore a snapshot of etcd with \
-         'etcdctl snapshot restore --name NAME'"
+         'etcdctl snapshot restore'"
     )]
     Damaged(String),
     /// The text has the reason and the remedy.

@@ -8,6 +8,7 @@ use tonic::Status;
 
 use super::{Call, Format, Messages};
 use crate::proto::{AlarmAction, AlarmRequest, OpRequest, TxnRequest};
+use crate::service::v3::TokenUse;
 use Effect::{Depends, Reads, Waits, Writes};
 
 /// A method of the API: a row of the table.
@@ -164,6 +165,13 @@ impl Method {
 
     pub(super) fn number(self) -> usize {
         self.0
+    }
+
+    pub(crate) fn token_use(self) -> TokenUse {
+        match self.path {
+            "/etcdserverpb.Lease/LeaseKeepAlive" => TokenUse::Renewal,
+            _ => TokenUse::Other,
+        }
     }
 
     /// Returns the method at a path of gRPC.

@@ -10,7 +10,7 @@ use crate::http::{PeerNames, Port, Source};
 use crate::net;
 use crate::service::Service;
 use crate::service::passwords::Busy;
-use crate::service::v3::AdminError;
+use crate::service::v3::{AdminError, TokenUse};
 
 /// Returns the caller of a gRPC or gateway call with these headers: the user of a token, or else as for the v2 API.
 /// Unlike there, a certificate whose name is no user does not make its holder a guest.
@@ -24,10 +24,11 @@ pub(crate) async fn identify(
     headers: &HeaderMap,
     source: &Source,
     service: &Service,
+    usage: TokenUse,
 ) -> Result<Caller, Status> {
     // Boxed, since the future of each call would include these.
     if let Some(token) = find_token(headers) {
-        return Ok(Box::pin(service.verify_token(&String::from_utf8_lossy(token))).await?);
+        return Ok(Box::pin(service.verify_token(&String::from_utf8_lossy(token), usage)).await?);
     }
     let rules = service.rules();
     if !rules.enabled {

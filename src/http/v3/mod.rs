@@ -265,7 +265,13 @@ impl Session {
         let caller = if method.is_anonymous() {
             Caller::Anonymous
         } else {
-            token::identify(&head.headers, &self.source, &api.service).await?
+            token::identify(
+                &head.headers,
+                &self.source,
+                &api.service,
+                method.token_use(),
+            )
+            .await?
         };
         let call = Call {
             service: api.service.clone(),

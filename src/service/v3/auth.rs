@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{AdminError, Header};
+use super::{AdminError, Header, TokenUse};
 use crate::access::{Caller, Change, NO_PASSWORD, Permissions, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 use crate::service::{Service, ServiceError};
@@ -68,10 +68,14 @@ impl Service {
     }
 
     /// Returns the caller of a token. An invalid one is ignored while access control is off.
-    pub(crate) async fn verify_token(&self, token: &str) -> Result<Caller, AdminError> {
+    pub(crate) async fn verify_token(
+        &self,
+        token: &str,
+        usage: TokenUse,
+    ) -> Result<Caller, AdminError> {
         let verify = || {
             let rules = self.rules();
-            let caller = self.tokens.verify(token, &rules, now());
+            let caller = self.tokens.verify((token, usage), &rules, now());
             caller.or((!rules.enabled).then_some(Caller::Anonymous))
         };
         if let Some(caller) = verify() {

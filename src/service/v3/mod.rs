@@ -26,6 +26,7 @@ pub(crate) use cluster::list_client_urls;
 pub(crate) use concurrency::Observer;
 pub(crate) use error::V3Error;
 pub(crate) use queue::First;
+pub(crate) use token::TokenUse;
 pub(super) use token::Tokens;
 pub(crate) use watch::{WatchResponse, Watches};
 

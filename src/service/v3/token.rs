@@ -31,6 +31,15 @@ pub(crate) struct Tokens {
     in_use: Mutex<InUse>,
 }
 
+/// The kind of call that a token is sent with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenUse {
+    /// The renewal of leases, for which it does not expire. etcd long checked no token there, so clients do not log in again: Patroni
+    /// before 4.1 would demote its primary when it moves to another member.
+    Renewal,
+    Other,
+}
+
 /// The tokens near or beyond their expiry.
 #[derive(Default)]
 struct InUse {
@@ -64,8 +73,13 @@ impl Tokens {
         Some(format!("{claims}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// Returns the user of a valid token.
-    pub(super) fn verify(&self, token: &str, rules: &Rules, now: u64) -> Option<Caller> {
+    /// Returns the user of a token that is valid for this use.
+    pub(super) fn verify(
+        &self,
+        (token, usage): (&str, TokenUse),
+        rules: &Rules,
+        now: u64,
+    ) -> Option<Caller> {
         let (claims, signature) = token.rsplit_once('.')?;
         let (name, expiry) = claims.split_once('.')?;
         let name = String::from_utf8(URL_SAFE_NO_PAD.decode(name).ok()?).ok()?;
@@ -75,8 +89,9 @@ impl Tokens {
         );
         hmac::verify(&derive_key(user)?, claims.as_bytes(), &signature).ok()?;
         let expiry: u64 = expiry.parse().ok()?;
-        let is_valid =
-            now + self.idle_max < expiry || self.record_use(signature, now < expiry, now);
+        let is_valid = now + self.idle_max < expiry
+            || self.record_use(signature, now < expiry, now)
+            || usage == TokenUse::Renewal;
         let password = user.password_number;
         is_valid.then_some(Caller::User { name, password })
     }
@@ -124,11 +139,16 @@ mod tests {
         let token = Tokens::new(None)
             .issue("alice", &rules.users["alice"], 0)
             .expect("a token");
-        let is_valid = |tokens: &Tokens, now| tokens.verify(&token, &rules, now).is_some();
+        let is_valid = |tokens: &Tokens, now| {
+            tokens
+                .verify((&token, TokenUse::Other), &rules, now)
+                .is_some()
+        };
         for now in (0..=2 * LIFETIME).step_by(299) {
             assert!(is_valid(&here, now), "{now}");
         }
-        assert!(!is_valid(&elsewhere, LIFETIME));
+        let renewal = elsewhere.verify((&token, TokenUse::Renewal), &rules, LIFETIME);
+        assert!(renewal.is_some() && !is_valid(&elsewhere, LIFETIME));
         assert!(!is_valid(&here, 2 * LIFETIME + IDLE_MAX + 1));
     }
 
@@ -138,13 +158,20 @@ mod tests {
         let token = Tokens::new(None)
             .issue("alice", &old.users["alice"], 0)
             .expect("a token");
-        assert_eq!(tokens.verify(&token, &rules("new hash"), 0), None);
+        assert_eq!(
+            tokens.verify((&token, TokenUse::Other), &rules("new hash"), 0),
+            None
+        );
         for changed in [
             token.replace("YWxpY2U", "cm9vdA"),
             token.replace(".3600.", ".9600."),
             "..".to_owned(),
         ] {
-            assert_eq!(tokens.verify(&changed, &old, 0), None, "{changed}");
+            assert_eq!(
+                tokens.verify((&changed, TokenUse::Renewal), &old, 0),
+                None,
+                "{changed}"
+            );
         }
         let open = rules(NO_PASSWORD);
         assert_eq!(

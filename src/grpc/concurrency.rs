@@ -21,7 +21,7 @@ const KEY_COPIES: usize = 6;
 
 pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockResponse, Status> {
     let LockRequest { name, lease } = request;
-    check_size(&call, &name, &[])?;
+    check_size(call, &name, &[])?;
     let acquiring = (call.service).acquire(&call.caller, &name, lease, Default::default());
     let acquired = acquiring.await.map_err(to_status)?;
     let (own, header) = acquired.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
@@ -32,7 +32,7 @@ pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockRespon
 }
 
 pub(super) async fn unlock(call: &Call, request: UnlockRequest) -> Result<UnlockResponse, Status> {
-    check_size(&call, &[], &request.key)?;
+    check_size(call, &[], &request.key)?;
     let header = call.service.unlock(&call.caller, request.key).await;
     let header = call.respond(header.map_err(to_status)?);
     Ok(UnlockResponse { header })
@@ -43,7 +43,7 @@ pub(super) async fn campaign(
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
-    check_size(&call, &name, &value)?;
+    check_size(call, &name, &value)?;
     let acquiring = call.service.acquire(&call.caller, &name, lease, value);
     let acquired = acquiring.await.map_err(to_status)?;
     let (own, header) = acquired.ok_or_else(|| Status::unknown(NOT_LEADER))?;
@@ -63,7 +63,7 @@ pub(super) async fn proclaim(
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, Status> {
     let leader = require(request.leader)?;
-    check_size(&call, &leader.key, &request.value)?;
+    check_size(call, &leader.key, &request.value)?;
     let put = Put {
         key: leader.key,
         value: request.value,
@@ -78,7 +78,7 @@ pub(super) async fn proclaim(
 
 pub(super) async fn resign(call: &Call, request: ResignRequest) -> Result<ResignResponse, Status> {
     let LeaderKey { key, rev, .. } = require(request.leader)?;
-    check_size(&call, &key, &[])?;
+    check_size(call, &key, &[])?;
     let header = call.service.resign(&call.caller, key, rev).await;
     let header = call.respond(header.map_err(to_status)?);
     Ok(ResignResponse { header })
@@ -95,7 +95,7 @@ pub(super) async fn observe(
     call: Call,
     request: LeaderRequest,
 ) -> Result<Messages<LeaderResponse>, Status> {
-    check_size(&call, &request.name, &[])?;
+    check_size(call, &request.name, &[])?;
     let observer = Observer::new(call.service.clone(), call.caller.clone(), request.name);
     let leaders = stream::try_unfold((call, observer), async |(call, mut observer)| {
         let first = observer.next().await.map_err(to_status)?;

@@ -128,7 +128,7 @@ impl ClientCertVerifier for Restricted<dyn ClientCertVerifier> {
     ) -> Result<ClientCertVerified, Error> {
         match self.as_version_1(leaf) {
             Some(old) => old.verify(&self.authorities, now)?,
-            None => drop(self.chains.verify_client_cert(leaf, intermediates, now)?),
+            None => _ = self.chains.verify_client_cert(leaf, intermediates, now)?,
         }
         self.check(leaf, intermediates)
             .map(|()| ClientCertVerified::assertion())

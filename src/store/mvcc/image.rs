@@ -279,7 +279,7 @@ impl Decoder {
     fn end_revision(&mut self) {
         if let Some(revision) = self.changes.last().map(|last| last.mod_revision) {
             let changes = self.changes.drain(..).collect();
-            self.state.keyspace.changes.insert(revision, changes);
+            self.state.keyspace.record(revision, changes);
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 
+use super::blocks::Blocks;
 use super::{Error, KeyRange, LeaseId};
 use crate::store::ClusterTime;
 use crate::store::encoding::hash;
@@ -73,6 +74,9 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
+/// The puts and then the deletions of a block, each by key, with their positions in it.
+pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
+
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
 #[derive(Clone, Debug)]
 pub struct Keyspace {
@@ -84,6 +88,7 @@ pub struct Keyspace {
     pub(super) versions: Versions,
     /// The changes of each revision from `swept` on, in the order in which they were made.
     pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
+    pub(super) blocks: Blocks<SortedChanges>,
     /// The last revision of each recent [`MARK_INTERVAL`] with a change, by the time of its end.
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
@@ -100,6 +105,7 @@ impl Default for Keyspace {
             swept: 0,
             versions: Versions::default(),
             changes: OrdMap::new(),
+            blocks: Blocks::default(),
             marks: OrdMap::new(),
             live_bytes: 0,
             past_bytes: 0,
@@ -249,7 +255,7 @@ impl Keyspace {
     /// Makes the inserted versions the next revision, at the time `now`.
     pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
         self.revision += 1;
-        self.changes.insert(self.revision, changes);
+        self.record(self.revision, changes);
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
@@ -261,6 +267,12 @@ impl Keyspace {
             }
         };
         self.marks.insert(end, self.revision);
+    }
+
+    /// Records the changes of a revision that follows all recorded ones.
+    pub(super) fn record(&mut self, revision: Revision, changes: Arc<[Arc<KeyValue>]>) {
+        self.blocks.add(revision, changes.len());
+        self.changes.insert(revision, changes);
     }
 
     /// Makes the revisions before `revision` unreadable. [`Keyspace::sweep`] frees their memory.
@@ -297,6 +309,7 @@ impl Keyspace {
             count >= SWEEP_CHANGES
         });
         self.swept = full.map_or(self.compacted, |(at, _)| self.compacted.min(*at));
+        self.blocks.remove_before(self.swept);
         let reached = self.changes.range(..=self.swept);
         let reached: Vec<_> = reached.map(|(at, all)| (*at, all.clone())).collect();
         for (revision, changes) in reached {

@@ -34,7 +34,7 @@ impl Store {
             }
         }
         if !last_changes.is_empty() {
-            state.keyspace.changes.insert(revision, last_changes.into());
+            state.keyspace.record(revision, last_changes.into());
         }
         state.keyspace.swept = revision;
         state.skip_to(revision);

@@ -3,13 +3,14 @@
 //! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
 //! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases. `load`: a keyspace from etcd.
 //! - `apply`, `txn`: applying commands. A changed rule needs a new cluster version.
-//! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns.
+//! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns. `blocks`: finding their changes.
 //! - `codec`, `image`: the encodings of commands and of the state.
 //!
 //! The items that are `pub` are so for `tests/simulation`. They are not part of the library's interface.
 
 mod apply;
 mod authorize;
+mod blocks;
 pub(super) mod codec;
 mod command;
 mod error;

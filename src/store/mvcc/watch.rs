@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
+use super::blocks::Block;
+use super::keyspace::SortedChanges;
 use super::watch_index::{StreamId, WatchId};
 use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
 
 /// The changes examined, and the bytes of events found, after which a response ends with its revision.
 const SCAN_CHANGES: usize = 1000;
 const RESPONSE_BYTES: usize = 256 << 10;
+
+/// The number of examined changes that the search of a block counts as, besides those that it finds.
+const SEARCH_CHANGES: usize = 20;
 
 /// The parameters of a watch.
 #[derive(Clone, Debug, Default)]
@@ -78,6 +83,15 @@ struct Watch {
     compacted: Revision,
     /// Whether it had events since the last call of [`WatchStream::idle_watches`].
     had_events: bool,
+}
+
+/// The result of one step of a watch.
+#[derive(Default)]
+struct Step {
+    events: Vec<WatchEvent>,
+    bytes: usize,
+    /// The number of changes that it has examined.
+    examined: usize,
 }
 
 impl WatchStream {
@@ -207,7 +221,7 @@ impl WatchStream {
             return Some(Notice::Compacted(id, synced.compacted));
         }
         let last = self.progress.unwrap_or(synced.revision);
-        let (events, next) = watch.scan(keyspace, cursor, last);
+        let (Step { events, .. }, next) = watch.scan(keyspace, cursor, last);
         if next <= synced.revision {
             watch.cursor = Some(next);
             self.behind.push_back(id);
@@ -231,31 +245,48 @@ impl WatchStream {
 
 impl Watch {
     /// Returns its events in some whole revisions from `first` up to `last`, and the revision to continue at.
-    fn scan(
-        &self,
-        keyspace: &Keyspace,
-        first: Revision,
-        last: Revision,
-    ) -> (Vec<WatchEvent>, Revision) {
-        let (mut events, mut examined, mut bytes) = (Vec::new(), 0, 0);
-        for (&revision, changes) in keyspace.changes.range(first..) {
-            if revision > last || examined >= SCAN_CHANGES || bytes >= RESPONSE_BYTES {
-                return (events, revision);
+    fn scan(&self, keyspace: &Keyspace, first: Revision, last: Revision) -> (Step, Revision) {
+        let mut step = Step::default();
+        let seek = |from: Revision| {
+            let block = keyspace.blocks.find_next(from);
+            let block = block.filter(|block| block.last <= last);
+            (keyspace.changes.range(from..), block)
+        };
+        let (mut revisions, mut next_block) = seek(first);
+        while let Some((&revision, changes)) = revisions.next() {
+            if revision > last || step.examined >= SCAN_CHANGES || step.bytes >= RESPONSE_BYTES {
+                return (step, revision);
             }
-            examined += changes.len();
-            for kv in changes.iter().filter(|kv| self.matches(kv)) {
-                // The version before a compacted revision cannot be read, whether or not it is freed yet.
-                let has_previous =
-                    self.spec.prev_kv && kv.version != 1 && revision > self.compacted;
-                let previous =
-                    has_previous.then(|| keyspace.versions.get_at(&kv.key, revision - 1));
-                let previous = previous.flatten().cloned();
-                bytes += kv.bytes() + previous.as_deref().map_or(0, KeyValue::bytes);
-                let kv = kv.clone();
-                events.push(WatchEvent { kv, previous });
+            let Some(block) = next_block.filter(|block| block.first == revision) else {
+                step.examined += changes.len();
+                for change in changes.iter().filter(|change| self.matches(change)) {
+                    self.add_event(keyspace, change, &mut step);
+                }
+                continue;
+            };
+            let found = block.search(keyspace, &self.spec);
+            step.examined += SEARCH_CHANGES + found.len();
+            for changes in found.chunk_by(|one, next| one.mod_revision == next.mod_revision) {
+                if step.bytes >= RESPONSE_BYTES {
+                    return (step, changes[0].mod_revision);
+                }
+                for change in changes {
+                    self.add_event(keyspace, change, &mut step);
+                }
             }
+            (revisions, next_block) = seek(block.last + 1);
         }
-        (events, keyspace.revision + 1)
+        (step, keyspace.revision + 1)
+    }
+
+    fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
+        // The version before a compacted revision cannot be read, whether or not it is freed yet.
+        let has_previous = self.spec.prev_kv && kv.version != 1 && kv.mod_revision > self.compacted;
+        let previous = has_previous.then(|| keyspace.versions.get_at(&kv.key, kv.mod_revision - 1));
+        let previous = previous.flatten().cloned();
+        step.bytes += kv.bytes() + previous.as_deref().map_or(0, KeyValue::bytes);
+        let kv = kv.clone();
+        step.events.push(WatchEvent { kv, previous });
     }
 
     fn matches(&self, change: &KeyValue) -> bool {
@@ -268,11 +299,154 @@ impl Watch {
     }
 }
 
+impl Block<SortedChanges> {
+    /// Returns the changes that are events of a watch, in the order in which they were made. It is a block of `keyspace`.
+    fn search(&self, keyspace: &Keyspace, spec: &WatchSpec) -> Vec<&Arc<KeyValue>> {
+        let sorted = self.sorted.get_or_init(|| {
+            let revisions = keyspace.changes.range(self.first..=self.last);
+            let changes = revisions.flat_map(|(_, changes)| changes.iter().cloned());
+            let mut sorted: Vec<_> = changes.enumerate().collect();
+            sorted.sort_by(|(_, one), (_, other)| to_order(one).cmp(&to_order(other)));
+            sorted.shrink_to_fit();
+            sorted
+        });
+        let mut found = Vec::new();
+        for (is_deletion, is_filtered) in [(false, spec.no_put), (true, spec.no_delete)] {
+            if is_filtered {
+                continue;
+            }
+            let first = (is_deletion, &*spec.range.key);
+            let start = sorted.partition_point(|(_, change)| to_order(change) < first);
+            found.extend(sorted[start..].iter().take_while(|(_, change)| {
+                change.is_tombstone() == is_deletion && spec.range.contains(&change.key)
+            }));
+        }
+        found.sort_by_key(|(position, _)| *position);
+        found.into_iter().map(|(_, change)| change).collect()
+    }
+}
+
+fn to_order(change: &KeyValue) -> (bool, &[u8]) {
+    (change.is_tombstone(), &change.key)
+}
+
 impl Drop for WatchStream {
     fn drop(&mut self) {
         for (id, watch) in &self.watches {
             self.index.lock().remove((self.id, *id), &watch.spec.range);
         }
         self.index.lock().remove_stream(self.id);
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::ClusterTime;
+
+    pub(in super::super) fn key(number: usize) -> Bytes {
+        format!("/k/{number:05}").into()
+    }
+
+    /// Adds a revision that puts these keys, or deletes those that have `true`.
+    pub(in super::super) fn commit(
+        keyspace: &mut Keyspace,
+        changes: impl IntoIterator<Item = (usize, bool)>,
+    ) {
+        let changes = changes.into_iter().map(|(number, is_deletion)| KeyValue {
+            key: key(number),
+            mod_revision: keyspace.revision + 1,
+            version: (!is_deletion).into(),
+            ..KeyValue::default()
+        });
+        let changes = changes.map(Arc::new).collect();
+        keyspace.commit(changes, ClusterTime::ZERO);
+    }
+
+    fn watch(range: KeyRange, no_put: bool, no_delete: bool) -> Watch {
+        Watch {
+            spec: WatchSpec {
+                range,
+                no_put,
+                no_delete,
+                ..WatchSpec::default()
+            },
+            cursor: None,
+            compacted: -1,
+            had_events: false,
+        }
+    }
+
+    /// Returns the changes that a watch gets from `next` up to `last`, and the number that it examines.
+    fn catch_up(
+        watch: &Watch,
+        keyspace: &Keyspace,
+        mut next: Revision,
+        last: Revision,
+    ) -> (Vec<Arc<KeyValue>>, usize) {
+        let (mut changes, mut examined) = (Vec::new(), 0);
+        while next <= last {
+            let step;
+            (step, next) = watch.scan(keyspace, next, last);
+            assert!(next <= last + 1);
+            assert!(step.events.iter().all(|event| event.kv.mod_revision < next));
+            changes.extend(step.events.into_iter().map(|event| event.kv));
+            examined += step.examined;
+        }
+        (changes, examined)
+    }
+
+    #[test]
+    fn a_watch_examines_only_its_part_of_a_large_revision() {
+        let mut keyspace = Keyspace::default();
+        commit(&mut keyspace, [(0, false)]);
+        commit(&mut keyspace, (0..20_000).map(|number| (number, true)));
+        for (watch, events) in [
+            (watch(KeyRange::single(key(777)), false, false), 1),
+            (watch(KeyRange::prefix(b"/k/123"), true, false), 100),
+            (watch(KeyRange::prefix(b"/k/"), false, true), 0),
+        ] {
+            let (changes, examined) = catch_up(&watch, &keyspace, 3, 3);
+            assert_eq!((changes.len(), examined), (events, SEARCH_CHANGES + events));
+        }
+    }
+
+    #[test]
+    fn a_quiet_watch_skips_most_of_a_long_backlog() {
+        let mut keyspace = Keyspace::default();
+        (0..20_480).for_each(|number| commit(&mut keyspace, [(number, false)]));
+        let quiet = watch(KeyRange::prefix(b"/quiet/"), false, false);
+        let (changes, examined) = catch_up(&quiet, &keyspace, 1_000, keyspace.revision);
+        assert_eq!((changes.len(), examined), (0, 26 + 19 * SEARCH_CHANGES));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn blocks_do_not_change_the_events_or_their_order(
+            sizes in prop::collection::vec(prop_oneof![4 => 1..300_usize, 1 => 900..1200_usize], 8..24),
+            watches in prop::collection::vec(any::<(u8, u8, bool, bool, [prop::sample::Index; 2])>(), 8),
+            compacted in 1..6_i64,
+        ) {
+            let mut keyspace = Keyspace::default();
+            for size in sizes {
+                commit(&mut keyspace, (size..2 * size).map(|n| (n * 37 % 256, n % 3 == 0)));
+            }
+            keyspace.compacted = compacted;
+            keyspace.sweep();
+            let revisions: Vec<Revision> = keyspace.changes.keys().copied().collect();
+            for (from, to, no_put, no_delete, [first, last]) in watches {
+                let end = if from < to { key(to.into()) } else { vec![0; usize::from(to % 2)].into() };
+                let watch = watch(KeyRange { key: key(from.into()), end }, no_put, no_delete);
+                let (first, last) = (*first.get(&revisions[..3]), *last.get(&revisions[2..]));
+                let all = keyspace.changes.range(first..=last).flat_map(|(_, all)| all.iter());
+                let expected: Vec<_> = all.filter(|change| watch.matches(change)).cloned().collect();
+                prop_assert!(catch_up(&watch, &keyspace, first, last).0 == expected);
+            }
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Finding the watches that a change concerns, so that idle ones cost nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
@@ -17,6 +17,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// The time after which a stream whose client has not taken a response counts as stalled, and gets no such grace.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
+/// The ranges that a batch of changes may test, for each watch and each change, before it sorts its changes instead.
+const TESTS_MAX: usize = 8;
+
 /// The id of a watch within its stream.
 pub type WatchId = i64;
 
@@ -29,8 +32,8 @@ pub struct WatchIndex(Mutex<Index>);
 pub(super) struct Index {
     /// The revision up to which changes have marked their watches.
     revision: Revision,
-    /// The watches, by the prefix that all keys of their range share.
-    by_prefix: BTreeMap<Bytes, BTreeMap<(StreamId, WatchId), Entry>>,
+    /// The watches, by the prefix that all keys of their range share, and by range.
+    by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, Group>>,
     /// The number of prefixes of each length.
     lengths: BTreeMap<usize, usize>,
     streams: BTreeMap<StreamId, Marks>,
@@ -46,9 +49,11 @@ pub(super) struct Index {
 
 pub(super) type StreamId = u64;
 
-struct Entry {
-    range: KeyRange,
-    /// The revision that the index had advanced to when it marked this watch last.
+/// The watches of one range.
+#[derive(Default)]
+struct Group {
+    watches: BTreeSet<(StreamId, WatchId)>,
+    /// The revision that the index had advanced to when it marked them last.
     marked_up_to: Revision,
 }
 
@@ -130,30 +135,55 @@ impl WatchIndex {
 }
 
 impl Index {
-    fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) {
-        let mut mark = |(stream, watch): (StreamId, WatchId), revision| {
-            if let Some(marks) = self.streams.get_mut(&stream) {
-                marks.first_unseen.entry(watch).or_insert(revision);
-                marks.wake();
+    /// Marks the watches of the changes from the revision `first` on. Returns the number of ranges that it has tested.
+    fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) -> usize {
+        let mut mark = |group: &mut Group, revision| {
+            if std::mem::replace(&mut group.marked_up_to, keyspace.revision) == keyspace.revision {
+                return;
+            }
+            for (stream, watch) in &group.watches {
+                if let Some(marks) = self.streams.get_mut(stream) {
+                    marks.first_unseen.entry(*watch).or_insert(revision);
+                    marks.wake();
+                }
             }
         };
         if first < keyspace.swept {
             // A snapshot skipped changes, and any watch may have missed one.
-            let all = self.by_prefix.values().flat_map(BTreeMap::keys);
-            return all.for_each(|id| mark(*id, first));
+            let all = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
+            all.for_each(|group| mark(group, first));
+            return 0;
         }
-        let changes = keyspace.changes.range(first..);
-        for change in changes.flat_map(|(_, changes)| changes.iter()) {
+        let revisions = keyspace.changes.range(first..);
+        let mut changes = revisions.flat_map(|(_, changes)| changes.iter());
+        let (mut tested, mut allowed) = (0, TESTS_MAX * self.watches);
+        while tested <= allowed
+            && let Some(change) = changes.next()
+        {
+            allowed += TESTS_MAX;
             for (&length, _) in self.lengths.range(..=change.key.len()) {
                 let candidates = self.by_prefix.get_mut(&change.key[..length]);
-                for (id, entry) in candidates.into_iter().flatten() {
-                    if entry.marked_up_to < self.revision && entry.range.contains(&change.key) {
-                        entry.marked_up_to = self.revision;
-                        mark(*id, change.mod_revision);
+                for (range, group) in candidates.into_iter().flatten() {
+                    tested += 1;
+                    if range.contains(&change.key) {
+                        mark(group, change.mod_revision);
                     }
                 }
             }
         }
+        // Many ranges overlap. A mark may be earlier than the first event of its watch.
+        let mut rest: Vec<_> = changes.collect();
+        if let Some(revision) = rest.first().map(|change| change.mod_revision) {
+            rest.sort_by(|one, other| one.key.cmp(&other.key));
+            for (range, group) in self.by_prefix.values_mut().flatten() {
+                tested += 1;
+                let nearest = rest.get(rest.partition_point(|change| change.key < range.key));
+                if nearest.is_some_and(|change| range.contains(&change.key)) {
+                    mark(group, revision);
+                }
+            }
+        }
+        tested
     }
 
     pub(super) fn add_stream(&mut self) -> StreamId {
@@ -195,15 +225,11 @@ impl Index {
     pub(super) fn add(&mut self, id: (StreamId, WatchId), range: &KeyRange) {
         let prefix = shared_prefix(range);
         let length = prefix.len();
-        let watches = self.by_prefix.entry(prefix).or_default();
-        if watches.is_empty() {
+        let groups = self.by_prefix.entry(prefix).or_default();
+        if groups.is_empty() {
             *self.lengths.entry(length).or_default() += 1;
         }
-        let entry = Entry {
-            range: range.clone(),
-            marked_up_to: 0,
-        };
-        watches.insert(id, entry);
+        groups.entry(range.clone()).or_default().watches.insert(id);
         self.watches += 1;
     }
 
@@ -212,11 +238,16 @@ impl Index {
             marks.first_unseen.remove(&id.1);
         }
         let prefix = shared_prefix(range);
-        let Some(watches) = self.by_prefix.get_mut(&prefix) else {
+        let Some(groups) = self.by_prefix.get_mut(&prefix) else {
             return;
         };
-        self.watches -= usize::from(watches.remove(&id).is_some());
-        if watches.is_empty() {
+        if let Some(group) = groups.get_mut(range) {
+            self.watches -= usize::from(group.watches.remove(&id));
+            if group.watches.is_empty() {
+                groups.remove(range);
+            }
+        }
+        if groups.is_empty() {
             self.by_prefix.remove(&prefix);
             let count = self.lengths.remove(&prefix.len()).unwrap_or(1) - 1;
             self.lengths
@@ -235,5 +266,42 @@ fn shared_prefix(range: &KeyRange) -> Bytes {
             let shared = range.key.iter().zip(end).take_while(|(a, b)| a == b);
             range.key.slice(..shared.count())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::watch::tests::{commit, key};
+    use super::*;
+
+    /// Returns the watches that a deletion of the keys 5,000 to 6,999 marks, and the number of ranges that it tests.
+    fn mark(ranges: impl Iterator<Item = (usize, usize)>) -> (Vec<WatchId>, usize) {
+        let (mut index, mut keyspace) = (Index::default(), Keyspace::default());
+        let stream = index.add_stream();
+        for (id, (first, end)) in (0..).zip(ranges) {
+            let (key, end) = (key(first), key(end));
+            index.add((stream, id), &KeyRange { key, end });
+        }
+        commit(
+            &mut keyspace,
+            (5_000..7_000).rev().map(|number| (number, true)),
+        );
+        let tested = index.mark_from(2, &keyspace);
+        let marks = index.take(stream, false, Waker::noop());
+        assert!(marks.values().all(|revision| *revision == 2));
+        (marks.into_keys().collect(), tested)
+    }
+
+    #[test]
+    fn watches_of_the_same_range_are_tested_once_for_a_change() {
+        let (marked, tested) = mark((0..500).map(|_| (0, 5_001)));
+        assert_eq!((marked.len(), tested), (500, 2_000));
+    }
+
+    #[test]
+    fn overlapping_ranges_are_not_tested_for_each_change() {
+        let (marked, tested) = mark((0..500).map(|number| (number, 4_504 + number)));
+        assert_eq!(marked, [497, 498, 499]);
+        assert!(tested <= (TESTS_MAX + 2) * 500, "{tested}");
     }
 }

@@ -8,6 +8,7 @@ pub(super) mod apply;
 pub mod clock;
 mod commit_notifier;
 mod disk;
+mod duplicates;
 mod elections;
 pub(super) mod hashes;
 mod history;
@@ -26,7 +27,7 @@ mod transfer;
 mod work;
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
@@ -79,6 +80,8 @@ pub struct Core {
     hard_state: HardState,
     /// Entries to propose together, at the leader.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
+    /// The highest sequence number that each follower has forwarded in this term, at the leader.
+    last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
     /// The commit index sent to each follower, if this member leads.
     commit_notifier: commit_notifier::CommitNotifier,
@@ -164,6 +167,7 @@ impl Core {
             hashes: Hashes::default(),
             hard_state,
             proposals: Vec::new(),
+            last_forwarded: BTreeMap::new(),
             pipeline: pipeline::Pipeline::default(),
             commit_notifier: commit_notifier::CommitNotifier::default(),
             outgoing: Vec::new(),
@@ -287,7 +291,10 @@ impl Core {
             }
             Body::Forward(forwarded) if self.leads() => {
                 match message_check::check_commands(message.from, forwarded) {
-                    Ok(commands) => self.propose_commands(commands, now),
+                    Ok(mut commands) => {
+                        self.drop_duplicates(message.from, &mut commands);
+                        self.propose_commands(commands, now);
+                    }
                     Err(impossible) => self.refuse_message(message.from, impossible),
                 }
             }
@@ -528,6 +535,7 @@ impl Core {
             self.changes.refuse_all(leader.as_ref());
             self.proposals.clear();
             self.full_quorum = missing_voters::FullQuorum::default();
+            self.last_forwarded.clear();
             self.pipeline = pipeline::Pipeline::default();
             self.resize_windows();
         }

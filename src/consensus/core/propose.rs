@@ -37,7 +37,8 @@ impl Core {
     /// Proposes or forwards the writes that have to be sent again, if there is a leader.
     pub(super) fn forward_retries(&mut self, now: Duration) {
         if self.leader().is_some() && !self.writes.is_empty() {
-            let retries = self.writes.take_retries(self.term(), self.leads(), now);
+            let mut retries = self.writes.take_retries(self.term(), self.leads(), now);
+            self.refuse_skipped(&mut retries);
             self.propose_or_forward(retries, now);
         }
     }

@@ -80,7 +80,7 @@ fn start(id: u64, size: u64, inputs: InputSender) -> Core {
         term: 1,
         configuration,
     };
-    let store = Store::new(HistoryLimits::default());
+    let store = Store::new(HistoryLimits::default()).at_latest_version();
     let applied = AppliedState::new(store, &snapshot, 1, Instant::now(), NOW);
     let hard_state = HardState {
         term: 1,
@@ -271,4 +271,85 @@ fn leadership_goes_to_the_requested_member() {
         cluster.run(3);
         assert!(cluster.cores[expected - 1].leads(), "{target} at {asked}");
     }
+}
+
+/// Lets the second member forward a write. Returns its result, and a function that makes the same message again.
+fn forward(
+    cluster: &mut Cluster,
+) -> (
+    oneshot::Receiver<Result<V2Written, Refused>>,
+    impl Fn(u64) -> Vec<Message> + use<>,
+) {
+    let result = write(&mut cluster.cores[1]);
+    let from = cluster.cores[1].settings.member;
+    let Some(Body::Forward(commands)) = finish_work(&mut cluster.cores[1]).pop().map(|it| it.body)
+    else {
+        panic!("the write is not forwarded");
+    };
+    let to_leader = move |leader| {
+        let to = MemberId::new(leader).expect("not zero");
+        let body = Body::Forward(commands.clone());
+        vec![Message { from, to, body }]
+    };
+    (result, to_leader)
+}
+
+#[test]
+fn a_retry_is_not_appended_while_its_write_is_queued_in_the_log_or_applied() {
+    let mut cluster = Cluster::new(3);
+    let before = cluster.cores[0].log_state().last_index;
+    let (mut late_result, late) = forward(&mut cluster);
+    let (mut result, retry) = forward(&mut cluster);
+    cluster.deliver(retry(1), 3);
+    cluster.deliver(retry(1), 3);
+    cluster.cores[0].propose(NOW);
+    cluster.deliver(retry(1), 3);
+    cluster.run(3);
+    assert!(matches!(result.try_recv(), Ok(Ok(_))));
+    cluster.deliver(retry(1), 3);
+    cluster.run(3);
+    assert_eq!(cluster.cores[0].log_state().last_index, before + 1);
+    // The first message of an earlier write was lost.
+    cluster.deliver(late(1), 3);
+    cluster.run(3);
+    assert!(matches!(late_result.try_recv(), Ok(Ok(_))));
+    assert_eq!(cluster.cores[0].log_state().last_index, before + 2);
+}
+
+#[test]
+fn a_new_leader_does_not_append_a_write_that_it_inherited() {
+    let mut cluster = Cluster::new(3);
+    let before = cluster.cores[0].log_state().last_index;
+    let (mut result, retry) = forward(&mut cluster);
+    cluster.deliver(retry(1), 3);
+    cluster.run_once(0, 3);
+    (1..3).for_each(|follower| drop(finish_work(&mut cluster.cores[follower])));
+    cluster.cores[0].raft.raft.send_timeout_now(3);
+    for sender in [0, 2, 0] {
+        cluster.run_once(sender, 3);
+    }
+    assert!(cluster.cores[2].leads());
+    cluster.deliver(retry(3), 3);
+    cluster.run(3);
+    assert!(matches!(result.try_recv(), Ok(Ok(_))));
+    // The write, and the empty entry of the new term.
+    assert_eq!(cluster.cores[2].log_state().last_index, before + 2);
+}
+
+#[test]
+fn a_write_that_a_snapshot_has_skipped_ends_at_its_next_retry() {
+    let mut cluster = Cluster::new(3);
+    let (mut result, retry) = forward(&mut cluster);
+    cluster.deliver(retry(1), 3);
+    for sender in [0, 2, 0] {
+        let mut messages = finish_work(&mut cluster.cores[sender]);
+        messages.retain(|message| message.to.get() != 2);
+        cluster.deliver(messages, 3);
+    }
+    let store = cluster.cores[0].applier.with_store(Store::clone);
+    let follower = &mut cluster.cores[1];
+    let meta = follower.raft.store().snapshot_meta().clone();
+    follower.applier.install(&meta, store);
+    follower.forward_retries(2 * NOW);
+    assert!(matches!(result.try_recv(), Ok(Err(Refused::Unanswered))));
 }

@@ -1,7 +1,7 @@
 //! The writes that this member accepted and that have no response yet.
 //!
-//! A write is forwarded to the leader, and again after a change of leader or a timeout; its id ensures that the store
-//! applies it once. It gets its response when this member has applied it.
+//! A write is forwarded to the leader, and again after a change of leader or a timeout; by its id the leader appends it
+//! once, and the store applies it once. It gets its response when this member has applied it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

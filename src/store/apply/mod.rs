@@ -115,6 +115,11 @@ impl Store {
         id.is_none_or(|id| self.applied.insert(id))
     }
 
+    /// Returns whether an entry with this id would be skipped.
+    pub(crate) fn has_applied(&self, id: CommandId) -> bool {
+        self.applied.contains(id)
+    }
+
     /// Rechecks the authorization of a command.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));

@@ -88,13 +88,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
 /// Decodes an entry of any supported cluster version.
 pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
     let mut reader = Reader::sharing(bytes);
-    let stamp = ClusterTime::from_nanos(reader.fixed()?);
-    let id = if reader.flag()? {
-        let (member, sequence) = (reader.member_id()?, reader.fixed()?);
-        Some(CommandId { member, sequence })
-    } else {
-        None
-    };
+    let (stamp, id) = head(&mut reader)?;
     match &bytes[bytes.len() - reader.left()..] {
         [kind::RAISE_VERSION, fields @ ..] => {
             decode_raise(fields).map(|raise| LogEntry::Raise { stamp, id, raise })
@@ -159,6 +153,20 @@ fn decode_raise(fields: &[u8]) -> Result<VersionRaise, Malformed> {
 pub fn stamp_of(bytes: &[u8]) -> Option<ClusterTime> {
     let stamp = Reader::new(bytes).fixed().ok()?;
     Some(ClusterTime::from_nanos(stamp))
+}
+
+/// Returns the id of an entry without decoding its command.
+pub(crate) fn id_of(bytes: &[u8]) -> Option<CommandId> {
+    head(&mut Reader::new(bytes)).ok()?.1
+}
+
+fn head(reader: &mut Reader<'_>) -> Result<(ClusterTime, Option<CommandId>), Malformed> {
+    let stamp = ClusterTime::from_nanos(reader.fixed()?);
+    if !reader.flag()? {
+        return Ok((stamp, None));
+    }
+    let (member, sequence) = (reader.member_id()?, reader.fixed()?);
+    Ok((stamp, Some(CommandId { member, sequence })))
 }
 
 fn put_head(out: &mut Vec<u8>, stamp: ClusterTime, id: Option<CommandId>) {

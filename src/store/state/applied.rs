@@ -35,6 +35,13 @@ impl Applied {
         new
     }
 
+    /// Returns whether a command counts as applied.
+    pub(crate) fn contains(&self, id: CommandId) -> bool {
+        let runs = self.members.get(&id.member);
+        let run = runs.and_then(|runs| runs.get_prev(&id.sequence));
+        run.is_some_and(|(_, last)| id.sequence <= *last)
+    }
+
     /// Close a removed member: commands of it that are still under way count as applied.
     pub(crate) fn close(&mut self, member: MemberId) {
         self.remember(member, Runs::unit(0, u64::MAX));

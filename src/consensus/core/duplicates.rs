@@ -1,0 +1,57 @@
+//! The retries of forwarded writes. The store would apply each only once, but a slow cluster must not also store it again.
+
+use std::collections::BTreeSet;
+
+use raft::GetEntriesContext;
+use raft::eraftpb::EntryType;
+
+use super::Core;
+use crate::cluster::{ClusterVersion, MemberId};
+use crate::consensus::message::Forwarded;
+use crate::consensus::response::Refused;
+use crate::store::{CommandId, codec};
+
+impl Core {
+    /// Removes the commands of a follower that this leader has queued, appended or applied already.
+    pub(super) fn drop_duplicates(&mut self, from: MemberId, commands: &mut Vec<Forwarded>) {
+        let sequences = || commands.iter().map(|command| command.id.sequence);
+        let known = self.last_forwarded.get(&from).copied();
+        let mut last = sequences().max().max(known);
+        // Nearly all commands are new, and follow the last one. The first ones of a term may be in the inherited log.
+        if known.is_none() || sequences().min() <= known {
+            let unapplied = self.find_unapplied(from);
+            last = last.max(unapplied.last().copied());
+            self.applier.with_store(|store| {
+                // A follower of an earlier version needs an entry to end a write that a snapshot has skipped.
+                let is_applied =
+                    |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
+                commands.retain(|one| !unapplied.contains(&one.id.sequence) && !is_applied(one.id));
+            });
+        }
+        self.last_forwarded.extend(last.map(|last| (from, last)));
+    }
+
+    /// Ends the writes among `retries` that this member's store has from a snapshot. Their results are unknown.
+    pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
+        self.applier.with_store(|store| {
+            for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {
+                if let Some(responder) = self.writes.take(skipped.id) {
+                    responder.refuse(Refused::Unanswered);
+                }
+            }
+        });
+    }
+
+    /// Returns the sequence numbers of a member's commands that are queued or in the log, and not applied yet.
+    fn find_unapplied(&self, member: MemberId) -> BTreeSet<u64> {
+        let (log, first) = (&self.raft.raft.raft_log, self.applied_index() + 1);
+        let entries = log.entries(first, None, GetEntriesContext::empty(false));
+        let normal = (entries.iter().flatten())
+            .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal);
+        let queued = self.proposals.iter().filter_map(|(id, _)| *id);
+        let ids = queued.chain(normal.filter_map(|entry| codec::id_of(&entry.data)));
+        ids.filter(|id: &CommandId| id.member == member)
+            .map(|id| id.sequence)
+            .collect()
+    }
+}

@@ -1,12 +1,20 @@
 //! Leases. Renewals go through the log, so a deposed leader cannot confirm one.
 
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 
 use super::{Header, Service, V3Error};
 use crate::access::Caller;
 use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Reply};
+
+/// Number of a call's renewals that are pending at once, if each is a write of its own.
+const SINGLE_RENEWALS_MAX: usize = 64;
+
+/// The TTL of each renewed lease, which is 0 if it has ended, and the header of its renewal.
+pub(crate) type Renewed = HashMap<LeaseId, (i64, Header)>;
 
 /// A lease as a client sees it.
 pub(crate) struct LeaseStatus {
@@ -32,12 +40,43 @@ impl Service {
         Ok(((id, ttl_of(&reply)), header))
     }
 
-    /// Renews a lease. Returns its TTL; 0 if it has ended.
-    pub(crate) async fn renew(
+    /// Renews leases, each once however often it is named, and if possible in one entry. After a failure, the result lacks that
+    /// lease and those that follow it.
+    pub(crate) async fn renew_all(
         &self,
         caller: &Caller,
-        id: LeaseId,
-    ) -> Result<(i64, Header), V3Error> {
+        ids: &[LeaseId],
+    ) -> (Renewed, Result<(), V3Error>) {
+        let mut seen = HashSet::new();
+        let ids: Vec<LeaseId> = ids.iter().copied().filter(|id| seen.insert(*id)).collect();
+        drop(seen);
+        if ids.len() > 1 && self.applied().store.can_renew_all() {
+            match self.submit(caller, &Operation::RenewAll(ids.clone())).await {
+                Ok((Reply::Ttls(ttls), header)) => {
+                    let ttls = ttls.into_iter().map(|ttl| (ttl, header));
+                    return (ids.into_iter().zip(ttls).collect(), Ok(()));
+                }
+                Ok((Reply::Kv(_) | Reply::Ttl(_) | Reply::Done, _)) => {
+                    unreachable!("renewals have TTLs")
+                }
+                // The leases before the forbidden one are still renewed.
+                Err(V3Error::Store(Error::PermissionDenied)) => {}
+                Err(error) => return (Renewed::new(), Err(error)),
+            }
+        }
+        let mut renewed = Renewed::new();
+        let renew = |id: LeaseId| async move { (id, self.renew(caller, id).await) };
+        let mut renewals = stream::iter(ids).map(renew).buffered(SINGLE_RENEWALS_MAX);
+        while let Some((id, result)) = renewals.next().await {
+            match result {
+                Ok(renewal) => renewed.insert(id, renewal),
+                Err(error) => return (renewed, Err(error)),
+            };
+        }
+        (renewed, Ok(()))
+    }
+
+    async fn renew(&self, caller: &Caller, id: LeaseId) -> Result<(i64, Header), V3Error> {
         match self.submit(caller, &Operation::Renew(id)).await {
             Ok((reply, header)) => Ok((ttl_of(&reply), header)),
             Err(V3Error::Store(Error::LeaseNotFound)) => Ok((0, self.header())),
@@ -68,12 +107,12 @@ impl Service {
         })
     }
 
-    /// Returns the ids of all leases. The caller must be allowed to read their keys.
+    /// Returns the ids of all leases, by deadline. The caller must be allowed to read their keys.
     pub(crate) async fn leases(&self, caller: &Caller) -> Result<(Vec<LeaseId>, Header), V3Error> {
         self.try_barrier().await;
         let (store, header) = self.inspect(|applied| Ok(applied.store.clone()))?;
         let rights = store.rights(caller)?;
-        let ids: Vec<LeaseId> = store.leases().all().map(|(id, _)| id).collect();
+        let ids: Vec<LeaseId> = store.leases().by_deadline().collect();
         if !(ids.iter()).all(|id| store.permits_lease(&rights, Permission::Read, *id)) {
             return Err(Error::PermissionDenied.into());
         }
@@ -84,6 +123,8 @@ impl Service {
 fn ttl_of(reply: &Reply) -> i64 {
     match reply {
         Reply::Ttl(ttl) => *ttl,
-        Reply::Kv(_) | Reply::Done => unreachable!("a grant and a renewal have a TTL"),
+        Reply::Kv(_) | Reply::Ttls(_) | Reply::Done => {
+            unreachable!("a grant and a renewal have a TTL")
+        }
     }
 }

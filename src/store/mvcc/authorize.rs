@@ -45,6 +45,9 @@ impl Store {
                 Operation::Renew(id) | Operation::Revoke(id) => {
                     self.permits_lease(&rights, Write, *id)
                 }
+                Operation::RenewAll(ids) => {
+                    ids.iter().all(|id| self.permits_lease(&rights, Write, *id))
+                }
                 Operation::Compact(_)
                 | Operation::SetPermission { .. }
                 | Operation::Announce { .. }

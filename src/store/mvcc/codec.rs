@@ -28,6 +28,7 @@ mod kind {
     pub(super) const SET_PERMISSION: u8 = 9;
     pub(super) const ANNOUNCE: u8 = 10;
     pub(super) const MAINTAIN: u8 = 11;
+    pub(super) const RENEW_ALL: u8 = 12;
 }
 
 /// Encodes the body of a command.
@@ -49,6 +50,11 @@ pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
         Operation::Compact(revision) => put_integers(out, kind::COMPACT, [*revision]),
         Operation::Grant { id, ttl } => put_integers(out, kind::GRANT, [*id, *ttl]),
         Operation::Renew(id) => put_integers(out, kind::RENEW, [*id]),
+        Operation::RenewAll(ids) => {
+            out.push(kind::RENEW_ALL);
+            put_length(out, ids.len());
+            ids.iter().for_each(|id| put_integer(out, *id));
+        }
         Operation::Revoke(id) => put_integers(out, kind::REVOKE, [*id]),
         Operation::SetPermission {
             role,
@@ -99,6 +105,10 @@ fn operation(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
             ttl: integer(reader)?,
         },
         kind::RENEW => Operation::Renew(integer(reader)?),
+        kind::RENEW_ALL => {
+            let ids = (0..reader.length()?).map(|_| integer(reader));
+            Operation::RenewAll(ids.collect::<Result<_, _>>()?)
+        }
         kind::REVOKE => Operation::Revoke(integer(reader)?),
         kind::SET_PERMISSION => Operation::SetPermission {
             role: reader.text()?.to_owned(),

@@ -71,6 +71,11 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, *lease))
     }
 
+    /// Returns the ids of all leases, by deadline.
+    pub(crate) fn by_deadline(&self) -> impl Iterator<Item = LeaseId> {
+        self.deadlines.iter().map(|(_, id)| *id)
+    }
+
     /// Returns the number of leases.
     pub(crate) fn count(&self) -> usize {
         self.by_id.len()

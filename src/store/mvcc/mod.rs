@@ -82,6 +82,11 @@ impl Store {
         self.version >= ClusterVersion::V3
     }
 
+    /// Returns whether the cluster version allows [`Operation::RenewAll`].
+    pub(crate) fn can_renew_all(&self) -> bool {
+        self.version >= ClusterVersion::V4
+    }
+
     /// Returns the v3 keys.
     #[doc(hidden)]
     pub fn keyspace(&self) -> &Keyspace {

@@ -198,6 +198,25 @@ fn a_new_leader_extends_a_lease_once_for_each_renewal() {
 }
 
 #[test]
+fn leases_are_renewed_together_from_cluster_version_4_on() {
+    let mut run = Run::new();
+    run.store = Store::new(LIMITS);
+    run.store.upgrade(ClusterVersion::V3);
+    for (id, ttl) in [(1, 10), (2, 12), (3, 15)] {
+        run.ok(Operation::Grant { id, ttl });
+    }
+    run.pass(9);
+    let renew = Operation::RenewAll(vec![2, -9, 1]);
+    assert_eq!(run.apply(renew.clone()), Err(Error::NotEnabled));
+    run.store.upgrade(ClusterVersion::V4);
+    let reply = run.apply_as(&Caller::Root, &renew);
+    assert!(matches!(reply, Ok(Reply::Ttls(ttls)) if ttls == [12, 0, 10]));
+    assert!(run.store.leases().by_deadline().eq([3, 1, 2]));
+    run.pass(9);
+    assert!(run.store.leases().by_deadline().eq([1, 2]));
+}
+
+#[test]
 fn a_compaction_frees_memory_in_steps() {
     let mut run = Run::new();
     (0..10_000).for_each(|_| run.ok(put("a", "value", 0)));
@@ -321,6 +340,8 @@ fn commands_are_authorized_when_they_are_applied() {
         (Operation::Kv(other_branch), denied),
         (put("a", "", 1), denied),
         (Operation::Revoke(1), denied),
+        (Operation::RenewAll(vec![2, 1]), denied),
+        (Operation::RenewAll(vec![2, 3]), None),
         (Operation::Compact(1), denied),
     ] {
         assert_eq!(

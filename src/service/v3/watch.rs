@@ -34,7 +34,7 @@ type Next = Result<(WatchResponse, Header), V3Error>;
 /// A response of a stream of watches.
 #[derive(Debug)]
 pub(crate) enum WatchResponse {
-    /// Whole revisions of one watch, which has reached the header's revision.
+    /// Whole revisions of one watch. As in etcd, the header has the current revision, also while the watch catches up.
     Events(WatchId, Vec<WatchEvent>),
     /// One watch, or all, have reached the header's revision.
     Progress(Option<WatchId>),
@@ -135,8 +135,8 @@ impl Watches {
             return Poll::Ready(Ok(queued));
         }
         let (response, revision) = match self.stream.next_notice(&synced) {
-            Some(Notice::Events(id, events, reached)) => {
-                (WatchResponse::Events(id, events), reached)
+            Some(Notice::Events(id, events, _)) => {
+                (WatchResponse::Events(id, events), header.revision)
             }
             Some(Notice::Progress(reached)) => (WatchResponse::Progress(None), reached),
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),

@@ -8,10 +8,11 @@ use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
 use nix::sys::resource::{Resource as SystemResource, getrlimit, setrlimit};
+use tokio::sync::{Notify, Semaphore};
 use tracing::warn;
 
 use crate::config::ClientLimits;
@@ -57,6 +58,9 @@ pub struct Budget {
     used: Mutex<Used>,
     refused: [AtomicU64; RESOURCES],
     log_limit: LogLimit<(IpAddr, usize)>,
+    /// The queue of each address that waits for long responses. Only its first call tries to take them.
+    queues: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
+    long_response_ended: Notify,
 }
 
 /// A part of a budget; returned when it is dropped.
@@ -186,6 +190,8 @@ impl Budget {
             used: Mutex::default(),
             refused: Default::default(),
             log_limit: LogLimit::new(),
+            queues: Mutex::default(),
+            long_response_ended: Notify::new(),
         })
     }
 
@@ -213,6 +219,17 @@ impl Budget {
         self.refused[resource as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    fn find_queue(&self, address: IpAddr) -> Arc<Semaphore> {
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(&address).and_then(Weak::upgrade) {
+            return queue;
+        }
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = Arc::new(Semaphore::new(1));
+        queues.insert(address, Arc::downgrade(&queue));
+        queue
+    }
+
     fn used(&self) -> MutexGuard<'_, Used> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -236,13 +253,44 @@ impl Client {
     ///
     /// [`Exceeded`]: this address, or all clients together, would use more than their limit.
     pub fn take(&self, resource: Resource, amount: usize) -> Result<Share, Exceeded> {
-        let mut share = Share {
+        let mut share = self.empty_share(resource);
+        share.grow(amount)?;
+        Ok(share)
+    }
+
+    /// Takes `amount` of a resource if it is free. A failure does not count as a refusal.
+    pub(crate) fn try_take(&self, resource: Resource, amount: usize) -> Option<Share> {
+        let mut share = self.empty_share(resource);
+        share.try_grow(amount).ok().map(|()| share)
+    }
+
+    /// Waits until it can take `amount` of [`Resource::LongResponses`], after the earlier calls of its address.
+    ///
+    /// # Errors
+    ///
+    /// [`Exceeded`]: `amount` is above the limit of an address.
+    pub(crate) async fn wait_for_long_responses(&self, amount: usize) -> Result<Share, Exceeded> {
+        if amount > self.limit(Resource::LongResponses) {
+            return self.take(Resource::LongResponses, amount);
+        }
+        let queue = self.budget.find_queue(self.address);
+        let _turn = queue.acquire().await;
+        loop {
+            // Before the attempt, so that no end is missed.
+            let ended = self.budget.long_response_ended.notified();
+            if let Some(share) = self.try_take(Resource::LongResponses, amount) {
+                return Ok(share);
+            }
+            ended.await;
+        }
+    }
+
+    fn empty_share(&self, resource: Resource) -> Share {
+        Share {
             client: self.clone(),
             resource,
             amount: 0,
-        };
-        share.grow(amount)?;
-        Ok(share)
+        }
     }
 
     /// Returns how much of a resource one address may use.
@@ -269,6 +317,17 @@ impl Share {
     ///
     /// [`Exceeded`]: as for [`Client::take`]; the share stays as it was.
     pub fn grow(&mut self, amount: usize) -> Result<(), Exceeded> {
+        self.try_grow(amount).inspect_err(|exceeded| {
+            let (budget, client) = (&self.client.budget, self.client.address);
+            budget.count_refusal(self.resource);
+            let key = (client, self.resource as usize);
+            if let Some(suppressed) = budget.log_limit.allow(key, Instant::now()) {
+                warn!(%client, suppressed, "client refused: {exceeded}");
+            }
+        })
+    }
+
+    fn try_grow(&mut self, amount: usize) -> Result<(), Exceeded> {
         let Client { budget, address } = &self.client;
         let (kind, limit) = (self.resource as usize, budget.limit(self.resource));
         let mut used = budget.used();
@@ -286,18 +345,11 @@ impl Share {
             self.amount += amount;
             return Ok(());
         };
-        let exceeded = Exceeded {
+        Err(Exceeded {
             resource: self.resource,
             address,
             limit,
-        };
-        drop(used);
-        budget.count_refusal(self.resource);
-        let client = self.client.address;
-        if let Some(suppressed) = budget.log_limit.allow((client, kind), Instant::now()) {
-            warn!(%client, suppressed, "client refused: {exceeded}");
-        }
-        Err(exceeded)
+        })
     }
 }
 
@@ -311,6 +363,10 @@ impl Drop for Share {
             if of_address.iter().all(|&amount| amount == 0) {
                 used.by_address.remove(&self.client.address);
             }
+        }
+        drop(used);
+        if self.resource == Resource::LongResponses && self.amount > 0 {
+            self.client.budget.long_response_ended.notify_waiters();
         }
     }
 }
@@ -355,6 +411,8 @@ impl std::error::Error for Exceeded {}
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     fn client(budget: &Arc<Budget>, address: &str) -> Client {
@@ -416,6 +474,25 @@ mod tests {
                 .is_err()
         );
         assert!(one.take(Resource::Watches, 3).is_err());
+    }
+
+    #[test]
+    fn an_address_waits_for_long_responses_in_order_and_delays_no_other() {
+        let budget = client_port(&limits(), 1 << 20);
+        let [one, other] = ["10.0.0.1", "10.0.0.2"].map(|address| client(&budget, address));
+        let held = one.try_take(Resource::LongResponses, 1);
+        let [mut first, mut second] = [2, 1].map(|n| Box::pin(one.wait_for_long_responses(n)));
+        assert!((&mut first).now_or_never().is_none());
+        assert!((&mut second).now_or_never().is_none());
+        let at_once = |amount| other.wait_for_long_responses(amount).now_or_never();
+        assert!(matches!(at_once(2), Some(Ok(_))));
+        drop(held);
+        let share = first.now_or_never();
+        assert!(matches!(share, Some(Ok(_))) && (&mut second).now_or_never().is_none());
+        drop(share);
+        assert!(matches!(second.now_or_never(), Some(Ok(_))));
+        assert_eq!(budget.usage(Resource::LongResponses).refused, 0);
+        assert!(matches!(at_once(3), Some(Err(_))));
     }
 
     #[test]

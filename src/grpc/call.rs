@@ -3,18 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
+use super::UnsentBytes;
 use crate::access::Caller;
 use crate::cluster::{ClusterId, MemberId};
 use crate::limits::{Client, Exceeded, Resource, Share};
 use crate::membership::Administration;
 use crate::proto::ResponseHeader;
 use crate::service::Service;
-
-/// The bytes of unary responses that one connection may have waiting for its client. Further responses wait to be encoded.
-const UNSENT_BYTES_MAX: u32 = 16 << 20;
 
 /// The member that serves a call, and the client that makes it. It is cheap to clone.
 #[derive(Clone)]
@@ -31,10 +28,6 @@ pub(crate) struct Call {
     pub(crate) client: Client,
     pub(crate) unsent: UnsentBytes,
 }
-
-/// The capacity for unsent responses on a connection.
-#[derive(Clone)]
-pub(crate) struct UnsentBytes(Arc<Semaphore>);
 
 impl Call {
     /// Returns the header of a response.
@@ -60,21 +53,5 @@ impl Call {
 impl From<Exceeded> for Status {
     fn from(exceeded: Exceeded) -> Self {
         Self::resource_exhausted(exceeded.to_string())
-    }
-}
-
-impl Default for UnsentBytes {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(UNSENT_BYTES_MAX as usize)))
-    }
-}
-
-impl UnsentBytes {
-    /// Waits for capacity for a response. One that exceeds the whole capacity waits until it is alone.
-    pub(super) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let capacity = self.0.clone();
-        let permit = capacity.acquire_many_owned(bytes.min(UNSENT_BYTES_MAX));
-        permit.await.ok()
     }
 }

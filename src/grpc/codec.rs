@@ -1,26 +1,22 @@
 //! The encoding of requests and responses, as protobuf or as JSON.
 
+use std::task::Poll;
+
 use bytes::{Buf, Bytes};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use super::framing::{PREFIX_BYTES, hold, set_prefix, to_prefix};
-use super::{Call, Messages};
-use crate::limits::{Client, Resource, Share};
-
-/// The longest response that is not counted among the unsent bytes of its connection.
-const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+use super::{Call, Messages, Room, UNCOUNTED_BYTES_MAX};
 
 /// The longest response that a client thread encodes itself: its other connections wait meanwhile.
 const ENCODED_HERE_MAX: usize = 256 << 10;
 
-/// The length above which the response to a read counts against `-max-long-responses`.
-const LONG_BYTES: usize = 64 << 10;
-
-/// The length for which it counts once. Unlike a listing of v2, it is in memory as a whole.
-const SHARE_BYTES: usize = 1 << 20;
+/// The bytes of a stream's responses after which its thread serves others, and the least that one of them counts for.
+const TURN_BYTES: usize = 64 << 10;
+const RESPONSE_BYTES_MIN: usize = 1 << 10;
 
 /// The encoding of the messages of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,24 +83,28 @@ impl Format {
         Ok(frame)
     }
 
-    /// Encodes the response of a unary call, within the limits on the memory that unsent responses take.
+    /// Encodes the response of a unary call, within the limits on the memory that unsent responses take. Returns `None` if
+    /// the call has to be run again, as [`Room::admit`] does.
     pub(super) async fn encode_unary<T>(
         self,
         call: &Call,
         response: T,
+        room: &mut Room,
         is_read: impl FnOnce() -> bool,
-    ) -> Result<Bytes, Status>
+    ) -> Result<Option<Bytes>, Status>
     where
         T: prost::Message + Serialize + 'static,
     {
         let length = response.encoded_len();
         if length <= UNCOUNTED_BYTES_MAX {
-            return self.encode(&response).map(Bytes::from);
+            return Ok(Some(self.encode(&response)?.into()));
         }
-        // Counted first: a response takes memory while it waits for capacity, too.
-        let share = count_response(&call.client, length, is_read)?;
-        let held = (call.unsent.reserve(length).await, share);
-        let encode = move || Ok(hold(self.encode(&response)?, held));
+        let admitted = room.admit(&call.client, &call.unsent, (response, length), is_read);
+        let Some(response) = admitted.await? else {
+            return Ok(None);
+        };
+        let room = std::mem::take(room);
+        let encode = move || Ok(Some(hold(self.encode(&response)?, room)));
         if length <= ENCODED_HERE_MAX {
             return encode();
         }
@@ -120,32 +120,49 @@ impl Format {
         Box::pin(requests.map(move |request| self.decode(&request?[..])))
     }
 
-    /// Encodes the responses of a stream.
+    /// Encodes the responses of a stream. One that always has the next response ready yields after [`TURN_BYTES`].
     pub(super) fn encode_all<T>(self, responses: Messages<T>) -> Messages<Bytes>
     where
         T: prost::Message + Serialize + 'static,
     {
-        Box::pin(responses.map(move |response| self.encode(&response?).map(Bytes::from)))
+        let mut frames = responses.map(move |response| self.encode(&response?).map(Bytes::from));
+        let mut bytes = 0;
+        Box::pin(stream::poll_fn(move |context| {
+            let next = if bytes < TURN_BYTES {
+                frames.poll_next_unpin(context)
+            } else {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            };
+            bytes = match &next {
+                Poll::Ready(Some(Ok(frame))) => bytes + frame.len().max(RESPONSE_BYTES_MIN),
+                Poll::Ready(_) | Poll::Pending => 0,
+            };
+            next
+        }))
     }
 }
 
-/// Counts a long response against `-max-long-responses`. That to a write is not counted: the write is applied already, and
-/// must not be reported as refused.
-///
-/// # Errors
-///
-/// `ResourceExhausted`, which names the limit.
-pub(crate) fn count_response(
-    client: &Client,
-    length: usize,
-    is_read: impl FnOnce() -> bool,
-) -> Result<Option<Share>, Status> {
-    if length <= LONG_BYTES || !is_read() {
-        return Ok(None);
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::proto::KeyValue;
+
+    #[test]
+    fn a_stream_that_is_always_ready_yields_and_goes_on() {
+        for (length, per_turn) in [(1, 64), (1 << 20, 1)] {
+            let response = KeyValue {
+                value: vec![0; length].into(),
+                ..KeyValue::default()
+            };
+            let responses = stream::repeat(response).map(Ok).take(1000);
+            let mut frames = Format::Protobuf.encode_all(responses.boxed());
+            for _ in 0..2 {
+                let turn = std::iter::from_fn(|| frames.next().now_or_never().flatten());
+                assert_eq!(turn.count(), per_turn);
+            }
+        }
     }
-    // Any response fits while it is the only one.
-    let shares = length
-        .div_ceil(SHARE_BYTES)
-        .min(client.limit(Resource::LongResponses));
-    Ok(Some(client.take(Resource::LongResponses, shares.max(1))?))
 }

@@ -6,10 +6,15 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
-use super::{Call, Format, Messages};
+use super::{Call, Format, Messages, Room, txn_size};
 use crate::proto::{AlarmAction, AlarmRequest, OpRequest, TxnRequest};
 use crate::service::v3::TokenUse;
+use crate::store::mvcc::total_ops_max;
 use Effect::{Depends, Reads, Waits, Writes};
+
+/// Maximum number of operations in a transaction that is decoded only to see whether it writes. A proxy does not know the
+/// members' limit.
+const INSPECTED_OPS_MAX: usize = 1 << 16;
 
 /// A method of the API: a row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +51,20 @@ enum Effect {
 }
 
 /// Wraps `async fn(&Call, Request) -> Result<Response, Status>`. It is dropped when its client cancels the call.
+/// A second function checks the request before it is decoded.
 macro_rules! unary {
-    ($($name:ident)::+) => {
+    ($($name:ident)::+ $(, $check:ident)?) => {
         Handler::Unary(|method, call, format, request| {
             Box::pin(async move {
-                let response = super::$($name)::+(&call, format.decode(request.clone())?).await?;
-                let is_read = || method.is_read(format, &request).unwrap_or(false);
-                format.encode_unary(&call, response, is_read).await
+                $($check(&call, format, &request)?;)?
+                let mut room = Room::default();
+                loop {
+                    let response = super::$($name)::+(&call, format.decode(request.clone())?).await?;
+                    let is_read = || method.is_read(format, &request).unwrap_or(false);
+                    if let Some(frame) = format.encode_unary(&call, response, &mut room, is_read).await? {
+                        return Ok(frame);
+                    }
+                }
             })
         })
     };
@@ -92,7 +104,7 @@ static TABLE: &[Row] = &[
     row("/etcdserverpb.KV/Range", &["kv/range"], Reads, unary!(kv::range)),
     row("/etcdserverpb.KV/Put", &["kv/put"], Writes, unary!(kv::put)),
     row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Writes, unary!(kv::delete_range)),
-    row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), unary!(kv::txn)),
+    row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), unary!(kv::txn, check_txn_size)),
     row("/etcdserverpb.KV/Compact", &["kv/compaction"], Writes, unary!(kv::compact)),
     row("/etcdserverpb.Watch/Watch", &["watch"], Reads, bidirectional!(watch::watch)),
     row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Writes, unary!(lease::grant)),
@@ -225,6 +237,11 @@ impl Deref for Method {
     }
 }
 
+fn check_txn_size(call: &Call, format: Format, request: &[u8]) -> Result<(), Status> {
+    let max = total_ops_max(call.service.limits.txn_ops);
+    txn_size::check(format, request, max)
+}
+
 fn is_reading_txn(format: Format, request: &[u8]) -> Result<bool, Status> {
     fn is_read(txn: &TxnRequest) -> bool {
         let mut operations = txn.success.iter().chain(&txn.failure);
@@ -234,6 +251,7 @@ fn is_reading_txn(format: Format, request: &[u8]) -> Result<bool, Status> {
             Some(OpRequest::RequestPut(_) | OpRequest::RequestDeleteRange(_)) => false,
         })
     }
+    txn_size::check(format, request, INSPECTED_OPS_MAX)?;
     Ok(is_read(&format.decode(request)?))
 }
 

@@ -25,6 +25,7 @@ use super::activity::{Activity, BodyLength, IdleEvent, RequestGuard};
 use super::authority::Received;
 use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt};
+use crate::http::v3::stall::{Stalls, TimedCall};
 
 /// The open calls of a connection. A client queues further ones.
 const STREAMS_MAX: u32 = 4096;
@@ -68,7 +69,8 @@ struct Shared<T>(Arc<Mutex<T>>);
 struct Calls {
     /// Those that hyper has started since the last turn.
     new: Shared<Vec<BoxFuture<'static, ()>>>,
-    running: FuturesUnordered<BoxFuture<'static, ()>>,
+    running: FuturesUnordered<TimedCall>,
+    stalls: Stalls,
     /// Held while any runs: the connection is not idle then.
     guard: Option<RequestGuard>,
     activity: Arc<Activity>,
@@ -91,6 +93,7 @@ pub(super) async fn serve(
     let mut calls = Calls {
         new: Shared::new(Vec::new()),
         running: FuturesUnordered::new(),
+        stalls: requests.stalls.clone(),
         guard: None,
         activity,
     };
@@ -149,7 +152,8 @@ pub(super) async fn serve(
 impl Calls {
     /// Polls the calls that are new or were woken. Their responses wake the task again, and the next turn sends them.
     fn poll(&mut self, context: &mut Context<'_>) {
-        self.running.extend(self.new.lock().drain(..));
+        let time = |call| self.stalls.time(call);
+        self.running.extend(self.new.lock().drain(..).map(time));
         if self.guard.is_none() && !self.running.is_empty() {
             let guard = self
                 .guard

@@ -22,6 +22,7 @@ use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
+use crate::http::v3::stall::Stalls;
 use crate::limits::{Client, Resource};
 
 type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
@@ -35,6 +36,7 @@ pub(super) enum ResponseBody {
 /// The handler of the requests of one connection.
 pub(super) struct Requests {
     session: Session,
+    pub(super) stalls: Stalls,
     connection: Arc<Connection>,
     client: Client,
     /// The one plain request that the connection itself pays for. Each further one counts as a connection, since it may take
@@ -46,6 +48,7 @@ impl Requests {
     pub(super) fn new(session: Session, connection: Arc<Connection>, client: Client) -> Self {
         Self {
             session,
+            stalls: Stalls::default(),
             connection,
             client,
             first: Arc::new(Semaphore::new(1)),
@@ -55,7 +58,7 @@ impl Requests {
     /// Handles one request.
     pub(super) async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         match grpc::read_format(&request).filter(|_| self.may_call(&mut request)) {
-            Some(format) => grpc::respond(&self.session, format, request)
+            Some(format) => grpc::respond(&self.session, &self.stalls, format, request)
                 .await
                 .map(ResponseBody::Grpc),
             // Boxed, since the future of each call would include this one.

@@ -13,8 +13,11 @@ use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
 
 use super::reader::Reader;
+use super::stall::Stalls;
 use super::{Payload, Session};
-use crate::grpc::{Format, Framing, Handler, Messages, Method, Splitter, decompress};
+use crate::grpc::{
+    Format, Framing, Handler, Messages, Method, Splitter, UNCOUNTED_BYTES_MAX, decompress,
+};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -38,6 +41,7 @@ pub(crate) fn content_type(format: Format) -> HeaderValue {
 /// Handles a call whose messages have this format.
 pub(in crate::http) async fn respond(
     session: &Session,
+    stalls: &Stalls,
     format: Format,
     request: Request<Incoming>,
 ) -> Response<GrpcBody> {
@@ -45,7 +49,7 @@ pub(in crate::http) async fn respond(
     let mut response = Response::new(GrpcBody::End);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, content_type(format));
-    match call(session, format, &head, body).await {
+    match call(session, stalls, format, &head, body).await {
         Ok(Payload::One(message)) => *response.body_mut() = GrpcBody::One(Some(message)),
         Ok(Payload::Many(messages)) => *response.body_mut() = GrpcBody::Many(messages),
         Err(status) => add_status(&status, headers),
@@ -66,6 +70,7 @@ pub(in crate::http) fn read_format(request: &Request<Incoming>) -> Option<Format
 
 async fn call(
     session: &Session,
+    stalls: &Stalls,
     format: Format,
     head: &Parts,
     body: Incoming,
@@ -98,7 +103,17 @@ async fn call(
         }
         Ok(Payload::One(request))
     };
-    session.call(method, format, head, requests).await
+    let responses = session.call(method, format, head, requests).await?;
+    // The other streams are watches and renewals, which hold little memory and have no write timeout.
+    let is_long = match &responses {
+        Payload::One(response) => response.len() > UNCOUNTED_BYTES_MAX,
+        Payload::Many(_) => method.path == "/etcdserverpb.Maintenance/Snapshot",
+    };
+    let limit = session.policy().limits.write;
+    if !is_long || limit.is_zero() {
+        return Ok(responses);
+    }
+    Ok(Payload::Many(stalls.pace(responses.into_stream(), limit)))
 }
 
 /// Returns the framing for the encoding that a call names. As in etcd, gzip is the only compression.

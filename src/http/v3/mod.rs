@@ -6,6 +6,7 @@ pub(super) mod gateway;
 pub(super) mod grpc;
 pub(super) mod reader;
 mod slow;
+pub(super) mod stall;
 mod statuses;
 
 use std::sync::Arc;
@@ -25,9 +26,7 @@ use super::reply::{self, Reply};
 use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
 use crate::access::Caller;
 use crate::config::V3Limits;
-use crate::grpc::{
-    Call, Format, Handler, Messages, Method, Started, UnsentBytes, count_response, hold,
-};
+use crate::grpc::{Call, Format, Handler, Messages, Method, Room, Started, UnsentBytes, hold};
 use crate::limits::{Client, Resource, Share};
 use deadline::Deadline;
 use slow::Timed;
@@ -234,6 +233,32 @@ impl Session {
         Ok((response, end, share))
     }
 
+    /// Forwards a call, and takes the capacity for its response as a member does.
+    async fn forward(
+        &self,
+        proxy: &ProxyApi,
+        method: Method,
+        format: Format,
+        head: &Parts,
+        mut requests: Payload,
+    ) -> Result<Payload, Status> {
+        let (request, mut room) = (requests.single(), Room::default());
+        loop {
+            let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
+            let response = match forwarded.await? {
+                Payload::One(response) => response,
+                responses @ Payload::Many(_) => return Ok(responses),
+            };
+            let is_read = || method.is_read(format, &request).unwrap_or(false);
+            let length = response.len();
+            let admitted = room.admit(&self.client, &self.unsent, (response, length), is_read);
+            if let Some(response) = admitted.await? {
+                return Ok(Payload::One(hold(response, room)));
+            }
+            requests = Payload::One(request.clone());
+        }
+    }
+
     async fn dispatch(
         &self,
         method: Method,
@@ -247,16 +272,7 @@ impl Session {
                 return Err(Status::unavailable(standby.describe_members()));
             }
             Backend::Proxy(proxy) => {
-                let request = requests.single();
-                let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
-                return match Box::pin(forwarded).await? {
-                    Payload::One(response) => {
-                        let is_read = || method.is_read(format, &request).unwrap_or(false);
-                        let share = count_response(&self.client, response.len(), is_read)?;
-                        Ok(Payload::One(hold(response, share)))
-                    }
-                    responses @ Payload::Many(_) => Ok(responses),
-                };
+                return Box::pin(self.forward(proxy, method, format, head, requests)).await;
             }
         };
         if requires_leader(head) && api.service.leaderless_for().is_some() {

@@ -41,6 +41,7 @@ pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;
 pub(crate) use lease::Leases;
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
+pub(crate) use validate::total_ops_max;
 pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};
 

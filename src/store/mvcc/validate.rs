@@ -27,7 +27,7 @@ impl Op {
     /// transaction has what its parent leaves.
     pub(crate) fn validate(&self, ops_max: usize) -> Result<(), Error> {
         let mut total = Total {
-            ops: TOTAL_OPS_MAX.max(ops_max.saturating_mul(3)),
+            ops: total_ops_max(ops_max),
             compared_ranges: ops_max,
         };
         check(self, ops_max, &mut total)?;
@@ -37,6 +37,11 @@ impl Op {
         }
         Ok(())
     }
+}
+
+/// Returns the limit on the comparisons and operations at all levels together, given that of one branch.
+pub(crate) fn total_ops_max(ops_max: usize) -> usize {
+    TOTAL_OPS_MAX.max(ops_max.saturating_mul(3))
 }
 
 fn check(op: &Op, ops_max: usize, total: &mut Total) -> Result<(), Error> {

@@ -170,6 +170,12 @@ impl Call {
         self.next_bytes().await.expect_err("no more messages")
     }
 
+    /// Reads the rest of the response, and returns whether it ends with a reset.
+    pub async fn is_reset(self) -> bool {
+        let rest = timeout(TIMEOUT, self.body.collect()).await;
+        rest.expect("an end in time").is_err()
+    }
+
     /// Returns the next message, or the status.
     pub async fn next_bytes(&mut self) -> Result<Bytes, Ended> {
         loop {

@@ -67,6 +67,7 @@ mod turn;
 mod user_files;
 mod v3_address;
 mod v3_admin;
+mod v3_fairness;
 mod v3_forwarding;
 mod v3_keys;
 mod v3_locks;

@@ -1,0 +1,193 @@
+//! Clients with many leases, long backlogs, bursts and unread responses.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::json;
+use tonic::Code;
+
+use crate::cluster::{Cluster, Member};
+use crate::etcdctl::lock_down;
+use crate::grpc::{Call, Channel, frame};
+use crate::v3_keys::{Keys, encode};
+use crate::v3_transport::{KEY, proxy_of};
+
+/// Two long responses for each address.
+const FEW_RESPONSES: &str = "-max-long-responses=4";
+
+fn to_renewals(ids: &[i64]) -> Bytes {
+    let requests = ids.iter().map(|id| frame(json!({"ID": id}).to_string()));
+    requests.collect::<Vec<_>>().concat().into()
+}
+
+fn count_entries(member: &Member) -> i64 {
+    let status = Keys::at(member.client).call("maintenance/status", &json!({}));
+    let index = status["raftIndex"].as_str().expect("an index");
+    index.parse().expect("a number")
+}
+
+/// Starts a read of the key `a` on a connection of its own, and does not take its response.
+async fn stall(address: SocketAddr) -> (Channel, Call) {
+    let channel = Channel::connect_with_window(address, 1000).await;
+    let call = channel.open("KV/Range", frame(KEY), false).await;
+    (channel, call.expect("a response"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_renewals_share_entries_and_each_gets_its_response_in_order() {
+    let cluster = Cluster::start(2);
+    let channel = Channel::connect(cluster.members[0].client).await;
+    let grant = async |id: i64| {
+        let request = json!({"ID": id, "TTL": 1000 + id}).to_string();
+        channel.call("Lease/LeaseGrant", &request).await
+    };
+    assert!(
+        join_all((1..300).map(grant))
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
+    // The last lease does not exist. The repeats are more than one batch takes.
+    let ids: Vec<i64> = (1..=300).cycle().take(5000).collect();
+    for member in &cluster.members {
+        let (channel, before) = (Channel::connect(member.client).await, count_entries(member));
+        let requests = [to_renewals(&ids), frame("{")].concat().into();
+        let call = channel.open("Lease/LeaseKeepAlive", requests, false).await;
+        let mut call = call.expect("a stream");
+        for id in &ids {
+            let response = call.next().await;
+            let ttl = (*id < 300).then(|| (1000 + id).to_string());
+            assert_eq!(response["ID"], id.to_string());
+            assert_eq!(response["TTL"], json!(ttl));
+        }
+        assert_eq!(call.end().await.0, Code::InvalidArgument);
+        let entries = count_entries(member) - before;
+        assert!((2..20).contains(&entries), "{entries}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_are_listed_by_expiry_and_a_forbidden_renewal_follows_the_allowed_ones() {
+    let cluster = Cluster::start(1);
+    let address = cluster.members[0].client;
+    lock_down(address);
+    let root = Keys::at(address).log_in("root", "pw");
+    for (id, ttl) in [(30, 100), (10, 300), (20, 200)] {
+        root.grant(id, ttl);
+    }
+    let listed = root.call("lease/leases", &json!({}));
+    let expected = json!([{"ID": "30"}, {"ID": "20"}, {"ID": "10"}]);
+    assert_eq!(listed["leases"], expected);
+
+    root.add_user("app", "READWRITE", "app");
+    root.call("kv/put", &json!({"key": encode("secret"), "lease": 20}));
+    let login = json!({"name": "app", "password": "pw"});
+    let token = root.call("auth/authenticate", &login)["token"].take();
+    let channel = Channel::connect(address).await;
+    let channel = channel.with("token", token.as_str().expect("a token"));
+    let call = channel.open("Lease/LeaseKeepAlive", to_renewals(&[10, 10, 20, 10]), true);
+    let mut call = call.await.expect("a stream");
+    for _ in 0..2 {
+        assert_eq!(call.next().await["TTL"], "300");
+    }
+    assert_eq!(call.end().await.0, Code::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_catches_up_has_the_current_revision_in_each_header() {
+    let cluster = Cluster::start(1);
+    let keys = Keys::at(cluster.members[0].client);
+    // Each is a response of its own.
+    let revisions = [(); 3].map(|()| keys.put("a", &"v".repeat(300_000)));
+    let create = frame(r#"{"create_request":{"key":"YQ==","start_revision":1}}"#);
+    let channel = Channel::connect(cluster.members[0].client).await;
+    let watch = channel.open("Watch/Watch", create, true).await;
+    let mut watch = watch.expect("a stream");
+    assert_eq!(watch.next().await["created"], true);
+    for revision in &revisions {
+        let response = watch.next().await;
+        assert_eq!(response["events"][0]["kv"]["mod_revision"], *revision);
+        assert_eq!(response["header"]["revision"], revisions[2]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_flow_control_blocks_is_reset_and_a_watch_is_not() {
+    let options = [FEW_RESPONSES, "-http-write-timeout=1"];
+    let cluster = Cluster::start_with(1, &options);
+    let proxy = proxy_of(&cluster, &options);
+    let keys = Keys::at(cluster.members[0].client);
+    let mut waiting = Vec::new();
+    for host in [&cluster, &proxy] {
+        let channel = Channel::connect_with_window(host.members[0].client, 1000).await;
+        waiting.push((channel.watch().await, channel));
+    }
+    keys.put("a", &"v".repeat(200_000));
+    let snapshot = waiting[0]
+        .1
+        .open("Maintenance/Snapshot", frame("{}"), false);
+    let mut stalled = vec![snapshot.await.expect("a response")];
+    // The second round gets its room only after the resets of the first, and the last reads after those of the second.
+    for (_, channel) in waiting.iter().rev().cycle().take(4) {
+        for _ in 0..2 {
+            let call = channel.open("KV/Range", frame(KEY), false).await;
+            stalled.push(call.expect("a response"));
+        }
+    }
+    for host in [&cluster, &proxy] {
+        let channel = Channel::connect(host.members[0].client).await;
+        channel.call("KV/Range", KEY).await.expect("read");
+    }
+    for call in stalled.drain(..5) {
+        assert!(call.is_reset().await);
+    }
+    for (watch, _) in &mut waiting {
+        assert_eq!(watch.next().await["events"][0]["kv"]["key"], "YQ==");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_long_reads_waits_for_room_until_its_deadline() {
+    let cluster = Cluster::start_with(1, &[FEW_RESPONSES]);
+    let proxy = proxy_of(&cluster, &[FEW_RESPONSES]);
+    let keys = Keys::at(cluster.members[0].client);
+    let value = "v".repeat(200_000);
+    keys.put("a", &value);
+    for host in [&cluster, &proxy] {
+        let address = host.members[0].client;
+        let stalled = [stall(address).await, stall(address).await];
+        let channel = Channel::connect(address).await;
+        let burst = join_all((0..20).map(|_| channel.call("KV/Range", KEY)));
+        let others = async {
+            let hasty = channel.with("grpc-timeout", "200m");
+            assert_eq!(hasty.fail("KV/Range", KEY).await.0, Code::DeadlineExceeded);
+            // The response to a write does not wait.
+            let put = json!({"key": "YQ==", "value": encode(&value), "prev_kv": true});
+            let written = channel.call("KV/Put", &put.to_string()).await;
+            assert!(written.expect("written")["prev_kv"].is_object());
+            drop(stalled);
+        };
+        for found in tokio::join!(burst, others).0 {
+            assert!(found.expect("read")["kvs"][0]["value"] == encode(&value));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_operations_of_a_transaction_are_counted_before_it_is_decoded() {
+    let cluster = Cluster::start(1);
+    let proxy = proxy_of(&cluster, &["-proxy=readonly"]);
+    // Decoding would fail at their ends.
+    let json = format!(r#"{{"success":[{}7]}}"#, "{},".repeat(70_000));
+    let protobuf = [&b"\x12\x00".repeat(70_000)[..], b"\x0a\x01\xff"].concat();
+    let text = "etcdserver: too many operations in txn request";
+    for host in [&cluster, &proxy] {
+        let channel = Channel::connect(host.members[0].client).await;
+        let binary = channel.with("content-type", "application/grpc");
+        for (channel, request) in [(channel, frame(&json)), (binary, frame(&protobuf))] {
+            let refused = channel.send("KV/Txn", request).await;
+            assert_eq!(refused, Err((Code::InvalidArgument, text.to_owned())));
+        }
+    }
+}

@@ -106,7 +106,7 @@ impl Channel {
         requests.send(bytes).expect("it is open");
         let requests = stays_open.then_some(requests);
         let frames = stream::poll_fn(move |context| queue.poll_recv(context));
-        let package = if method.contains('.') {
+        let package = if method.contains('.') || method.starts_with("v3/") {
             ""
         } else {
             "etcdserverpb."

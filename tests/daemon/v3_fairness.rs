@@ -128,6 +128,9 @@ async fn a_response_that_flow_control_blocks_is_reset_and_a_watch_is_not() {
         .1
         .open("Maintenance/Snapshot", frame("{}"), false);
     let mut stalled = vec![snapshot.await.expect("a response")];
+    let gateway = waiting[0].1.with("content-type", "application/json");
+    let plain = gateway.open("v3/kv/range", KEY.into(), false).await;
+    stalled.push(plain.expect("a response"));
     // The second round gets its room only after the resets of the first, and the last reads after those of the second.
     for (_, channel) in waiting.iter().rev().cycle().take(4) {
         for _ in 0..2 {
@@ -139,7 +142,7 @@ async fn a_response_that_flow_control_blocks_is_reset_and_a_watch_is_not() {
         let channel = Channel::connect(host.members[0].client).await;
         channel.call("KV/Range", KEY).await.expect("read");
     }
-    for call in stalled.drain(..5) {
+    for call in stalled.drain(..6) {
         assert!(call.is_reset().await);
     }
     for (watch, _) in &mut waiting {

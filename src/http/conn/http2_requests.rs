@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http_body_util::BodyExt;
+use futures_util::{StreamExt, future};
 use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{CONTENT_LENGTH, DATE, HOST, HeaderValue, ORIGIN};
 use hyper::{Method, Request, Response};
@@ -17,7 +18,7 @@ use tokio::sync::Semaphore;
 
 use super::activity::Activity;
 use super::connection::Connection;
-use crate::grpc::hold;
+use crate::grpc::{UNCOUNTED_BYTES_MAX, hold};
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::v3::Session;
@@ -100,9 +101,24 @@ impl Requests {
         // Held by the bytes, which wait for the client after the body has ended.
         let held = Arc::new(held);
         reply.map(|body| {
-            body.map_frame(move |frame| frame.map_data(|data| hold(data, held.clone())))
-                .boxed_unsync()
+            let length = body.size_hint().exact();
+            let is_short = length.is_some_and(|length| length <= UNCOUNTED_BYTES_MAX as u64);
+            let is_timed = !is_short && !body.is_watch();
+            let body = body.map_frame(move |frame| frame.map_data(|data| hold(data, held.clone())));
+            self.limit_stalls(body.boxed_unsync(), is_timed)
         })
+    }
+
+    /// Applies the write timeout to a body, if `is_timed`.
+    fn limit_stalls(&self, body: PlainBody, is_timed: bool) -> PlainBody {
+        let limit = self.connection.endpoint.policy().limits.write;
+        if !is_timed || limit.is_zero() {
+            return body;
+        }
+        let chunks = body.into_data_stream().map(|Ok(chunk)| Ok(chunk));
+        let pieces = self.stalls.pace(Box::pin(chunks), limit);
+        let frames = pieces.filter_map(|piece| future::ready(piece.ok().map(Frame::data)));
+        StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
     }
 
     async fn handle(&self, mut request: Request<Incoming>) -> Reply {

@@ -1,4 +1,4 @@
-//! The write timeout of gRPC: a call is reset if its client takes no piece of its response for that time.
+//! The write timeout of HTTP/2: a call is reset if its client takes no piece of its response for that time.
 //!
 //! hyper does not poll a body while flow control blocks it. So the body passes its timer out to the future of its call, and
 //! dropping that future resets the stream.
@@ -47,7 +47,11 @@ impl Stalls {
 
     /// Passes responses on in pieces, each after the last one was sent, which may take `limit`. The pieces are copies: h2 may
     /// keep one after a reset, and that must not keep the response in memory.
-    pub(super) fn pace(&self, responses: Messages<Bytes>, limit: Duration) -> Messages<Bytes> {
+    pub(in crate::http) fn pace(
+        &self,
+        responses: Messages<Bytes>,
+        limit: Duration,
+    ) -> Messages<Bytes> {
         let stalls = self.clone();
         let pieces = responses.flat_map(move |response| match response {
             Ok(response) => stalls.split(response, limit),
@@ -94,7 +98,7 @@ impl Future for TimedCall {
             self.timer = Some(timer);
         }
         if (self.timer.as_mut()).is_some_and(|timer| timer.poll_unpin(context).is_ready()) {
-            debug!("gRPC call reset: its client does not read (-http-write-timeout)");
+            debug!("HTTP/2 stream reset: its client does not read (-http-write-timeout)");
             return Poll::Ready(());
         }
         polled

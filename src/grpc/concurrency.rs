@@ -95,7 +95,7 @@ pub(super) async fn observe(
     call: Call,
     request: LeaderRequest,
 ) -> Result<Messages<LeaderResponse>, Status> {
-    check_size(call, &request.name, &[])?;
+    check_size(&call, &request.name, &[])?;
     let observer = Observer::new(call.service.clone(), call.caller.clone(), request.name);
     let leaders = stream::try_unfold((call, observer), async |(call, mut observer)| {
         let first = observer.next().await.map_err(to_status)?;

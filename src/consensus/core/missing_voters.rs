@@ -20,7 +20,9 @@ use crate::store::Store;
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether too few voters have been heard from recently.
-    pub(super) is_lost: bool,
+    is_lost: bool,
+    /// Whether leases could not be renewed in this term. The next one gives each its full TTL.
+    needs_new_term: bool,
     /// The voters that have responded to each pending query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
     /// The writes that wait for a query, by the number of their batch.
@@ -42,6 +44,19 @@ impl Core {
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
     }
 
+    /// Returns whether this leader may let keys and leases expire: enough voters have responded since it leads.
+    pub(super) fn may_expire(&self, now: Duration) -> bool {
+        let has_responded = |size| {
+            let liveness = self.liveness(now);
+            let limit = liveness.led_for.min(liveness.silence_max);
+            let heard = liveness.last_heard.iter().filter(|(id, silence)| {
+                **id != liveness.leader && liveness.voters.contains(id) && **silence < limit
+            });
+            heard.count() + 1 >= size
+        };
+        !self.full_quorum.needs_new_term && self.full_quorum_size().is_none_or(has_responded)
+    }
+
     /// Records whether this leader hears from enough voters.
     pub(super) fn watch_full_quorum(&mut self, now: Duration) {
         let size = self.full_quorum_size();
@@ -51,6 +66,13 @@ impl Core {
             let voters = liveness.voters.iter();
             voters.filter(|id| liveness.may_be_alive(**id)).count() < size
         });
+        if is_lost {
+            self.full_quorum.needs_new_term =
+                (self.applier).with_store(|store| store.leases().count() > 0);
+        } else if self.full_quorum.needs_new_term {
+            // Repeated until it succeeds, which resets this state.
+            self.transfer_leadership();
+        }
         if std::mem::replace(&mut self.full_quorum.is_lost, is_lost) == is_lost {
             return;
         }
@@ -64,10 +86,6 @@ impl Core {
             self.writes.mark_unsent(ids);
         } else {
             info!("the cluster has a quorum again");
-            // Nobody could renew a lease. A new term gives each its full TTL.
-            if self.applier.with_store(|store| store.leases().count() > 0) {
-                self.transfer_leadership();
-            }
         }
     }
 

@@ -380,7 +380,7 @@ impl Core {
         self.tick_reads(now);
         self.forward_retries(now);
         self.maintain_members(now);
-        if self.leads() && !self.full_quorum.is_lost {
+        if self.leads() && self.may_expire(now) {
             self.propose_clock(now);
             self.propose_maintenance(now);
         }

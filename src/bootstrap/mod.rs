@@ -337,11 +337,15 @@ impl Executor<'_> {
             }
         } else {
             // The error names the number of keys, so all entries count.
-            plan_start(&describe(directory, state, true)?.state, &inputs)?;
-            return Err(Failure::Directory(String::from(
-                "the data directory holds a cluster of one member, started without -discovery and -peers, with users, roles or \
+            let whole = describe(directory, state, true)?;
+            let plan = plan_start(&whole.state, &inputs)?;
+            if whole.is_used {
+                return Err(Failure::Directory(String::from(
+                    "the data directory holds a cluster of one member, started without -discovery and -peers, with users, roles or \
                  leases: start without both to keep using it, or with -force to set it aside and join with an empty directory",
-            )));
+                )));
+            }
+            plan
         };
         // In its own cluster, the key of the old member is the proof.
         if let Some(cluster) = cluster.filter(|_| config.force || self.is_called)

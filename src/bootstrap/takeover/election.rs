@@ -69,8 +69,12 @@ impl State {
 
     /// Returns whether etcd, which has run here again, has writes that the founder's data lacks.
     pub(super) fn is_overtaken_by(&self, etcd: &Summary) -> bool {
-        let is_included =
-            |founder: Founder| etcd.writes == founder.writes || etcd.last <= founder.last;
+        // The log of a restored etcd begins again.
+        let is_continued =
+            etcd.cluster == self.data.cluster && etcd.committed >= self.data.committed;
+        let is_included = |founder: Founder| {
+            etcd.writes == founder.writes || is_continued && etcd.last <= founder.last
+        };
         etcd.writes != self.data.writes && !self.founder.is_some_and(is_included)
     }
 
@@ -198,6 +202,15 @@ mod tests {
         // An election alone loses nothing.
         (late.data.committed.term, late.data.writes) = (3, chosen.writes);
         assert_eq!(decide(&late, &others), Step::Join(chosen));
+    }
+
+    #[test]
+    fn an_etcd_that_has_only_caught_up_has_no_later_writes() {
+        let mut own = host(1, 3, 10);
+        own.founder = Some(host(2, 3, 20).to_founder());
+        let overtaken =
+            [5, 10, 15, 20, 21].map(|index| own.is_overtaken_by(&host(1, 3, index).data));
+        assert_eq!(overtaken, [true, false, false, false, true]);
     }
 
     proptest! {

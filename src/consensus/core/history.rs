@@ -52,7 +52,7 @@ impl Core {
 fn is_short_of_room(store: &Store, quota: u64) -> bool {
     let past = store.keyspace().past_bytes() as u64;
     let room = quota.saturating_sub(store.size().bytes as u64 - past);
-    past > (room / 2).max(quota / QUOTA_SHARE_MIN)
+    past > (room / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
 }
 
 /// Returns the revision in the middle of the history, unless there is none.

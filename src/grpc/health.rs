@@ -15,7 +15,7 @@ pub(super) async fn check(
     call: &Call,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    match read_status(call, &request).await {
+    match read_status(call, request.service.is_empty()).await {
         ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
         status @ (ServingStatus::Unknown | ServingStatus::Serving | ServingStatus::NotServing) => {
             Ok(to_response(status))
@@ -28,11 +28,13 @@ pub(super) async fn watch(
     call: Call,
     request: HealthCheckRequest,
 ) -> Result<Messages<HealthCheckResponse>, Status> {
-    let changes = stream::unfold((call, request, None), |(call, request, last)| async move {
+    // The stream is in no budget, so it must not keep the name.
+    let is_server = request.service.is_empty();
+    let changes = stream::unfold((call, None), move |(call, last)| async move {
         loop {
-            let status = read_status(&call, &request).await;
+            let status = read_status(&call, is_server).await;
             if last != Some(status) {
-                return Some((Ok(to_response(status)), (call, request, Some(status))));
+                return Some((Ok(to_response(status)), (call, Some(status))));
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -41,8 +43,8 @@ pub(super) async fn watch(
 }
 
 /// Returns the status of the server as a whole, which has the empty name. No single service has one.
-async fn read_status(call: &Call, request: &HealthCheckRequest) -> ServingStatus {
-    if !request.service.is_empty() {
+async fn read_status(call: &Call, is_server: bool) -> ServingStatus {
+    if !is_server {
         ServingStatus::ServiceUnknown
     } else if call.service.find_stall().await.is_some() {
         ServingStatus::NotServing

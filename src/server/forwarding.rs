@@ -52,14 +52,15 @@ pub(super) fn start(
     });
 }
 
-/// Returns the connector for the client ports of the members. It shows a certificate only if this host requires one from its
-/// own clients: otherwise the standby would let callers in whom the members refuse.
+/// Returns the connector for the client ports of the members. It shows a certificate only if this host requires one from all
+/// its own clients: otherwise the standby would let callers in whom the members refuse.
 fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     let read_ca = |files: &Option<TlsFiles>| files.as_ref()?.ca.clone();
     match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {
         (Some(ca), _) => {
             let mut own = [&config.client_tls, &config.peer_tls].into_iter().flatten();
-            let identity = own.find(|files| can_be_client(files));
+            let identity =
+                own.find(|files| can_be_client(files) && config.etcd3.plain_clients.is_empty());
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, Some(ca)) => Connector::open(Trust::SystemAnd(vec![ca]), None),

@@ -109,7 +109,7 @@ impl Service {
 
     /// Returns the ids of all leases, by deadline. The caller must be allowed to read their keys.
     pub(crate) async fn leases(&self, caller: &Caller) -> Result<(Vec<LeaseId>, Header), V3Error> {
-        self.try_barrier().await;
+        self.try_barrier().await?;
         let (store, header) = self.inspect(|applied| Ok(applied.store.clone()))?;
         let rights = store.rights(caller)?;
         let ids: Vec<LeaseId> = store.leases().by_deadline().collect();

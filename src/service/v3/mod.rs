@@ -76,9 +76,19 @@ impl Service {
 
     /// Waits for a barrier if the cluster has a quorum, and returns whether it has. This is for calls that etcd serves from
     /// the state of one member, and that operators need during an outage.
-    pub(crate) async fn try_barrier(&self) -> bool {
-        let leaderless = self.leaderless_for().unwrap_or_default();
-        leaderless < ELECTION_PATIENCE && self.barrier().await.is_ok()
+    ///
+    /// # Errors
+    ///
+    /// The barrier fails although there is a leader: this member is behind, and so may its access rules be.
+    pub(crate) async fn try_barrier(&self) -> Result<bool, V3Error> {
+        if self.leaderless_for().unwrap_or_default() >= ELECTION_PATIENCE {
+            return Ok(false);
+        }
+        match self.barrier().await {
+            Ok(_) => Ok(true),
+            Err(_) if self.leaderless_for().is_some() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Runs a check on this member's store. A failure may only mean that the member is behind, for example on a raise of the

@@ -136,7 +136,6 @@ impl Replay {
             Operation::Compact(_)
             | Operation::Grant { .. }
             | Operation::Renew(_)
-            | Operation::RenewAll(_)
             | Operation::Revoke(_)
             | Operation::SetPermission { .. }
             | Operation::Announce { .. }

@@ -285,6 +285,12 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         command: mvcc::Command,
     },
+    /// The renewal of several leases.
+    Renewals {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        renewals: mvcc::Renewals,
+    },
     /// A change of the join permits.
     Permits {
         stamp: ClusterTime,
@@ -307,6 +313,7 @@ impl LogEntry {
             Self::Command(Stamped { id, .. })
             | Self::Raise { id, .. }
             | Self::V3 { id, .. }
+            | Self::Renewals { id, .. }
             | Self::Permits { id, .. }
             | Self::ClientUrls { id, .. } => *id,
         }

@@ -171,7 +171,7 @@ impl Call {
     }
 
     /// Reads the rest of the response, and returns whether it ends with a reset.
-    pub async fn is_reset(self) -> bool {
+    pub async fn ends_with_reset(self) -> bool {
         let rest = timeout(TIMEOUT, self.body.collect()).await;
         rest.expect("an end in time").is_err()
     }

@@ -113,7 +113,7 @@ async fn a_watch_that_catches_up_has_the_current_revision_in_each_header() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_response_that_flow_control_blocks_is_reset_and_a_watch_is_not() {
+async fn a_response_that_flow_control_blocks_ends_with_reset_and_a_watch_is_not() {
     let options = [FEW_RESPONSES, "-http-write-timeout=1"];
     let cluster = Cluster::start_with(1, &options);
     let proxy = proxy_of(&cluster, &options);
@@ -143,7 +143,7 @@ async fn a_response_that_flow_control_blocks_is_reset_and_a_watch_is_not() {
         channel.call("KV/Range", KEY).await.expect("read");
     }
     for call in stalled.drain(..6) {
-        assert!(call.is_reset().await);
+        assert!(call.ends_with_reset().await);
     }
     for (watch, _) in &mut waiting {
         assert_eq!(watch.next().await["events"][0]["kv"]["key"], "YQ==");

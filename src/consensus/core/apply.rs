@@ -248,11 +248,24 @@ impl Applier {
         writes: &mut PendingWrites,
     ) {
         let responder = entry.id().and_then(|id| writes.take(id));
-        if let LogEntry::V3 { stamp, id, command } = entry {
-            if matches!(command.operation, Operation::Maintain) {
-                self.watches.retain_before_sweep(store.keyspace());
+        let v3_result = match entry {
+            LogEntry::V3 { stamp, id, command } => {
+                if matches!(command.operation, Operation::Maintain) {
+                    self.watches.retain_before_sweep(store.keyspace());
+                }
+                Some(store.apply_v3(*stamp, *id, logged.term, command))
             }
-            let result = store.apply_v3(*stamp, *id, logged.term, command);
+            LogEntry::Renewals {
+                stamp,
+                id,
+                renewals,
+            } => Some(store.apply_renewals(*stamp, *id, logged.term, renewals)),
+            LogEntry::Command(_)
+            | LogEntry::Raise { .. }
+            | LogEntry::Permits { .. }
+            | LogEntry::ClientUrls { .. } => None,
+        };
+        if let Some(result) = v3_result {
             if let Some(Responder::V3(sender)) = responder {
                 let revision = store.keyspace().revision();
                 let written = result.map(|result| V3Written {

@@ -28,9 +28,7 @@ impl Service {
         }
         match self.submit(caller, &Operation::Kv(op)).await? {
             (Reply::Kv(result), header) => Ok((result, header)),
-            (Reply::Ttl(_) | Reply::Ttls(_) | Reply::Done, _) => {
-                unreachable!("an operation on keys has a result")
-            }
+            (Reply::Ttl(_) | Reply::Done, _) => unreachable!("an operation on keys has a result"),
         }
     }
 

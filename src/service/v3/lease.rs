@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 
 use super::{Header, Service, V3Error};
 use crate::access::Caller;
-use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Reply};
+use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Renewals, Reply};
 
 /// Number of a call's renewals that are pending at once, if each is a write of its own.
 const SINGLE_RENEWALS_MAX: usize = 64;
@@ -50,17 +50,15 @@ impl Service {
         let mut seen = HashSet::new();
         let ids: Vec<LeaseId> = ids.iter().copied().filter(|id| seen.insert(*id)).collect();
         drop(seen);
-        if ids.len() > 1 && self.applied().store.can_renew_all() {
-            match self.submit(caller, &Operation::RenewAll(ids.clone())).await {
-                Ok((Reply::Ttls(ttls), header)) => {
-                    let ttls = ttls.into_iter().map(|ttl| (ttl, header));
-                    return (ids.into_iter().zip(ttls).collect(), Ok(()));
-                }
-                Ok((Reply::Kv(_) | Reply::Ttl(_) | Reply::Done, _)) => {
-                    unreachable!("renewals have TTLs")
-                }
-                // The leases before the forbidden one are still renewed.
-                Err(V3Error::Store(Error::PermissionDenied)) => {}
+        if ids.len() > 1 {
+            let renewals = Renewals {
+                caller: caller.clone(),
+                leases: ids.clone(),
+            };
+            match self.renew_together(&renewals).await {
+                Ok(renewed) => return (renewed, Ok(())),
+                // Singly, the leases before a forbidden one are still renewed, and all of them below cluster version 4.
+                Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }
         }
@@ -74,6 +72,19 @@ impl Service {
             };
         }
         (renewed, Ok(()))
+    }
+
+    async fn renew_together(&self, renewals: &Renewals) -> Result<Renewed, V3Error> {
+        self.inspect(|applied| applied.store.authorize_renewals(renewals))?;
+        self.handle
+            .write_v3(renewals.encode(), None)
+            .await?
+            .result?;
+        // A lease that exists after the entry was renewed by it, or granted since.
+        let (leases, header) = self.inspect(|applied| Ok(applied.store.leases().clone()))?;
+        let read_ttl = |id| leases.get(id).map_or(0, |lease| lease.ttl);
+        let ids = renewals.leases.iter();
+        Ok(ids.map(|id| (*id, (read_ttl(*id), header))).collect())
     }
 
     async fn renew(&self, caller: &Caller, id: LeaseId) -> Result<(i64, Header), V3Error> {
@@ -123,7 +134,7 @@ impl Service {
 fn ttl_of(reply: &Reply) -> i64 {
     match reply {
         Reply::Ttl(ttl) => *ttl,
-        Reply::Kv(_) | Reply::Ttls(_) | Reply::Done => {
+        Reply::Kv(_) | Reply::Done => {
             unreachable!("a grant and a renewal have a TTL")
         }
     }

@@ -90,6 +90,14 @@ impl Store {
                 self.apply_v3(*stamp, *id, term, command);
                 Ok(None)
             }
+            LogEntry::Renewals {
+                stamp,
+                id,
+                renewals,
+            } => {
+                self.apply_renewals(*stamp, *id, term, renewals);
+                Ok(None)
+            }
             LogEntry::Permits { stamp, id, change } => {
                 if self.begin_entry(*stamp, *id) {
                     self.change_permits(change);

@@ -80,6 +80,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         LogEntry::Command(stamped) => Ok(stamped),
         LogEntry::Raise { .. }
         | LogEntry::V3 { .. }
+        | LogEntry::Renewals { .. }
         | LogEntry::Permits { .. }
         | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
     }
@@ -95,6 +96,14 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
         }
         [kind::V3, ..] => {
             mvcc::codec::decode(reader).map(|command| LogEntry::V3 { stamp, id, command })
+        }
+        [kind::RENEW_LEASES, fields @ ..] => {
+            let renewals = mvcc::Renewals::decode(fields)?;
+            Ok(LogEntry::Renewals {
+                stamp,
+                id,
+                renewals,
+            })
         }
         [kind::SET_CLIENT_URLS, fields @ ..] => {
             let (member, urls) = decode_client_urls(fields)?;
@@ -121,6 +130,7 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
     match body {
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
+        [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),
         _ => decode_command(body).is_ok_and(|command| command.is_from_client()),

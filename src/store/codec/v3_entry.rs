@@ -11,6 +11,7 @@ pub fn decode_entry(entry: &Bytes) -> Option<(ClusterTime, Option<CommandId>, Co
         LogEntry::V3 { stamp, id, command } => Some((stamp, id, command)),
         LogEntry::Command(_)
         | LogEntry::Raise { .. }
+        | LogEntry::Renewals { .. }
         | LogEntry::Permits { .. }
         | LogEntry::ClientUrls { .. } => None,
     }

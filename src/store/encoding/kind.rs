@@ -24,3 +24,4 @@ pub(crate) const RAISE_VERSION: u8 = 21;
 pub(crate) const V3: u8 = 22;
 pub(crate) const CHANGE_PERMITS: u8 = 23;
 pub(crate) const SET_CLIENT_URLS: u8 = 24;
+pub(crate) const RENEW_LEASES: u8 = 25;

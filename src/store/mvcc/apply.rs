@@ -71,11 +71,6 @@ impl Store {
                 return self.v3.leases.grant(*id, *ttl, now).map(Reply::Ttl);
             }
             Operation::Renew(id) => return self.v3.leases.renew(*id, now).map(Reply::Ttl),
-            Operation::RenewAll(_) if !self.can_renew_all() => return Err(Error::NotEnabled),
-            Operation::RenewAll(ids) => {
-                let renew = |id: &LeaseId| self.v3.leases.renew(*id, now).unwrap_or(0);
-                return Ok(Reply::Ttls(ids.iter().map(renew).collect()));
-            }
             Operation::Revoke(id) => {
                 self.v3.leases.get(*id).ok_or(Error::LeaseNotFound)?;
                 self.remove_lease(*id);

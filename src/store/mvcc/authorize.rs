@@ -45,9 +45,6 @@ impl Store {
                 Operation::Renew(id) | Operation::Revoke(id) => {
                     self.permits_lease(&rights, Write, *id)
                 }
-                Operation::RenewAll(ids) => {
-                    ids.iter().all(|id| self.permits_lease(&rights, Write, *id))
-                }
                 Operation::Compact(_)
                 | Operation::SetPermission { .. }
                 | Operation::Announce { .. }

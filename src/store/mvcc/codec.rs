@@ -28,7 +28,6 @@ mod kind {
     pub(super) const SET_PERMISSION: u8 = 9;
     pub(super) const ANNOUNCE: u8 = 10;
     pub(super) const MAINTAIN: u8 = 11;
-    pub(super) const RENEW_ALL: u8 = 12;
 }
 
 /// Encodes the body of a command.
@@ -36,25 +35,12 @@ pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let out = &mut body;
     out.push(encoding::kind::V3);
-    match caller {
-        Caller::Anonymous => out.push(0),
-        Caller::Root => out.push(1),
-        Caller::User { name, password } => {
-            out.push(2);
-            put_bytes(out, name.as_bytes());
-            put_number(out, *password);
-        }
-    }
+    put_caller(out, caller);
     match operation {
         Operation::Kv(op) => put_op(out, op),
         Operation::Compact(revision) => put_integers(out, kind::COMPACT, [*revision]),
         Operation::Grant { id, ttl } => put_integers(out, kind::GRANT, [*id, *ttl]),
         Operation::Renew(id) => put_integers(out, kind::RENEW, [*id]),
-        Operation::RenewAll(ids) => {
-            out.push(kind::RENEW_ALL);
-            put_length(out, ids.len());
-            ids.iter().for_each(|id| put_integer(out, *id));
-        }
         Operation::Revoke(id) => put_integers(out, kind::REVOKE, [*id]),
         Operation::SetPermission {
             role,
@@ -83,7 +69,26 @@ pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
 /// Decodes the body of a command, which has to end with the reader's bytes.
 pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Command, Malformed> {
     reader.byte()?;
-    let caller = match reader.byte()? {
+    let caller = caller(&mut reader)?;
+    let operation = operation(&mut reader)?;
+    reader.end()?;
+    Ok(Command { caller, operation })
+}
+
+pub(super) fn put_caller(out: &mut Vec<u8>, caller: &Caller) {
+    match caller {
+        Caller::Anonymous => out.push(0),
+        Caller::Root => out.push(1),
+        Caller::User { name, password } => {
+            out.push(2);
+            put_bytes(out, name.as_bytes());
+            put_number(out, *password);
+        }
+    }
+}
+
+pub(super) fn caller(reader: &mut Reader<'_>) -> Result<Caller, Malformed> {
+    Ok(match reader.byte()? {
         0 => Caller::Anonymous,
         1 => Caller::Root,
         2 => Caller::User {
@@ -91,10 +96,7 @@ pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Command, Malfor
             password: reader.number()?,
         },
         _ => return Err(Malformed("unknown kind of caller")),
-    };
-    let operation = operation(&mut reader)?;
-    reader.end()?;
-    Ok(Command { caller, operation })
+    })
 }
 
 fn operation(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
@@ -105,10 +107,6 @@ fn operation(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
             ttl: integer(reader)?,
         },
         kind::RENEW => Operation::Renew(integer(reader)?),
-        kind::RENEW_ALL => {
-            let ids = (0..reader.length()?).map(|_| integer(reader));
-            Operation::RenewAll(ids.collect::<Result<_, _>>()?)
-        }
         kind::REVOKE => Operation::Revoke(integer(reader)?),
         kind::SET_PERMISSION => Operation::SetPermission {
             role: reader.text()?.to_owned(),

@@ -27,8 +27,6 @@ pub enum Operation {
     Grant { id: LeaseId, ttl: i64 },
     /// Gives a lease its full TTL again.
     Renew(LeaseId),
-    /// Renews several leases. It needs cluster version 4.
-    RenewAll(Vec<LeaseId>),
     /// Removes a lease and its keys.
     Revoke(LeaseId),
     /// Sets the permission of a role for a range, or removes it.
@@ -125,8 +123,6 @@ pub enum Reply {
     Kv(OpResult),
     /// The TTL of the lease that was granted or renewed.
     Ttl(i64),
-    /// The TTL of each lease that was renewed; 0 for one that has ended.
-    Ttls(Vec<i64>),
     Done,
 }
 

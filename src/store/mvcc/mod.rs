@@ -2,7 +2,7 @@
 //!
 //! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
 //! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases. `load`: a keyspace from etcd.
-//! - `apply`, `txn`: applying commands. A changed rule needs a new cluster version.
+//! - `apply`, `txn`, `renewals`: applying commands. A changed rule needs a new cluster version.
 //! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns. `blocks`: finding their changes.
 //! - `codec`, `image`: the encodings of commands and of the state.
 //!
@@ -19,6 +19,7 @@ mod keyspace;
 mod lease;
 mod load;
 mod range;
+mod renewals;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -41,6 +42,7 @@ pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;
 pub(crate) use lease::Leases;
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
+pub(crate) use renewals::Renewals;
 pub(crate) use validate::total_ops_max;
 pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};
@@ -81,11 +83,6 @@ impl Store {
     /// Returns whether the cluster version allows the v3 API.
     pub(crate) fn has_v3(&self) -> bool {
         self.version >= ClusterVersion::V3
-    }
-
-    /// Returns whether the cluster version allows [`Operation::RenewAll`].
-    pub(crate) fn can_renew_all(&self) -> bool {
-        self.version >= ClusterVersion::V4
     }
 
     /// Returns the v3 keys.

@@ -46,6 +46,24 @@ impl Run {
         result.expect("an entry without an id is applied")
     }
 
+    /// Renews leases in one entry, by way of its encoding.
+    fn renew(&mut self, caller: &Caller, leases: &[LeaseId]) -> Result<(), Error> {
+        let (caller, leases) = (caller.clone(), leases.to_vec());
+        let sent = Renewals { caller, leases };
+        let entry = store::codec::entry(self.now, None, &sent.encode());
+        let Ok(LogEntry::Renewals {
+            stamp,
+            id,
+            renewals,
+        }) = decode_any(&entry)
+        else {
+            unreachable!("it is decoded as it was encoded");
+        };
+        assert_eq!(renewals, sent);
+        let result = self.store.apply_renewals(stamp, id, self.term, &renewals);
+        result.expect("an entry without an id is applied").map(drop)
+    }
+
     fn apply(&mut self, operation: Operation) -> Result<(), Error> {
         self.apply_as(&Caller::Root, &operation).map(drop)
     }
@@ -206,11 +224,12 @@ fn leases_are_renewed_together_from_cluster_version_4_on() {
         run.ok(Operation::Grant { id, ttl });
     }
     run.pass(9);
-    let renew = Operation::RenewAll(vec![2, -9, 1]);
-    assert_eq!(run.apply(renew.clone()), Err(Error::NotEnabled));
+    assert_eq!(
+        run.renew(&Caller::Root, &[2, -9, 1]),
+        Err(Error::NotEnabled)
+    );
     run.store.upgrade(ClusterVersion::V4);
-    let reply = run.apply_as(&Caller::Root, &renew);
-    assert!(matches!(reply, Ok(Reply::Ttls(ttls)) if ttls == [12, 0, 10]));
+    assert_eq!(run.renew(&Caller::Root, &[2, -9, 1]), Ok(()));
     assert!(run.store.leases().by_deadline().eq([3, 1, 2]));
     run.pass(9);
     assert!(run.store.leases().by_deadline().eq([1, 2]));
@@ -340,8 +359,6 @@ fn commands_are_authorized_when_they_are_applied() {
         (Operation::Kv(other_branch), denied),
         (put("a", "", 1), denied),
         (Operation::Revoke(1), denied),
-        (Operation::RenewAll(vec![2, 1]), denied),
-        (Operation::RenewAll(vec![2, 3]), None),
         (Operation::Compact(1), denied),
     ] {
         assert_eq!(
@@ -350,6 +367,8 @@ fn commands_are_authorized_when_they_are_applied() {
             "{operation:?}"
         );
     }
+    assert_eq!(run.renew(&caller(1), &[2, 1]).err(), denied);
+    assert_eq!(run.renew(&caller(1), &[2, 3]), Ok(()));
     let write = put("a", "", 0);
     assert_eq!(
         run.apply_as(&caller(9), &write).err(),

@@ -235,20 +235,12 @@ impl Clients {
                     if !is_committed {
                         return Err(format!("{operation:?} got {result:?} from no entry"));
                     }
-                    let renewed = match (&*operation, result) {
-                        (
-                            Operation::Grant { id, .. } | Operation::Renew(id),
-                            Ok(Seen::Ttl(ttl)),
-                        ) => {
-                            vec![(*id, ttl)]
-                        }
-                        (Operation::RenewAll(ids), Ok(Seen::Ttls(ttls))) => {
-                            ids.iter().copied().zip(ttls).collect()
-                        }
-                        _ => Vec::new(),
-                    };
-                    for (id, ttl) in renewed.into_iter().filter(|(_, ttl)| *ttl > 0) {
-                        self.promise(id, pending.asked, ttl);
+                    if let (
+                        Operation::Grant { id, .. } | Operation::Renew(id),
+                        Ok(Seen::Ttl(ttl)),
+                    ) = (&*operation, result)
+                    {
+                        self.promise(*id, pending.asked, ttl);
                     }
                     requests::name(operation)
                 }

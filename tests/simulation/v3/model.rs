@@ -19,7 +19,6 @@ pub enum Seen {
     Keys(Vec<KeyValue>),
     Txn(bool, Vec<Seen>),
     Ttl(i64),
-    Ttls(Vec<i64>),
     Done,
 }
 
@@ -28,7 +27,6 @@ impl Seen {
         match reply {
             Reply::Kv(result) => Self::of_op(result),
             Reply::Ttl(ttl) => Self::Ttl(*ttl),
-            Reply::Ttls(ttls) => Self::Ttls(ttls.clone()),
             Reply::Done => Self::Done,
         }
     }
@@ -167,15 +165,6 @@ impl Model {
                 let ttl = self.leases[id].ttl;
                 self.leases.insert(*id, fresh(ttl));
                 Ok(Seen::Ttl(ttl))
-            }
-            Operation::RenewAll(ids) => {
-                let renew = |id| {
-                    self.leases.get_mut(id).map_or(0, |lease| {
-                        *lease = fresh(lease.ttl);
-                        lease.ttl
-                    })
-                };
-                Ok(Seen::Ttls(ids.iter().map(renew).collect()))
             }
             Operation::Revoke(id) => {
                 self.remove_lease(*id);

@@ -66,8 +66,7 @@ pub fn draw(number: i64, leases: &[LeaseId], model: &Model, random: &mut Random)
             id: number,
             ttl: TTL,
         },
-        5..=19 => Operation::Renew(lease),
-        20..=24 => Operation::RenewAll(recent.to_vec()),
+        5..=24 => Operation::Renew(lease),
         25 => Operation::Revoke(lease),
         26..=29 => Operation::Compact(model.last_deletion().unwrap_or(1)),
         30..=49 => {
@@ -109,10 +108,7 @@ pub fn name(operation: &Operation) -> &'static str {
         Operation::Kv(Op::Txn(_)) => "v3 transaction",
         Operation::Kv(_) => "v3 put or deletion",
         Operation::Compact(_) => "v3 compaction",
-        Operation::Grant { .. }
-        | Operation::Renew(_)
-        | Operation::RenewAll(_)
-        | Operation::Revoke(_) => "v3 lease call",
+        Operation::Grant { .. } | Operation::Renew(_) | Operation::Revoke(_) => "v3 lease call",
         Operation::SetPermission { .. } | Operation::Announce { .. } | Operation::Maintain => {
             unreachable!("no client sends it")
         }

@@ -16,6 +16,13 @@ pub struct Command {
     pub operation: Operation,
 }
 
+/// The renewals that a client has sent on one stream, as one entry. Leases that have ended are passed over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Renewals {
+    pub(crate) caller: Caller,
+    pub(crate) leases: Vec<LeaseId>,
+}
+
 /// A change of the v3 state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {

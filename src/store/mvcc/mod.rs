@@ -34,6 +34,7 @@ use imbl::OrdMap;
 pub use crate::access::ranges::{KeyRange, Permission};
 pub use crate::store::codec::v3_entry::decode_entry;
 pub use codec::encode;
+pub(crate) use command::Renewals;
 pub use command::{
     Command, Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Reply, Txn,
 };
@@ -42,7 +43,6 @@ pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;
 pub(crate) use lease::Leases;
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
-pub(crate) use renewals::Renewals;
 pub(crate) use validate::total_ops_max;
 pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};

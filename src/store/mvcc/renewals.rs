@@ -3,19 +3,11 @@
 use bytes::Bytes;
 
 use super::codec::{caller, integer, put_caller, put_integer};
-use super::{Error, LeaseId, Permission, Reply};
-use crate::access::Caller;
+use super::{Error, Permission, Renewals, Reply};
 use crate::cluster::ClusterVersion;
 use crate::store::encoding::binary::{Malformed, Reader, put_length};
 use crate::store::encoding::kind;
 use crate::store::{ClusterTime, CommandId, Store};
-
-/// The renewals that a client has sent on one stream. Leases that have ended are passed over.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Renewals {
-    pub(crate) caller: Caller,
-    pub(crate) leases: Vec<LeaseId>,
-}
 
 impl Renewals {
     /// Encodes the body of the command.

@@ -392,7 +392,9 @@ def test_the_members_are_those_in_the_data(start_etcd):
         wait_for(lambda member=member: member.gateway.try_call("kv/range", {**EVERYTHING, "serializable": True}), "it joins")
     ids = {one["name"]: one["ID"] for one in kept.gateway.call("cluster/member/list")["members"]}
     change("remove", {"ID": ids.pop(removed.name)})
-    kept.gateway.put("/key", "1")
+    # The removed member may have led.
+    put = {"key": encode("/key"), "value": encode("1")}
+    wait_for(lambda: kept.gateway.try_call("kv/put", put), "etcd accepts a write")
     cluster.kill()
     cluster.members = [kept, removed]
     cluster.options.pop()

@@ -115,7 +115,14 @@ step_faults() {
 define v3 any 'python3 python3-venv openssl strace haproxy postgresql' 'the pytest suites: v3 under faults, and with real clients'
 step_v3() {
   await_release
-  counted tests/v3/run --programs "$programs"
+  # In two halves side by side, since most of these tests wait. The first call installs their tools.
+  local half='test_takeover or test_members or test_etcd_commands' before
+  tests/v3/run --collect-only >/dev/null
+  tests/v3/run --programs "$programs" -k "$half" >"$work/v3.log" 2>&1 &
+  running[v3]=$!
+  counted tests/v3/run --programs "$programs" -k "not ($half)"
+  before=$failed
+  await_job v3 || [ "$failed" != "$before" ] || failed=$((failed + 1))
 }
 
 define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'

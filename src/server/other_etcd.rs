@@ -10,6 +10,9 @@ use crate::wal::find_replaced;
 /// The variable that names the file with the list.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
+/// The variable that the package sets if it was installed over an etcd that ran after an earlier oxetcd.
+const ARE_NEWER: &str = "OXETCD_OTHERS_ARE_NEWER";
+
 /// Checks that a start with this data directory does not take the place of another etcd without its keys.
 ///
 /// # Errors
@@ -18,7 +21,13 @@ const LIST: &str = "OXETCD_OTHERS_LIST";
 pub(super) fn check(directory: &Path) -> Result<(), Failure> {
     let is_default = directory == Path::new(DATA_DIRECTORY);
     let list = std::env::var_os(LIST);
-    match list.and_then(|list| find_replaced(directory, is_default, Path::new(&list))) {
+    let is_newer = std::env::var_os(ARE_NEWER).is_some();
+    match list.and_then(|list| find_replaced(directory, is_default, is_newer, Path::new(&list))) {
+        Some(other) if is_newer => Err(Failure::Directory(format!(
+            "{other} holds data of etcd that is newer than that of oxetcd in {own}. Nothing was changed. To take etcd's over, \
+             set ETCD_DATA_DIR={other} in /etc/default/etcd; to keep that of oxetcd, create the file {own}/ignore-etcd",
+            own = directory.display()
+        ))),
         Some(other) => Err(Failure::Directory(format!(
             "{other} holds the data of etcd, which this start would not take over: ETCD_DATA_DIR does not name it, or the \
              user of the service cannot read it. Nothing was changed; see \"Data that is not taken over\" in \

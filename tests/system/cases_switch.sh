@@ -175,6 +175,25 @@ case_old_script() {
   is value print_old_key
 }
 
+# oxetcd with a store of its own, then etcd, then oxetcd again; and once more after etcd-server was purged.
+case_reinstall() {
+  local options
+  boot_with_debian
+  succeeds 'apt-get purge etcd-server; apt-get install ./oxetcd_*.deb; test -f /var/lib/etcd/member'
+  succeeds 'apt-get install etcd-server etcd-client'
+  within 30 host_run h1 etcdctl put old value
+  succeeds 'apt-get install ./oxetcd_*.deb ./etcd-server_*.deb'
+  check_stopped "newer than that of oxetcd"
+  succeeds 'echo ETCD_DATA_DIR=/var/lib/etcd/default >>/etc/default/etcd; systemctl start etcd'
+  check_serves env ETCDCTL_DEFAULT_API=3 etcdctl
+
+  options=$(print_files /etc/default/etcd)
+  succeeds 'apt-get remove oxetcd; apt-get purge etcd-server; test ! -e /etc/default/etcd; apt-get install ./oxetcd_*.deb'
+  is "$options" print_files /etc/default/etcd
+  check_serves env ETCDCTL_DEFAULT_API=3 etcdctl
+  succeeds 'systemctl show -P Environment etcd | grep ETCD_NAME=h1; test ! -e /etc/default/etcd.after-oxetcd'
+}
+
 # Upstream's programs run as root, from a unit of the operator.
 case_upstream() {
   local before change process files='/var/lib/etcd /etc/etcd/etcd.yml /etc/etcd/etcd.conf /etc/default/etcd /etc/systemd/system/etcd.service'

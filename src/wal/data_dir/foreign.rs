@@ -89,11 +89,16 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
 }
 
 /// Returns the first of the data directories of etcd in `list`, one on each line, whose keys the operator would expect in
-/// `path`: one within it, or any if `path` is the default. None if oxetcd has used `path`, or the operator permits it.
-pub(crate) fn find_replaced(path: &Path, is_default: bool, list: &Path) -> Option<String> {
-    let is_permitted = [LOCK_FILE, MEMBER_FILE, IGNORE_ETCD]
-        .iter()
-        .any(|name| path.join(name).is_file());
+/// `path`: one within it, or any if `path` is the default. None if the operator permits it, or oxetcd has used `path` and
+/// etcd's data is not newer.
+pub(crate) fn find_replaced(
+    path: &Path,
+    is_default: bool,
+    is_newer: bool,
+    list: &Path,
+) -> Option<String> {
+    let has = |name| path.join(name).is_file();
+    let is_permitted = has(IGNORE_ETCD) || !is_newer && (has(LOCK_FILE) || has(MEMBER_FILE));
     let list = fs::read_to_string(list).ok()?;
     let is_replaced = |other: &&str| {
         let other = Path::new(other);

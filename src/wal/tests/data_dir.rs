@@ -119,7 +119,7 @@ fn a_member_is_founded_beside_etcd_only_if_permitted() {
     let before = everything(&etcd);
     let find = |listed: &str, is_default| {
         fs::write(&list, format!("{listed}\n")).expect("writable");
-        crate::wal::find_replaced(&path, is_default, &list)
+        crate::wal::find_replaced(&path, is_default, false, &list)
     };
     let within = etcd.to_str().expect("UTF-8");
     assert_eq!(find(within, false).as_deref(), Some(within));
@@ -133,9 +133,12 @@ fn a_member_is_founded_beside_etcd_only_if_permitted() {
     drop(DataDir::open(&path).expect("still permitted"));
     assert_eq!(everything(&etcd), before);
 
-    // A directory that oxetcd has used needs no permission.
+    // A directory that oxetcd has used needs no permission, unless etcd ran later.
+    let find_newer = || crate::wal::find_replaced(&path, true, true, &list);
+    assert_eq!(find_newer(), None);
     fs::remove_file(path.join("ignore-etcd")).expect("there");
     assert_eq!(find("/srv/etcd", true), None);
+    assert_eq!(find_newer().as_deref(), Some("/srv/etcd"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Authentication of v3 calls.
 
 use hyper::HeaderMap;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use tonic::Status;
 
 use super::caller::{self, Unidentified};
@@ -41,7 +41,11 @@ pub(crate) async fn identify(
             let certificate = source
                 .certificate()
                 .filter(|_| !caller::is_via_proxy(headers));
-            let name = certificate.map(|own| net::common_name(own).unwrap_or_default());
+            // Without a name, etcd's gateway says "user name is empty", at which clients log in.
+            let is_grpc = (headers.get(CONTENT_TYPE))
+                .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+            let name = certificate
+                .and_then(|own| net::common_name(own).or_else(|| is_grpc.then(String::new)));
             Ok(name.map_or(Caller::Anonymous, Caller::of_certificate))
         }
         Ok(caller) => Ok(caller),

@@ -10,8 +10,8 @@ use crate::wal::find_replaced;
 /// The variable that names the file with the list.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The variable that the package sets if it was installed over an etcd that ran after an earlier oxetcd.
-const ARE_NEWER: &str = "OXETCD_OTHERS_ARE_NEWER";
+/// The variable in which the package names the data directory of an etcd that ran after an earlier oxetcd.
+const NEWER: &str = "OXETCD_NEWER_DATA";
 
 /// Checks that a start with this data directory does not take the place of another etcd without its keys.
 ///
@@ -19,10 +19,14 @@ const ARE_NEWER: &str = "OXETCD_OTHERS_ARE_NEWER";
 ///
 /// [`Failure::Directory`]: it would.
 pub(super) fn check(directory: &Path) -> Result<(), Failure> {
-    let is_default = directory == Path::new(DATA_DIRECTORY);
+    let newer = std::env::var(NEWER).ok();
+    let is_newer = newer.is_some();
+    let default = Path::new(DATA_DIRECTORY);
+    let is_default = directory == default || is_newer && directory == default.join("oxetcd");
     let list = std::env::var_os(LIST);
-    let is_newer = std::env::var_os(ARE_NEWER).is_some();
-    match list.and_then(|list| find_replaced(directory, is_default, is_newer, Path::new(&list))) {
+    let found =
+        list.and_then(|list| find_replaced(directory, is_default, is_newer, Path::new(&list)));
+    match found.map(|other| newer.unwrap_or(other)) {
         Some(other) if is_newer => Err(Failure::Directory(format!(
             "{other} holds data of etcd that is newer than that of oxetcd in {own}. Nothing was changed. To take etcd's over, \
              set ETCD_DATA_DIR={other} in /etc/default/etcd; to keep that of oxetcd, create the file {own}/ignore-etcd",

@@ -183,7 +183,12 @@ case_reinstall() {
   succeeds 'apt-get install etcd-server etcd-client'
   within 30 host_run h1 etcdctl put old value
   succeeds 'apt-get install ./oxetcd_*.deb ./etcd-server_*.deb'
-  check_stopped "newer than that of oxetcd"
+  check_stopped "/var/lib/etcd/default holds data of etcd that is newer"
+  # Where a restore with etcd's flags puts the store.
+  succeeds 'apt-get remove oxetcd; install -d -m 700 -o etcd -g etcd /var/lib/etcd/oxetcd
+    find /var/lib/etcd -mindepth 1 -maxdepth 1 ! -name default ! -name oxetcd -exec mv -t /var/lib/etcd/oxetcd {} +
+    apt-get install ./oxetcd_*.deb ./etcd-server_*.deb'
+  check_stopped "newer than that of oxetcd in /var/lib/etcd/oxetcd"
   succeeds 'echo ETCD_DATA_DIR=/var/lib/etcd/default >>/etc/default/etcd; systemctl start etcd'
   check_serves env ETCDCTL_DEFAULT_API=3 etcdctl
 
@@ -192,6 +197,8 @@ case_reinstall() {
   is "$options" print_files /etc/default/etcd
   check_serves env ETCDCTL_DEFAULT_API=3 etcdctl
   succeeds 'systemctl show -P Environment etcd | grep ETCD_NAME=h1; test ! -e /etc/default/etcd.after-oxetcd'
+  succeeds 'apt-get remove oxetcd; rm /etc/default/etcd; apt-get purge oxetcd'
+  is "$options" print_files /etc/default/etcd
 }
 
 # Upstream's programs run as root, from a unit of the operator.

@@ -16,7 +16,7 @@ use super::table::{OptionId, etcd2, etcd3};
 ///
 /// # Errors
 ///
-/// Those of [`sources::read_layers`].
+/// Returns the errors of [`sources::read_layers`].
 pub(super) fn read_layers(
     flags: Layer,
     variables: &Variables,

@@ -17,7 +17,7 @@ use crate::store::{HistoryLimits, Store};
 pub(crate) struct Replay {
     store: Store,
     origin: Origin,
-    /// Those of `origin`.
+    /// The grants of `origin`.
     grants: Grants,
     /// The revision at which etcd is compacted. The store keeps no history.
     compacted: Revision,

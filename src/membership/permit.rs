@@ -32,7 +32,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Those of [`Membership::find_permit`], and one of the kind [`RefusalKind::Unproved`] if the host has no permit.
+    /// Returns the errors of [`Membership::find_permit`], and one of the kind [`RefusalKind::Unproved`] if the host has no permit.
     pub(super) async fn require_permit(&self, joiner: &Member) -> Result<MemberId, Refusal> {
         // Without a barrier, which may need this very host.
         if let Ok(Some(permit)) = self.find_permit(joiner).await {
@@ -56,7 +56,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Those of [`Membership::join`] and [`check_permit`](crate::cluster::check_permit).
+    /// Returns the errors of [`Membership::join`] and [`check_permit`](crate::cluster::check_permit).
     pub(super) async fn join_by_permit(
         &self,
         joiner: Member,

@@ -40,7 +40,7 @@ impl Administration {
     ///
     /// # Errors
     ///
-    /// Those of [`Administration::change_member`].
+    /// Returns the errors of [`Administration::change_member`].
     pub(crate) async fn add_member(
         &self,
         peer_urls: &[String],

@@ -17,7 +17,7 @@ pub(crate) struct Layer {
     etcd: BTreeMap<&'static str, (Source, String)>,
     notes: Vec<String>,
     misspelled: Vec<String>,
-    /// Those of `misspelled` that resemble an option of etcd which decides nothing about the cluster.
+    /// The entries of `misspelled` that resemble an etcd option without effect on the cluster.
     harmless: Vec<String>,
     is_declared_existing: bool,
 }

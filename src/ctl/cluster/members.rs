@@ -64,7 +64,7 @@ pub(crate) async fn list(session: &Session) -> Result<Vec<Member>, Exit> {
 ///
 /// # Errors
 ///
-/// Those of [`list`].
+/// Returns the errors of [`list`].
 pub(crate) async fn read_page(session: &Session) -> Result<Page, Exit> {
     let answer = session.client.send(&Request::page("/v2/members")).await?;
     let page = serde_json::from_slice::<Page>(&answer.body);

@@ -2,8 +2,11 @@ use std::io;
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
+use super::files::add_ca_certificates;
 use super::*;
+use crate::config::TlsFiles;
 use crate::net::authority::Authority;
 
 fn folder() -> TempDir {
@@ -93,12 +96,7 @@ async fn tls_1_2_is_supported() {
         .with_root_certificates(roots)
         .with_no_client_auth();
     let old = trusting(&authority);
-    let connector = TlsConnector::from(Arc::new(config));
-    let current = old.current().expect("it is open");
-    old.replace(Connecting {
-        connector,
-        ..current
-    });
+    old.adjust(|current| *current = config).expect("it is open");
     let (called, served) = exchange(&old, &port, "localhost").await;
     called.and(served).expect("TLS 1.2");
 }

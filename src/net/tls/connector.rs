@@ -1,0 +1,326 @@
+//! The client side of TLS.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use tokio_rustls::{TlsConnector, client};
+
+use super::files::{
+    add_ca_certificates, certificates, check_validity, identity, mismatch, to_issuers,
+};
+use super::{Error, Prepared, protocols, with_timeout};
+use crate::config::{TlsFiles, TlsPolicy};
+use crate::net::certificate;
+use crate::net::generated::{self, AnyCertificate};
+use crate::net::pinned::Pinned;
+use crate::net::restricted::Restricted;
+use crate::net::tls_failures::TlsFailures;
+use crate::net::version1::Version1;
+
+/// Performs the handshake of opened connections. The default one trusts the system's CA certificates.
+#[derive(Clone, Default)]
+pub struct Connector {
+    trust: Arc<Trust>,
+    identity: Option<Arc<TlsFiles>>,
+    policy: Arc<TlsPolicy>,
+    /// None until it is first needed: most clients do not use TLS.
+    current: Arc<RwLock<Option<Connecting>>>,
+    reloads: watch::Sender<u64>,
+    pub(crate) failures: TlsFailures,
+}
+
+/// The loaded settings of a client.
+#[derive(Clone)]
+struct Connecting {
+    connector: TlsConnector,
+    servers: Arc<dyn ServerCertVerifier>,
+}
+
+/// The CA certificates for verifying servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// The CAs in this file.
+    Only(PathBuf),
+    /// The CAs of the system, and those in these files.
+    SystemAnd(Vec<PathBuf>),
+}
+
+impl Default for Trust {
+    fn default() -> Self {
+        Self::SystemAnd(Vec::new())
+    }
+}
+
+impl Connector {
+    /// Verify servers by `trust`, and send the client certificate of `identity` to servers that request one.
+    ///
+    /// # Errors
+    ///
+    /// The [`Error`] of the first file that cannot be used.
+    pub fn open(trust: Trust, identity: Option<TlsFiles>) -> Result<Self, Error> {
+        let connector = Self {
+            trust: Arc::new(trust),
+            identity: identity.map(Arc::new),
+            ..Self::default()
+        };
+        connector.load()?;
+        Ok(connector)
+    }
+
+    /// The connector of a member: with the certificate of `files`, and their CA certificates, or those of the
+    /// system without a CA file.
+    ///
+    /// # Errors
+    ///
+    /// The [`Error`] of the first file that cannot be used.
+    pub fn of_member(files: TlsFiles) -> Result<Self, Error> {
+        Self::with_policy(Some(files), TlsPolicy::default())
+    }
+
+    /// Opens the connector of a member as [`Connector::of_member`] does, with the policy of its peer port. If that has a
+    /// generated certificate, so have the other members, and any is accepted.
+    pub(crate) fn with_policy(files: Option<TlsFiles>, policy: TlsPolicy) -> Result<Self, Error> {
+        let ca = files.as_ref().and_then(|files| files.ca.clone());
+        let connector = Self {
+            trust: Arc::new(ca.map_or_else(Trust::default, Trust::Only)),
+            identity: files.map(Arc::new),
+            policy: Arc::new(policy),
+            ..Self::default()
+        };
+        if connector.identity.is_some() {
+            connector.load()?;
+        }
+        Ok(connector)
+    }
+
+    /// The connector of a client with an optional CA file and client certificate. Without both it reads no file
+    /// until it is used.
+    ///
+    /// # Errors
+    ///
+    /// The [`Error`] of the first file that cannot be used.
+    pub fn of_client(ca: Option<PathBuf>, identity: Option<TlsFiles>) -> Result<Self, Error> {
+        match (ca, identity) {
+            (None, None) => Ok(Self::default()),
+            (ca, identity) => Self::open(ca.map_or_else(Trust::default, Trust::Only), identity),
+        }
+    }
+
+    /// Opens the connector of a client whose file `ca` may also have the server's own certificate.
+    ///
+    /// # Errors
+    ///
+    /// The error of the first file that cannot be used.
+    pub(crate) fn pinning(ca: PathBuf, identity: Option<TlsFiles>) -> Result<Self, Error> {
+        let policy = TlsPolicy {
+            pins_servers: true,
+            ..TlsPolicy::default()
+        };
+        let connector = Self {
+            trust: Arc::new(Trust::Only(ca)),
+            identity: identity.map(Arc::new),
+            policy: Arc::new(policy),
+            ..Self::default()
+        };
+        connector.load()?;
+        Ok(connector)
+    }
+
+    /// Read the files, or those of the system, again, if they were read before.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Connector::prepare`]; the previous certificates stay in use.
+    pub fn reload(&self) -> Result<(), Error> {
+        self.prepare().map(Prepared::apply)
+    }
+
+    /// Read the files, or those of the system, again, without using them yet; nothing if they were not read before.
+    ///
+    /// # Errors
+    ///
+    /// The [`Error`] of the first file that cannot be used; [`Error::Outdated`] for an expired certificate.
+    pub fn prepare(&self) -> Result<Prepared, Error> {
+        if self.current().is_none() {
+            return Ok(Prepared(Box::new(|| {})));
+        }
+        let new = connector(&self.trust, self.identity.as_deref(), &self.policy)?;
+        if let Some(files) = &self.identity {
+            check_validity(files)?;
+        }
+        let connector = self.clone();
+        Ok(Prepared(Box::new(move || {
+            connector.replace(new);
+            connector.reloads.send_modify(|count| *count += 1);
+        })))
+    }
+
+    /// Notifies of each reload. Then [`Connector::is_trusted`] tells which open connections must end.
+    pub fn reloads(&self) -> watch::Receiver<u64> {
+        self.reloads.subscribe()
+    }
+
+    /// Whether the server `host` with this certificate chain, its own certificate first, would be accepted now.
+    pub fn is_trusted(&self, host: &str, chain: &[CertificateDer<'_>]) -> bool {
+        let (Some(current), Some((own, others))) = (self.current(), chain.split_first()) else {
+            return false;
+        };
+        let Ok(name) = certificate::server_name(host) else {
+            return false;
+        };
+        let verified = current
+            .servers
+            .verify_server_cert(own, others, &name, &[], UnixTime::now());
+        verified.is_ok()
+    }
+
+    /// Perform the handshake with the server `host`, within [`HANDSHAKE_TIMEOUT`](super::HANDSHAKE_TIMEOUT).
+    ///
+    /// # Errors
+    ///
+    /// The handshake failed or timed out; `host` is not a valid name; there are no CA certificates.
+    pub async fn connect<S>(&self, host: &str, stream: S) -> io::Result<client::TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let connector = match self.current() {
+            Some(current) => current.connector,
+            None => self.load().map_err(io::Error::other)?,
+        };
+        let name = certificate::server_name(host)?;
+        with_timeout(connector.connect(name, stream)).await
+    }
+
+    /// Offers HTTP/2 and nothing else, until a reload.
+    ///
+    /// # Errors
+    ///
+    /// The error of the first file that cannot be used.
+    pub(crate) fn offer_h2(&self) -> Result<(), Error> {
+        self.adjust(|config| config.alpn_protocols = vec![b"h2".to_vec()])
+    }
+
+    /// Accepts the certificate of any server, until a reload.
+    ///
+    /// # Errors
+    ///
+    /// The error of the first file that cannot be used.
+    pub(crate) fn skip_verification(&self) -> Result<(), Error> {
+        self.adjust(|config| {
+            let verifier = Arc::new(AnyCertificate(config.crypto_provider().clone()));
+            config.dangerous().set_certificate_verifier(verifier);
+        })
+    }
+
+    pub(super) fn adjust(&self, change: impl FnOnce(&mut ClientConfig)) -> Result<(), Error> {
+        if self.current().is_none() {
+            self.load()?;
+        }
+        if let Some(Connecting { connector, servers }) = self.current() {
+            let mut config = ClientConfig::clone(connector.config());
+            change(&mut config);
+            let connector = TlsConnector::from(Arc::new(config));
+            self.replace(Connecting { connector, servers });
+        }
+        Ok(())
+    }
+
+    fn load(&self) -> Result<TlsConnector, Error> {
+        let new = connector(&self.trust, self.identity.as_deref(), &self.policy)?;
+        let connector = new.connector.clone();
+        self.replace(new);
+        Ok(connector)
+    }
+
+    fn replace(&self, new: Connecting) {
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        *current = Some(new);
+    }
+
+    fn current(&self) -> Option<Connecting> {
+        let current = self.current.read();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+fn connector(
+    trust: &Trust,
+    own: Option<&TlsFiles>,
+    policy: &TlsPolicy,
+) -> Result<Connecting, Error> {
+    let (provider, versions) = protocols(policy);
+    let (config, servers) = if policy.is_generated {
+        generated::client_config(provider, versions).map_err(Error::library)?
+    } else {
+        client_config(trust, own, policy, provider, versions)?
+    };
+    let connector = TlsConnector::from(Arc::new(config));
+    Ok(Connecting { connector, servers })
+}
+
+/// The settings of a client with the certificate of `own` if there is one, and what verifies its servers: `trust`.
+pub(in crate::net) fn client_config(
+    trust: &Trust,
+    own: Option<&TlsFiles>,
+    policy: &TlsPolicy,
+    provider: Arc<CryptoProvider>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<(ClientConfig, Arc<dyn ServerCertVerifier>), Error> {
+    let mut roots = RootCertStore::empty();
+    let mut listed = Vec::new();
+    match trust {
+        Trust::Only(path) if policy.pins_servers => {
+            listed = certificates(path)?;
+            roots.add_parsable_certificates(listed.iter().cloned());
+        }
+        Trust::Only(path) => listed = add_ca_certificates(&mut roots, path)?,
+        Trust::SystemAnd(paths) => {
+            // Damaged certificates are skipped, as by other programs of the system.
+            listed.extend(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(listed.iter().cloned());
+            for path in paths {
+                listed.extend(add_ca_certificates(&mut roots, path)?);
+            }
+        }
+    }
+    if roots.is_empty() {
+        return Err(Error::NoCaCertificates);
+    }
+    let servers =
+        WebPkiServerVerifier::builder_with_provider(to_issuers(&listed), provider.clone())
+            .build()
+            .map_err(|_| Error::NoCaCertificates)?;
+    let servers: Arc<dyn ServerCertVerifier> = if policy.pins_servers {
+        Pinned::with_any_issuer(servers, listed)
+    } else {
+        Pinned::new(servers, listed)
+    };
+    let servers = Restricted::new(servers, policy, Vec::new());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
+        .map_err(Error::library)?
+        .dangerous()
+        .with_custom_certificate_verifier(servers.clone());
+    let config = match policy.client_identity.as_ref().or(own) {
+        None => builder.with_no_client_auth(),
+        Some(files) => {
+            let (chain, key) = identity(files)?;
+            let certified = match Version1::parse(&chain[0]).and_then(|old| old.to_signer(&key)) {
+                Some(signer) => Ok(CertifiedKey::new(chain, signer)),
+                None => CertifiedKey::from_der(chain, key, builder.crypto_provider()),
+            };
+            let certified = certified.map_err(|error| mismatch(files, &error))?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+        }
+    };
+    Ok((config, servers))
+}

@@ -23,13 +23,12 @@ pub(super) mod lock;
 pub mod notes;
 pub(super) mod owner;
 mod parts;
+mod random;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-
-use ring::rand::{SecureRandom, SystemRandom};
 
 use super::disk::Disk;
 use super::disk::real_disk::RealDisk;
@@ -42,11 +41,13 @@ use super::log::segment;
 use super::log::{LogOptions, Wal};
 use super::snapshot;
 use crate::cluster::secret::Secret;
-use crate::cluster::{AdmissionChain, ClusterId, MemberId, MemberKey, PublicKey};
+use crate::cluster::{AdmissionChain, ClusterId, MemberId, PublicKey};
 use access::check_access;
 use lock::lock;
 use notes::NOTE_FILES;
 use owner::{current_user, owner_name};
+pub(super) use random::draw_key;
+pub use random::{draw_member, random_bytes, random_number};
 
 /// The folder of an unfinished migration.
 pub(crate) const MIGRATION_FOLDER: &str = "upgrade.partial";
@@ -59,9 +60,6 @@ const ETCD3_MARKER: &str = "etcd3-options";
 
 /// The empty file of a directory that was restored without [`ETCD3_MARKER`], until its first start.
 const RESTORED_MARKER: &str = "restored";
-
-/// The number of consecutive zeros after which the random source counts as broken.
-const ZEROS_MAX: u32 = 4;
 
 /// A data directory, locked for this process while this value lives.
 #[derive(Debug)]
@@ -466,54 +464,6 @@ pub(super) fn load_member(
         return Ok(None);
     };
     Ok(Some((identity, credentials.ok_or_else(missing)?)))
-}
-
-/// A random number of the operating system, suitable for an id.
-///
-/// # Errors
-///
-/// [`StorageError::Io`]: the source of random numbers cannot be read.
-pub fn random_number() -> Result<u64, StorageError> {
-    random_bytes().map(u64::from_le_bytes)
-}
-
-/// Random bytes of the operating system, suitable for a key.
-///
-/// # Errors
-///
-/// [`StorageError::Io`]: the source of random numbers cannot be read.
-pub fn random_bytes<const N: usize>() -> Result<[u8; N], StorageError> {
-    let mut bytes = [0; N];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| StorageError::Io {
-            operation: "read",
-            path: "the system's random numbers".into(),
-            error: io::Error::last_os_error(),
-        })?;
-    Ok(bytes)
-}
-
-/// Draw the id of a new member.
-///
-/// # Errors
-///
-/// [`StorageError::Io`]: the source of random numbers cannot be read.
-pub fn draw_member() -> Result<MemberId, StorageError> {
-    for _ in 0..ZEROS_MAX {
-        if let Some(id) = MemberId::new(random_number()?) {
-            return Ok(id);
-        }
-    }
-    let what = "the system's random numbers are all zero".to_owned();
-    Err(StorageError::Impossible { what })
-}
-
-/// Draw the key of a new member.
-pub(super) fn draw_key() -> Result<MemberKey, StorageError> {
-    MemberKey::from_seed(random_bytes()?).ok_or_else(|| StorageError::Impossible {
-        what: "a key that the cryptographic library refuses".to_owned(),
-    })
 }
 
 /// Create the directory unless it exists.

@@ -1,3 +1,4 @@
 mod etcd3;
+mod etcd3_yaml;
 mod flags;
 mod sources;

@@ -118,27 +118,21 @@ def test_a_quota_above_the_memory_is_reported(start_cluster, programs):
         assert (f"quota_bytes={quota} " in member.read_log()) == (level == "warning")
 
 
-def measure_watchers(member, at_once):
-    """Return the memory of each waiting watcher, if that many of them arrive at once."""
-    before = read_memory(member)
-    with contextlib.ExitStack() as stack:
-        address = ("127.0.0.1", member.client_port)
-        for _ in range(WATCHERS // at_once):
-            watchers = [stack.enter_context(socket.create_connection(address, TIMEOUT)) for _ in range(at_once)]
-            # It finds all requests at once, however fast it is.
-            member.process.send_signal(signal.SIGSTOP)
-            for watcher in watchers:
-                watcher.sendall(b"GET /v2/keys/w?wait=true&recursive=true HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-            member.process.send_signal(signal.SIGCONT)
-            assert all(watcher.recv(1024).startswith(b"HTTP/1.1 200") for watcher in watchers)
-        return (read_memory(member) - before) / WATCHERS
-
-
-def test_a_burst_of_watchers_takes_no_more_memory_than_a_trickle(start_cluster):
+def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     limits = ["-max-connections-per-address", str(2 * WATCHERS), "-max-watches-per-address", str(2 * WATCHERS)]
-    trickle, burst = (measure_watchers(start_cluster(size=1, options=limits).members[0], size) for size in (10, WATCHERS))
-    print(f"bytes for each watcher: {trickle:.0f} in a trickle, {burst:.0f} in a burst")
-    # Without pacing, all connections hold hyper's buffers at once, which doubles it.
-    assert burst <= 1.25 * trickle
+    member = start_cluster(size=1, options=limits).members[0]
+    before = read_memory(member)
+    with contextlib.ExitStack() as stack:
+        address = ("127.0.0.1", member.client_port)
+        watchers = [stack.enter_context(socket.create_connection(address, TIMEOUT)) for _ in range(WATCHERS)]
+        # It finds all requests at once, however fast it is.
+        member.process.send_signal(signal.SIGSTOP)
+        for watcher in watchers:
+            watcher.sendall(b"GET /v2/keys/w?wait=true&recursive=true HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        member.process.send_signal(signal.SIGCONT)
+        assert all(watcher.recv(1024).startswith(b"HTTP/1.1 200") for watcher in watchers)
+        each = (read_memory(member) - before) / WATCHERS
+    print(f"bytes for each watcher: {each:.0f}")
+    assert each <= 8000

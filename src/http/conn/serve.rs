@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -107,7 +108,10 @@ pub(crate) async fn serve_listeners(
             let mut spoken = protocols.clone();
             spoken.tls.take_if(|_| options.is_plain);
             let serve = move |stream| async move {
-                serve_stream(stream, endpoint, &spoken, client, ticket, options).await;
+                let opening = open_stream(stream, endpoint, &spoken, client, ticket, options);
+                if let Some(serving) = Box::pin(opening).await {
+                    serving.await;
+                }
                 drop((share, permit));
             };
             match &protocols.lanes {
@@ -119,14 +123,16 @@ pub(crate) async fn serve_listeners(
     .await;
 }
 
-async fn serve_stream(
+/// Opens a connection. Returns the future that serves it, if it speaks HTTP. That is not awaited here: each enclosing future
+/// would keep its arguments and variables in memory for as long as the connection lasts.
+async fn open_stream(
     stream: TcpStream,
     endpoint: Endpoint,
     protocols: &Protocols,
     client: Client,
     ticket: Option<Ticket>,
     options: ListenerOptions,
-) {
+) -> Option<BoxFuture<'static, ()>> {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
         .with_interval(KEEPALIVE)
@@ -139,7 +145,7 @@ async fn serve_stream(
         Ok(source) => source,
         Err(error) => {
             debug!("connection closed before the first request: {error}");
-            return;
+            return None;
         }
     };
     let address = stream.peer_addr();
@@ -153,20 +159,22 @@ async fn serve_stream(
     };
     let opened = tokio::select! {
         biased;
-        _ = stop.wait_for(|&stop| stop) => return,
-        () = closed(ticket.as_ref()) => return,
+        _ = stop.wait_for(|&stop| stop) => return None,
+        () = closed(ticket.as_ref()) => return None,
         opened = Box::pin(protocols.open(stream, endpoint.policy().limits.read, alpn)) => opened,
     };
     match opened {
         Ok(Opened::Http(stream)) => {
             let serving = serve_http(stream, source, endpoint, client, options);
-            match &ticket {
-                Some(ticket) => tokio::select! {
+            let Some(ticket) = ticket else {
+                return Some(serving);
+            };
+            return Some(Box::pin(async move {
+                tokio::select! {
                     () = ticket.closed() => {}
                     () = serving => {}
-                },
-                None => serving.await,
-            }
+                }
+            }));
         }
         Ok(Opened::Link(incoming, ends)) => {
             if let Some((links, ticket)) = protocols.links.as_ref().zip(ticket) {
@@ -175,6 +183,7 @@ async fn serve_stream(
         }
         Err(error) => log_failed_handshake(address, &error),
     }
+    None
 }
 
 /// Waits until the connection must end in favour of another one; without a ticket, forever.
@@ -185,37 +194,24 @@ async fn closed(ticket: Option<&Ticket>) {
     }
 }
 
-async fn serve_http(
+fn serve_http(
     stream: HttpStream,
     source: Source,
     endpoint: Endpoint,
     client: Client,
     options: ListenerOptions,
-) {
+) -> BoxFuture<'static, ()> {
     match stream {
         HttpStream::Plain(stream) => {
-            serve_protocols(stream, source, endpoint, client, options).await
+            Box::pin(serve_protocols(stream, source, endpoint, client, options))
         }
         HttpStream::Tls(stream, names) => {
-            let names = names.filter(|_| !options.ignores_common_names);
-            serve_protocols(
-                stream,
-                source.with_certificate(names),
-                endpoint,
-                client,
-                options,
-            )
-            .await;
+            let source = source.with_certificate(names.filter(|_| !options.ignores_common_names));
+            Box::pin(serve_protocols(stream, source, endpoint, client, options))
         }
         HttpStream::Peer(stream, names) => {
-            serve_protocols(
-                stream,
-                source.with_certificate(names),
-                endpoint,
-                client,
-                options,
-            )
-            .await;
+            let source = source.with_certificate(names);
+            Box::pin(serve_protocols(stream, source, endpoint, client, options))
         }
     }
 }
@@ -313,18 +309,15 @@ pub(super) async fn serve_protocols<S>(
         let entered = burst::enter().await;
         // Boxed, so that an idle connection holds no memory for either.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
-        let served = Box::pin(requests).await;
-        drop(entered);
-        let left = match served {
-            Some((left, Some(events))) => {
-                Box::pin(send_events(left, events, &mut interrupts)).await
-            }
-            Some((left, None)) => Some(left),
-            None => None,
+        let Some((left, events)) = Box::pin(requests).await else {
+            return;
         };
-        match left {
-            Some(idle) => socket = idle,
-            None => return,
+        drop(entered);
+        socket = left;
+        if let Some(events) = events
+            && !Box::pin(send_events(&mut socket, events, &mut interrupts)).await
+        {
+            return;
         }
     }
 }
@@ -423,17 +416,17 @@ enum Served {
     Interrupted(Option<Interrupt>),
 }
 
-/// Sends the events of a watch. Returns the connection if it stays open.
+/// Sends the events of a watch. Returns whether the connection stays open.
 async fn send_events<S>(
-    mut socket: Socket<S>,
+    socket: &mut Socket<S>,
     mut events: Events,
     interrupts: &mut (impl Stream<Item = Interrupt> + Unpin),
-) -> Option<Socket<S>>
+) -> bool
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let sent = {
-        let mut sending = pin!(events.send(&mut socket));
+        let mut sending = pin!(events.send(socket));
         tokio::select! {
             biased;
             sent = &mut sending => sent.map(|()| true),
@@ -447,12 +440,12 @@ where
         }
     };
     match sent {
-        Ok(true) => return Some(socket),
+        Ok(true) => return true,
         Ok(false) => {
             // The client is told, also by TLS.
             let _ = tokio::time::timeout(GRACE, socket.shutdown()).await;
         }
         Err(error) => debug!("connection closed during a watch: {error}"),
     }
-    None
+    false
 }

@@ -4,8 +4,8 @@ use std::task::Poll;
 
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::framing::{PREFIX_BYTES, hold, set_prefix, to_prefix};
@@ -50,9 +50,14 @@ impl Format {
                 Status::internal(format!("grpc: error unmarshalling request: {error}"))
             }),
             Self::Json if message.chunk().trim_ascii().is_empty() => Ok(T::default()),
-            Self::Json => serde_json::from_slice::<Option<T>>(message.chunk())
-                .map(Option::unwrap_or_default)
-                .map_err(|error| Status::invalid_argument(error.to_string())),
+            Self::Json => {
+                let mut json = serde_json::Deserializer::from_slice(message.chunk());
+                // Transactions limit their own depth, and unknown fields are skipped without recursion.
+                json.disable_recursion_limit();
+                Option::<T>::deserialize(&mut json)
+                    .and_then(|decoded| json.end().map(|()| decoded.unwrap_or_default()))
+                    .map_err(|error| Status::invalid_argument(error.to_string()))
+            }
         }
     }
 

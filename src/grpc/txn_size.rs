@@ -5,10 +5,11 @@ use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use tonic::Status;
 
 use super::Format;
+use crate::proto::NESTING_MAX;
 use crate::store::mvcc::Error;
 
 /// Maximum nesting of messages: more than the decoder allows.
-const DEPTH_MAX: usize = 128;
+const DEPTH_MAX: usize = 2 * (NESTING_MAX + 1);
 
 /// The messages of a transaction that can contain another one.
 #[derive(Clone, Copy)]
@@ -65,20 +66,19 @@ fn count_fields(mut message: &[u8], container: Container, depth: usize) -> Optio
 
 /// Returns the number of elements in all arrays of a JSON text; a transaction has no other arrays. The decoder checks the syntax.
 fn count_elements(mut text: &[u8]) -> usize {
-    // A bit for each level of nesting, which is set for an array. The decoder allows fewer levels.
-    let (mut count, mut arrays, mut is_element_next) = (0, 0_u128, false);
+    let (mut count, mut brackets, mut is_element_next) = (0, Vec::new(), false);
     while let Some(&byte) = text.split_off_first() {
         if byte.is_ascii_whitespace() {
             continue;
         }
         count += usize::from(is_element_next && byte != b']');
         match byte {
-            b'[' | b'{' => arrays = arrays << 1 | u128::from(byte == b'['),
-            b']' | b'}' => arrays >>= 1,
+            b'[' | b'{' => brackets.push(byte),
+            b']' | b'}' => drop(brackets.pop()),
             b'"' => text = skip_string(text),
             _ => {}
         }
-        is_element_next = matches!(byte, b'[' | b',') && arrays & 1 == 1;
+        is_element_next = matches!(byte, b'[' | b',') && brackets.last() == Some(&b'[');
     }
     count
 }

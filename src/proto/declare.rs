@@ -130,14 +130,14 @@ macro_rules! oneofs {
                 }
             }
 
-            fn write<M: serde::ser::SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+            pub(super) fn write<M: serde::ser::SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
                 match self {
                     $(Self::$variant(value) => map.serialize_entry($json, &super::json::Output(value, &[])),)*
                 }
             }
 
             /// Reads the value of the field `name` if it is a variant. Returns whether it is one. A second variant is refused.
-            fn read<'de, A: serde::de::MapAccess<'de>>(
+            pub(super) fn read<'de, A: serde::de::MapAccess<'de>>(
                 choice: &mut Option<Self>,
                 name: &str,
                 map: &mut A,

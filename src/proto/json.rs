@@ -1,7 +1,8 @@
 //! The JSON mapping of protobuf, as etcd's gateway applies it.
 //!
 //! Output has upstream's field names, 64-bit numbers as strings, enums by name, and no field that has its default value.
-//! Input may also have names in camel case, numbers for strings and enums, `null` and unknown fields.
+//! Input may also have names in camel case, numbers for strings and enums, integers such as `1.0` and `1e3`, `null` and
+//! unknown fields.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,6 +17,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The names of the variants of a field's enum; empty for other fields.
 type Names = &'static [&'static str];
+
+/// The least magnitude at which a number with a fraction or an exponent may have lost digits as an `f64`.
+const INEXACT_MIN: f64 = 1e15;
 
 /// The fields of a message.
 pub(super) trait Fields: Default {
@@ -298,10 +302,42 @@ impl<T: FromStr + TryFrom<i64> + TryFrom<u64>> Visitor<'_> for Integer<T> {
         T::try_from(number).map_err(|_| E::invalid_value(Unexpected::Unsigned(number), &self))
     }
 
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<T, E> {
+        if number.abs() >= INEXACT_MIN {
+            return Err(E::custom(format_args!(
+                "the number {number:e} may have lost digits: send it as a string"
+            )));
+        }
+        parse_float(&format!("{number:e}"))
+            .ok_or_else(|| E::invalid_value(Unexpected::Float(number), &self))
+    }
+
     fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
         match self.0.iter().position(|name| *name == text) {
             Some(number) => self.visit_u64(number as u64),
-            None => (text.parse()).map_err(|_| E::invalid_value(Unexpected::Str(text), &self)),
+            None => (text.parse().ok().or_else(|| parse_float(text)))
+                .ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self)),
         }
     }
+}
+
+/// Returns the exact value of a JSON number with a fraction or an exponent, if it is an integer in the range of `T`.
+fn parse_float<T: FromStr>(text: &str) -> Option<T> {
+    // This checks the syntax.
+    text.parse::<serde_json::Number>().ok()?;
+    let (sign, text) = text.split_at(usize::from(text.starts_with('-')));
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() {
+        return "0".parse().ok();
+    }
+    let zeros = (digits.len() - significant.len())
+        .checked_add_signed(exponent.parse().ok()?)?
+        .checked_sub(fraction.len())?;
+    let magnitude = 10_u64
+        .checked_pow(zeros.try_into().ok()?)?
+        .checked_mul(significant.parse().ok()?)?;
+    format!("{sign}{magnitude}").parse().ok()
 }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use super::{RequestOp, ResponseOp};
+
 enums! {
     EventType { 0 Put "PUT", 1 Delete "DELETE" }
     SortOrder { 0 None "NONE", 1 Ascend "ASCEND", 2 Descend "DESCEND" }
@@ -69,8 +71,6 @@ messages! {
     PutResponse { 1 header: ResponseHeader, 2 prev_kv: KeyValue }
     DeleteRangeRequest { 1 key: Bytes, 2 range_end: Bytes, 3 prev_kv: bool }
     DeleteRangeResponse { 1 header: ResponseHeader, 2 deleted: i64, 3 prev_kvs: [KeyValue] }
-    RequestOp { ; oneof request: OpRequest("OpRequest", "1, 2, 3, 4") }
-    ResponseOp { ; oneof response: OpResponse("OpResponse", "1, 2, 3, 4") }
     Compare {
         1 result: (CompareResult),
         2 target: (CompareTarget),

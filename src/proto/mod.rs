@@ -12,9 +12,11 @@ mod concurrency;
 mod health;
 mod json;
 mod kv;
+mod nesting;
 
 pub(crate) use auth::*;
 pub(crate) use cluster::*;
 pub(crate) use concurrency::*;
 pub(crate) use health::*;
 pub(crate) use kv::*;
+pub(crate) use nesting::{NESTING_MAX, RequestOp, ResponseOp};

@@ -32,7 +32,10 @@ pub(crate) async fn decompress(
         .ok_or_else(|| malformed("too short"))?;
     let length = u32::from_le_bytes(*length) as usize;
     check_length(length, bytes_max)?;
-    let share = client.take(Resource::RequestBytes, length)?;
+    // The frame returns its share first: a sole request fits into any budget, but only with one share.
+    let message = Vec::from(message);
+    drop(frame);
+    let share = client.take(Resource::RequestBytes, message.len() + length)?;
     let is_short = length.max(message.len()) <= INFLATED_HERE_MAX;
     let run = move || Ok(hold(inflate(&message, length)?, share));
     if is_short {

@@ -64,7 +64,7 @@ impl Room {
         // The keys may have grown since the last read.
         self.share.take_if(|share| share.amount() < shares);
         if self.unsent.is_some() && self.share.is_none() {
-            self.share = client.try_take(Resource::LongResponses, shares);
+            self.share = client.try_take_long_responses(shares);
         }
         if self.share.is_some() {
             return Ok(Some(response));

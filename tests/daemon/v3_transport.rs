@@ -17,6 +17,7 @@ use crate::proxy::start_proxy;
 pub const KEY: &str = r#"{"key":"YQ=="}"#;
 pub const PUT: &str = r#"{"key":"YQ==","value":"MQ=="}"#;
 const CREATE: &str = r#"{"create_request":{"key":"YQ=="}}"#;
+const NO_REQUEST_BYTES: &str = "oxetcd_limit_used{port=\"client\",resource=\"request_bytes\"} 0\n";
 pub const READING_TXN: &str =
     r#"{"success":[{"request_txn":{"failure":[{"request_range":{"key":"YQ=="}}]}}]}"#;
 
@@ -324,7 +325,13 @@ async fn calls_are_counted_in_the_budget_and_a_stalled_stream_delays_no_other() 
     ];
     let cluster = Cluster::start_with(1, &limits);
     let channel = Channel::connect(cluster.members[0].client).await;
+    // A sole request would fit.
+    let mut incomplete = Streamed::start(cluster.members[0].client, "/v3/kv/put", None);
+    incomplete.send(&" ".repeat(100_000));
+    wait_for_metric(&cluster, "resource=\"request_bytes\"} 262144\n");
     let (code, text) = channel.fail("KV/Put", &long_put(600_000)).await;
+    drop(incomplete);
+    wait_for_metric(&cluster, NO_REQUEST_BYTES);
     assert!(
         code == Code::ResourceExhausted && text.contains("-max-request-bytes"),
         "{text}"
@@ -346,10 +353,7 @@ async fn calls_are_counted_in_the_budget_and_a_stalled_stream_delays_no_other() 
     assert!(puts.iter().all(Result::is_ok), "{puts:?}");
     drop(unread);
     wait_for_watches(&cluster, 0);
-    wait_for_metric(
-        &cluster,
-        "oxetcd_limit_used{port=\"client\",resource=\"request_bytes\"} 0\n",
-    );
+    wait_for_metric(&cluster, NO_REQUEST_BYTES);
 }
 
 #[tokio::test(flavor = "multi_thread")]

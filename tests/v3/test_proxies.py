@@ -75,7 +75,8 @@ def test_http2(start_cluster, processes):
     check_web_pages(curl)
     check_gzip(curl)
     check_health_service(curl)
-    check_limits(curl)
+    check_request_budget(curl, member.gateway)
+    check_connections(curl)
 
 
 def check_plain_requests(curl):
@@ -129,10 +130,9 @@ def check_gzip(curl):
         # A client may leave single messages uncompressed.
         assert call(RANGE, to_frame(KEY))[1]["kvs"][0]["value"] == encode(value)
     assert call("etcdserverpb.Lease/LeaseKeepAlive", to_frame({"ID": 7}, True))[1]["ID"] == "7"
-    for length, limit in [(4_000_000, "larger%20than%20max"), (1_500_000, "-max-request-bytes")]:
-        code, text = call(RANGE, to_frame(gzip.compress(b" " * length), True))
-        assert code == 8 and limit in text, text
     packed = gzip.compress(b" " * 4_000_000)
+    code, text = call(RANGE, to_frame(packed, True))
+    assert code == 8 and "larger%20than%20max" in text, text
     for broken in [b"", b"{}\0\0\0\0", packed[:-4] + struct.pack("<I", 10), gzip.compress(b"{}") * 2]:
         assert call(RANGE, to_frame(broken, True))[0] == 13
 
@@ -150,12 +150,20 @@ def check_health_service(curl):
         watch.terminate()
 
 
-def check_limits(curl):
-    # Half of -max-request-bytes is for one address. Without a length, only the reader of the body can count it.
-    for path in ["/v2/keys/long", "/v3/kv/put"]:
-        body = b"&".join([b"x=" + b"%20" * 150_000] * 3)
-        refused = curl(path, "-H", "Content-Length:", body=body)
-        assert b"-max-request-bytes" in refused.body, refused
+def check_request_budget(curl, gateway):
+    """Half of -max-request-bytes is for one address, once it has more than one request."""
+    with gateway.send("POST", "/v3/kv/put", b" " * 100_000, {"Content-Length": "100001"}):
+        wait_for(lambda: read_usage(curl, "request_bytes") > 0, "the incomplete request is counted")
+        # Without a length, only the reader of the body can count it.
+        for path in ["/v2/keys/long", "/v3/kv/put"]:
+            body = b"&".join([b"x=" + b"%20" * 150_000] * 3)
+            refused = curl(path, "-H", "Content-Length:", body=body)
+            assert b"-max-request-bytes" in refused.body, refused
+        code, text = curl.call(RANGE, to_frame(gzip.compress(b" " * 1_500_000), True), "-H", "grpc-encoding: gzip")
+        assert code == 8 and "-max-request-bytes" in text, text
+
+
+def check_connections(curl):
     wait_for(lambda: read_usage(curl, "connections") == 1, "the other connections have ended")
     curl.start("many", "/v2/keys/quiet[1-7]?wait=true", "--parallel")
     curl.wait_for_output("many", "-max-connections-per-address")

@@ -4,17 +4,19 @@
 //! too: [`client_port`] leaves some that no client can take. A limit that is reached is counted, and
 //! logged once a minute for each client.
 
+mod queues;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use nix::sys::resource::{Resource as SystemResource, getrlimit, setrlimit};
-use tokio::sync::{Notify, Semaphore};
 use tracing::warn;
 
+use self::queues::Queues;
 use crate::config::ClientLimits;
 use crate::host::log_limit::{LogLimit, network};
 
@@ -55,12 +57,13 @@ pub struct Limit {
 /// What the clients of a port may use.
 pub struct Budget {
     limits: [Limit; RESOURCES],
+    /// Whether a request may exceed a limit on bytes while it is the only one that counts against it. Its own length is
+    /// limited by its handler.
+    admits_sole_request: bool,
     used: Mutex<Used>,
     refused: [AtomicU64; RESOURCES],
     log_limit: LogLimit<(IpAddr, usize)>,
-    /// The queue of each address that waits for long responses. Only its first call tries to take them.
-    queues: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
-    long_response_ended: Notify,
+    queues: Queues,
 }
 
 /// A part of a budget; returned when it is dropped.
@@ -127,7 +130,7 @@ pub fn client_port(limits: &ClientLimits, files: usize) -> Arc<Budget> {
         total,
         per_address: total.div_ceil(2),
     };
-    Budget::new([
+    let limits = [
         Limit {
             total: connections,
             per_address: limits
@@ -143,7 +146,8 @@ pub fn client_port(limits: &ClientLimits, files: usize) -> Arc<Budget> {
         half(limits.long_responses),
         half(limits.request_bytes),
         half(0),
-    ])
+    ];
+    Budget::create(limits, true)
 }
 
 /// The budget of a peer port, if the process may open `files` files. Half of the connections are left to members: the
@@ -185,13 +189,17 @@ fn peer_connections(files: usize) -> usize {
 impl Budget {
     /// A budget with these limits, in the order of [`Resource`].
     pub fn new(limits: [Limit; RESOURCES]) -> Arc<Self> {
+        Self::create(limits, false)
+    }
+
+    fn create(limits: [Limit; RESOURCES], admits_sole_request: bool) -> Arc<Self> {
         Arc::new(Self {
             limits,
+            admits_sole_request,
             used: Mutex::default(),
             refused: Default::default(),
             log_limit: LogLimit::new(),
-            queues: Mutex::default(),
-            long_response_ended: Notify::new(),
+            queues: Queues::default(),
         })
     }
 
@@ -219,17 +227,6 @@ impl Budget {
         self.refused[resource as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    fn find_queue(&self, address: IpAddr) -> Arc<Semaphore> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(queue) = queues.get(&address).and_then(Weak::upgrade) {
-            return queue;
-        }
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = Arc::new(Semaphore::new(1));
-        queues.insert(address, Arc::downgrade(&queue));
-        queue
-    }
-
     fn used(&self) -> MutexGuard<'_, Used> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -251,38 +248,12 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Exceeded`]: this address, or all clients together, would use more than their limit.
+    /// [`Exceeded`]: this address, or all clients together, would use more than their limit. At a client port, a sole request
+    /// may use more bytes.
     pub fn take(&self, resource: Resource, amount: usize) -> Result<Share, Exceeded> {
         let mut share = self.empty_share(resource);
         share.grow(amount)?;
         Ok(share)
-    }
-
-    /// Takes `amount` of a resource if it is free. A failure does not count as a refusal.
-    pub(crate) fn try_take(&self, resource: Resource, amount: usize) -> Option<Share> {
-        let mut share = self.empty_share(resource);
-        share.try_grow(amount).ok().map(|()| share)
-    }
-
-    /// Waits until it can take `amount` of [`Resource::LongResponses`], after the earlier calls of its address.
-    ///
-    /// # Errors
-    ///
-    /// [`Exceeded`]: `amount` is above the limit of an address.
-    pub(crate) async fn wait_for_long_responses(&self, amount: usize) -> Result<Share, Exceeded> {
-        if amount > self.limit(Resource::LongResponses) {
-            return self.take(Resource::LongResponses, amount);
-        }
-        let queue = self.budget.find_queue(self.address);
-        let _turn = queue.acquire().await;
-        loop {
-            // Before the attempt, so that no end is missed.
-            let ended = self.budget.long_response_ended.notified();
-            if let Some(share) = self.try_take(Resource::LongResponses, amount) {
-                return Ok(share);
-            }
-            ended.await;
-        }
     }
 
     fn empty_share(&self, resource: Resource) -> Share {
@@ -332,9 +303,13 @@ impl Share {
         let (kind, limit) = (self.resource as usize, budget.limit(self.resource));
         let mut used = budget.used();
         let of_address = used.by_address.get(address).map_or(0, |used| used[kind]);
-        let exceeded = if of_address.saturating_add(amount) > limit.per_address {
+        let may_exceed = budget.admits_sole_request && self.resource == Resource::RequestBytes;
+        let exceeds = |used: usize, limit| {
+            used.saturating_add(amount) > limit && !(may_exceed && used == self.amount)
+        };
+        let exceeded = if exceeds(of_address, limit.per_address) {
             Some((Some(*address), limit.per_address))
-        } else if used.total[kind].saturating_add(amount) > limit.total {
+        } else if exceeds(used.total[kind], limit.total) {
             Some((None, limit.total))
         } else {
             None
@@ -366,7 +341,7 @@ impl Drop for Share {
         }
         drop(used);
         if self.resource == Resource::LongResponses && self.amount > 0 {
-            self.client.budget.long_response_ended.notify_waiters();
+            self.client.budget.queues.notify();
         }
     }
 }
@@ -411,8 +386,6 @@ impl std::error::Error for Exceeded {}
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
     fn client(budget: &Arc<Budget>, address: &str) -> Client {
@@ -463,10 +436,11 @@ mod tests {
         let budget = client_port(&limits(), 1 << 20);
         let one = client(&budget, "::ffff:10.0.0.1");
         let mut share = one.take(Resource::RequestBytes, 20).expect("a share");
-        assert!(share.grow(30).is_ok() && share.grow(1).is_err());
+        let _second = one.take(Resource::RequestBytes, 10).expect("a share");
+        assert!(share.grow(20).is_ok() && share.grow(1).is_err());
         assert_eq!(
             (share.amount(), budget.usage(Resource::RequestBytes).used),
-            (50, 50)
+            (40, 50)
         );
         assert!(
             client(&budget, "10.0.0.1")
@@ -477,22 +451,17 @@ mod tests {
     }
 
     #[test]
-    fn an_address_waits_for_long_responses_in_order_and_delays_no_other() {
+    fn a_request_exceeds_a_limit_only_alone_and_at_the_client_port() {
         let budget = client_port(&limits(), 1 << 20);
         let [one, other] = ["10.0.0.1", "10.0.0.2"].map(|address| client(&budget, address));
-        let held = one.try_take(Resource::LongResponses, 1);
-        let [mut first, mut second] = [2, 1].map(|n| Box::pin(one.wait_for_long_responses(n)));
-        assert!((&mut first).now_or_never().is_none());
-        assert!((&mut second).now_or_never().is_none());
-        let at_once = |amount| other.wait_for_long_responses(amount).now_or_never();
-        assert!(matches!(at_once(2), Some(Ok(_))));
-        drop(held);
-        let share = first.now_or_never();
-        assert!(matches!(share, Some(Ok(_))) && (&mut second).now_or_never().is_none());
-        drop(share);
-        assert!(matches!(second.now_or_never(), Some(Ok(_))));
-        assert_eq!(budget.usage(Resource::LongResponses).refused, 0);
-        assert!(matches!(at_once(3), Some(Err(_))));
+        let mut long = one.take(Resource::RequestBytes, 60).expect("alone");
+        assert!(one.take(Resource::RequestBytes, 1).is_err());
+        let short = other.take(Resource::RequestBytes, 10).expect("the rest");
+        assert!(long.grow(30).is_ok() && long.grow(1).is_err());
+        drop(short);
+        assert!(long.grow(1000).is_ok() && other.take(Resource::RequestBytes, 1).is_err());
+        let stranger = client(&peer_port(1), "10.0.0.1");
+        assert!(stranger.take(Resource::RequestBytes, 9 << 20).is_err());
     }
 
     #[test]

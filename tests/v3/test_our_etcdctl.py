@@ -79,22 +79,26 @@ def restart(member, *options, etcdctl):
 
 
 @pytest.mark.parametrize("has_v2", ["false", "true"])
-def test_export_without_the_gateway_fails_and_names_its_option(has_v2, start_cluster, programs, upstream, folder):
+def test_export_and_import_name_the_option_of_the_gateway(has_v2, start_cluster, programs, upstream, folder):
     member = start_cluster(is_upstream=True, size=1, election_ms=500).members[0]
     member.gateway.put("/a", "1")
+    ours = [programs / "etcdctl", "--endpoints", member.url]
+    run(*ours, "export", folder / "earlier.json")
     restart(member, "--enable-grpc-gateway=false", f"--enable-v2={has_v2}", etcdctl=[upstream / "etcdctl"])
-    error = run(programs / "etcdctl", "--endpoints", member.url, "export", folder / "keys.json", status=4)
-    assert "set enable-grpc-gateway to true" in error
+    for verb, file in [("export", "keys.json"), ("import", "earlier.json")]:
+        assert "set enable-grpc-gateway to true" in run(*ours, verb, folder / file, status=4)
     assert not (folder / "keys.json").exists()
 
 
-def test_export_with_a_common_name_names_the_remedy(start_cluster, programs, upstream):
+def test_export_and_import_name_the_remedy_for_a_common_name(start_cluster, programs, upstream, folder):
     cluster = start_cluster(is_upstream=True, size=1, has_tls=True, election_ms=500)
     member = cluster.members[0]
+    member.gateway.put("/a", "1")
+    run(programs / "etcdctl", "--endpoints", member.url, "--cacert", cluster.ca, "export", folder / "keys.json")
     cluster.enable_access_control()
     login = ["--cacert", cluster.ca, "--user", ":".join(ROOT)]
     etcdctl = [upstream / "etcdctl", *login, "--cert", cluster.cert, "--key", cluster.key]
     restart(member, "--client-cert-auth", "--trusted-ca-file", cluster.ca, etcdctl=etcdctl)
-    export = [programs / "etcdctl", "--endpoints", member.url, *login]
-    export += ["--cert-file", cluster.cert, "--key-file", cluster.key]
-    assert "needs a client certificate without a common name" in run(*export, "export", status=4)
+    ours = [programs / "etcdctl", "--endpoints", member.url, *login, "--cert-file", cluster.cert, "--key-file", cluster.key]
+    for command in [["export"], ["import", folder / "keys.json"]]:
+        assert "needs a client certificate without a common name" in run(*ours, *command, status=4)

@@ -332,16 +332,10 @@ fn explain_v3(error: &V3Error, is_etcd_3: bool, has_tree: bool) -> Exit {
         _ if error.is_unauthorized() => {
             "; use a user who may read them all, or --prefix with a part that this user may read"
         }
-        V3Error::NotServed(_) if is_etcd_3 => {
-            "; the export needs etcd 3.4 or later with its JSON gateway: set enable-grpc-gateway to true, which is not the \
-             default with --config-file"
-        }
-        _ if error.is_common_name_refused() => {
-            "; with authentication, etcd's gateway needs a client certificate without a common name, and a user with a password"
-        }
         V3Error::NotServed(_) | V3Error::Client(_) => "; a proxy must pass the paths below /v3/",
         V3Error::Status { .. } | V3Error::Compacted(_) | V3Error::Replaced(_) => "",
     };
+    let remedy = v3::advise_gateway(error, is_etcd_3).unwrap_or(remedy);
     let mut text = format!("cannot export the v3 keys: {error}{remedy}");
     if has_tree {
         text += &format!("; {ONLY_TREE}");

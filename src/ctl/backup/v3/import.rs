@@ -10,12 +10,13 @@ use tonic::Code;
 use super::order::{Sequence, find_queue};
 use super::put::{Outcome, put};
 use super::renewals::Renewals;
-use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
-use crate::client::Client;
+use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId, advise_gateway};
 use crate::client::v3::{Error, prefix_end};
+use crate::client::{Client, Request};
 use crate::ctl::Exit;
 use crate::ctl::backup::dump::time_left;
 use crate::ctl::backup::retry::retry;
+use crate::ctl::session::is_etcd_3;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::v3::{ZERO, format_lease, quote};
 use crate::host::stderr;
@@ -61,18 +62,19 @@ pub(crate) async fn check_target(
         count_only: true,
         ..RangeRequest::default()
     };
-    match retry(Error::is_transient, || client.call(&request)).await {
-        // The user may have the right to write, and none to read.
-        Err(error) if !error.is_permission_denied() => Err(Exit::refused(format!(
-            "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}{}",
-            if can_skip {
-                "; to import only the tree, add --api v2"
-            } else {
-                ""
-            }
-        ))),
-        Ok(_) | Err(_) => Ok(()),
-    }
+    let called = retry(Error::is_transient, || client.call(&request)).await;
+    // The user may have the right to write, and none to read.
+    let Some(error) = called.err().filter(|error| !error.is_permission_denied()) else {
+        return Ok(());
+    };
+    let version = client.send(&Request::page("/version")).await;
+    let is_etcd_3 = version.is_ok_and(|version| !version.is_oxetcd && is_etcd_3(&version.body));
+    let remedy = advise_gateway(&error, is_etcd_3).unwrap_or_default();
+    let skip = can_skip.then_some("; to import only the tree, add --api v2");
+    Err(Exit::refused(format!(
+        "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}{remedy}{}",
+        skip.unwrap_or_default()
+    )))
 }
 
 /// Grants the leases, then writes the keys. Stops when the cluster is unavailable or full.

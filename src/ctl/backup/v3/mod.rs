@@ -22,11 +22,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use self::order::Order;
 use crate::backup::Backup;
+use crate::client::v3::Error;
 use crate::ctl::args;
 use crate::ctl::v3::{format_lease, parse_lease, quote};
 
 /// The number of concurrent requests about leases.
 const LEASE_CALLS_MAX: usize = 32;
+
+/// Returns the remedy for an error that comes from the options of etcd's JSON gateway, to append to a message.
+pub(super) fn advise_gateway(error: &Error, is_etcd_3: bool) -> Option<&'static str> {
+    if is_etcd_3 && matches!(error, Error::NotServed(_)) {
+        return Some(
+            "; this needs etcd 3.4 or later with its JSON gateway: set enable-grpc-gateway to true, which is not the \
+             default with --config-file",
+        );
+    }
+    error.is_common_name_refused().then_some(
+        "; with authentication, etcd's gateway needs a client certificate without a common name, and a user with a password",
+    )
+}
 
 /// Keys at one revision, and leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ClusterId, JoinRequest, Liveness, Member, MemberId, MemberList, Permit, Refusal, RefusalKind,
-    Settings, peer_address,
+    ClusterId, JoinRequest, Liveness, Member, MemberId, MemberList, Permit, Refusal, Settings,
+    peer_address,
 };
 
 /// The membership at one moment, as the leader has it.
@@ -98,7 +98,7 @@ pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admissio
 /// # Errors
 ///
 /// - [`Refusal::Unavailable`]: the permit has ended, or has passed to another member.
-/// - A refusal of the kind [`RefusalKind::Conflict`]: the host has the name of another member.
+/// - A refusal of the kind `Conflict`: the host has the name of another member.
 pub(crate) fn check_permit(
     permit: Option<&Permit>,
     asking: &Member,
@@ -119,8 +119,7 @@ pub(crate) fn check_permit(
             id = id.get()
         ),
     };
-    let kind = RefusalKind::Conflict;
-    Err(Refusal::Reported { kind, message })
+    Err(Refusal::conflict(message))
 }
 
 /// Decide whether a new member may replace the one that has its name.

@@ -84,10 +84,7 @@ impl ChangeError {
 
 impl From<ChangeError> for Refusal {
     fn from(error: ChangeError) -> Self {
-        Self::Reported {
-            kind: RefusalKind::Conflict,
-            message: error.to_string(),
-        }
+        Self::conflict(error.to_string())
     }
 }
 

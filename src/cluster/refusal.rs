@@ -175,6 +175,14 @@ pub enum RefusalKind {
 }
 
 impl Refusal {
+    /// Returns a refusal of the kind [`RefusalKind::Conflict`] with this text.
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        Self::Reported {
+            kind: RefusalKind::Conflict,
+            message: message.into(),
+        }
+    }
+
     /// Returns its category.
     pub fn kind(&self) -> RefusalKind {
         match self {

@@ -7,7 +7,7 @@ use crate::cluster::reconfiguration::{
 };
 use crate::cluster::{
     Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, Permit,
-    PermitChange, Refusal, RefusalKind, Settings, admit, check_permit, peer_address,
+    PermitChange, Refusal, Settings, admit, check_permit, peer_address,
 };
 use crate::store::{Command, Store};
 use crate::wal::Configuration;
@@ -205,13 +205,10 @@ fn plan_addition(permit: &Permit, store: &Store, liveness: &Liveness) -> Result<
     }
     let size = read_settings(store).active_size();
     if !store.is_etcd3() && members.len() as u64 >= size {
-        return Err(Refusal::Reported {
-            kind: RefusalKind::Conflict,
-            message: format!(
-                "the cluster is full: remove a member, or run etcdctl config set activeSize {}",
-                members.len() + 1
-            ),
-        });
+        return Err(Refusal::conflict(format!(
+            "the cluster is full: remove a member, or run etcdctl config set activeSize {}",
+            members.len() + 1
+        )));
     }
     Ok(if voters.into_iter().all(|id| liveness.is_confirmed(id)) {
         Plan::ChangePermits(PermitChange::Put(permit.clone()), Vec::new())
@@ -225,10 +222,7 @@ fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Ref
     let members = store.listed_members();
     find_listed(id, &members)?;
     check_peer_urls(id, urls, &members)?;
-    let refuse = |message: &str| {
-        let (kind, message) = (RefusalKind::Conflict, message.to_owned());
-        Err(Refusal::Reported { kind, message })
-    };
+    let refuse = |message| Err(Refusal::conflict(message));
     if urls.len() > 1 && store.member(id).is_some() {
         return refuse("a member that has joined has one peer URL: name only that one");
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::cluster::{PublicKey, QuorumLoss};
+use crate::cluster::{PublicKey, QuorumLoss, RefusalKind};
 use crate::store::{ClusterTime, HistoryLimits, Stamped};
 
 const CLUSTER: u64 = 9;

@@ -17,7 +17,7 @@ use super::requests::{
 };
 use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Secret, Transcript};
-use crate::cluster::{Address, JoinAnswer, Member, MemberId, Refusal, RefusalKind};
+use crate::cluster::{Address, JoinAnswer, Member, MemberId, Refusal};
 use crate::host::log_limit::{LogLimit, network};
 use crate::transport::{Answer, Local, Purpose, Request};
 
@@ -175,13 +175,10 @@ impl Answers {
     ) -> Result<JoinAnswer, Refusal> {
         let Local { name, peer_url, .. } = &*self.local;
         if is_loopback(peer_url) && !request.is_loopback && !is_loopback(&member.peer_url) {
-            return Err(Refusal::Reported {
-                kind: RefusalKind::Conflict,
-                message: format!(
-                    "{name} advertises the loopback address {peer_url}, which other hosts cannot reach: restart {name} \
+            return Err(Refusal::conflict(format!(
+                "{name} advertises the loopback address {peer_url}, which other hosts cannot reach: restart {name} \
                      with -peer-addr set to an address of its host"
-                ),
-            });
+            )));
         }
         let permit = match grounds {
             Grounds::Member => None,

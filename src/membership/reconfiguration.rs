@@ -8,7 +8,7 @@ use super::Administration;
 use super::admin::Leader;
 use super::client::send_to_leader;
 use crate::cluster::reconfiguration::{ChangeError, MemberChange, parse_peer_urls};
-use crate::cluster::{ClusterVersion, MemberId, Permit, Refusal, RefusalKind};
+use crate::cluster::{ClusterVersion, MemberId, Permit, Refusal};
 use crate::consensus::ClusterChange;
 use crate::wal::draw_member;
 
@@ -133,10 +133,7 @@ impl Administration {
         }
         let message = "changing the members through the v3 API needs cluster version 4: upgrade all members, then run \
                        etcdctl cluster-version raise";
-        Err(Refusal::Reported {
-            kind: RefusalKind::Conflict,
-            message: message.to_owned(),
-        })
+        Err(Refusal::conflict(message))
     }
 }
 

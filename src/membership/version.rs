@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use tracing::info;
 
 use super::Administration;
-use crate::cluster::{ClusterVersion, Member, Refusal, RefusalKind, peer_address};
+use crate::cluster::{ClusterVersion, Member, Refusal, peer_address};
 use crate::consensus::{ClusterChange, Handle};
 use crate::store::{VersionRaise, codec};
 use crate::transport::{Local, Purpose, dial};
@@ -29,7 +29,7 @@ impl Administration {
             .map(|member| find_obstacle(&self.local, member, version));
         let obstacles: Vec<String> = join_all(obstacles).await.into_iter().flatten().collect();
         let refuse = |why: String| {
-            conflict(format!(
+            Refusal::conflict(format!(
                 "the cluster version was not raised to {version}: {why}"
             ))
         };
@@ -69,7 +69,7 @@ pub(super) async fn admit_if_supported(
             .await?;
     }
     let too_old = too_old(member, supported);
-    Err(conflict(format!(
+    Err(Refusal::conflict(format!(
         "the cluster has version {}, and {too_old}",
         version()
     )))
@@ -114,11 +114,4 @@ fn too_old(member: &Member, supported: ClusterVersion) -> String {
         "{} supports only cluster version {supported}: upgrade it",
         member.name
     )
-}
-
-fn conflict(message: String) -> Refusal {
-    Refusal::Reported {
-        kind: RefusalKind::Conflict,
-        message,
-    }
 }

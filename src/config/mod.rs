@@ -47,6 +47,7 @@ pub use values::address::{Listen, PortAddress};
 pub use values::discovery::DiscoveryUrl;
 pub(crate) use values::etcd3::{AutoCompaction, V3Limits};
 pub(crate) use values::tls_policy::{TlsPolicy, TlsVersion};
+pub(crate) use values::urls::is_same_place;
 pub use values::{Console, InvalidValue, Ready, TlsFiles, address, discovery, placeholder};
 
 pub use crate::compat::config::error::Error;

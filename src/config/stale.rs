@@ -41,10 +41,10 @@ pub(super) fn read_layers(
         "{directory} is restored, or from a release that ignored the variables of etcd 3; to use all of them, create the file {}",
         marker.display()
     );
-    let mut unread = preview.etcd_values().filter(|(name, source, _)| {
+    let unread = preview.etcd_values().filter(|(name, source, _)| {
         etcd2::find_honoured(name).is_none() && !matches!(source, Source::Flag(_))
     });
-    let unread: Vec<&Source> = unread.by_ref().map(|(_, source, _)| source).collect();
+    let unread: Vec<&Source> = unread.map(|(_, source, _)| source).collect();
     let has_arguments = variables
         .get(DAEMON_ARGS)
         .is_some_and(|text| !text.is_empty());

@@ -37,12 +37,13 @@ pub(super) fn can_verify(certificate: &CertificateDer<'_>) -> bool {
     is_ca(certificate) || is_self_issued(certificate)
 }
 
-/// Tells whether it may have signed others: it does not say `CA:FALSE`.
+/// Tells whether it may have signed others: it [can verify](can_verify), and does not say `CA:FALSE`.
 pub(super) fn may_issue(certificate: &CertificateDer<'_>) -> bool {
-    !holds(
+    let is_leaf = holds(
         certificate,
         |parsed| matches!(parsed.basic_constraints(), Ok(Some(found)) if !found.value.ca),
-    )
+    );
+    can_verify(certificate) && !is_leaf
 }
 
 /// Returns the name that the certificate of `host` must have; an IPv6 zone is no part of it.

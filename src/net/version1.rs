@@ -53,9 +53,7 @@ impl<'a> Version1<'a> {
         now: UnixTime,
     ) -> Result<(), Error> {
         validity::check(&self.der.into(), now)?;
-        let mut issuers = authorities
-            .iter()
-            .filter(|one| certificate::can_verify(one) && certificate::may_issue(one));
+        let mut issuers = authorities.iter().filter(|one| certificate::may_issue(one));
         if issuers.any(|issuer| {
             parse_x509_certificate(issuer).is_ok_and(|(_, issuer)| self.is_signed_by(&issuer))
         }) {

@@ -1,5 +1,7 @@
 //! etcd's lists of URLs.
 
+use std::net::{IpAddr, ToSocketAddrs};
+
 use super::{InvalidValue, invalid, split_list};
 use crate::cluster::Address;
 use crate::user_file::excerpt;
@@ -71,4 +73,21 @@ pub(crate) fn parse_peer_url(text: &str) -> Result<Address, InvalidValue> {
     let mut urls = parse_urls(text)?;
     urls.sort();
     choose_advertised(urls).map_or_else(|| invalid("contains no URL", EXPECTED), Ok)
+}
+
+/// Tells whether two addresses are equal, or resolve to the same one, which is enough for etcd.
+pub(crate) fn is_same_place(one: &Address, other: &Address) -> bool {
+    let resolve = |address: &Address| -> Vec<IpAddr> {
+        let found = (address.host.as_str(), address.port).to_socket_addrs();
+        found
+            .into_iter()
+            .flatten()
+            .map(|found| found.ip())
+            .collect()
+    };
+    let have_common_ip = || {
+        let others = resolve(other);
+        resolve(one).iter().any(|ip| others.contains(ip))
+    };
+    one.is_same_endpoint(other) || one.port == other.port && have_common_ip()
 }

@@ -312,7 +312,8 @@ fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
     names
 }
 
-fn split(urls: &str) -> impl Iterator<Item = &str> + Clone {
+/// Returns the items of a comma-separated list.
+pub(super) fn split(urls: &str) -> impl Iterator<Item = &str> + Clone {
     urls.split(',').map(str::trim).filter(|url| !url.is_empty())
 }
 

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
@@ -14,10 +13,9 @@ use super::print::field;
 use super::report::{Report, format_size};
 use super::{Context, Outcome, describe, subcommand};
 use crate::backup::Backup;
-use crate::cluster::Address;
-use crate::config::OWN_FOLDER;
+use crate::config::{OWN_FOLDER, is_same_place};
 use crate::ctl::backup::snapshot;
-use crate::ctl::client_config::parse_endpoint;
+use crate::ctl::client_config::{parse_endpoint, split};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::etcd3;
@@ -236,21 +234,10 @@ fn check_alone(matches: &ArgMatches) -> Result<(), Exit> {
     )))
 }
 
-fn split(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',')
-        .map(str::trim)
-        .filter(|entry| !entry.is_empty())
-}
-
 /// Returns whether two URLs are equal, or resolve to a common address.
 fn is_same_url(first: &str, second: &str) -> bool {
-    let resolve = |url| -> Option<Vec<_>> {
-        let Address { host, port, tls } = parse_endpoint(url, 0).ok()?;
-        let found = (host, port).to_socket_addrs().ok()?;
-        Some(found.map(|address| (address, tls)).collect())
-    };
+    let parse = |url| parse_endpoint(url, 0).ok();
+    let both = parse(first).zip(parse(second));
     first == second
-        || resolve(first)
-            .zip(resolve(second))
-            .is_some_and(|(first, second)| first.iter().any(|one| second.contains(one)))
+        || both.is_some_and(|(one, other)| one.tls == other.tls && is_same_place(&one, &other))
 }

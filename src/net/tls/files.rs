@@ -70,9 +70,7 @@ pub(super) fn add_ca_certificates(
 /// Returns the roots of chains. A certificate with `CA:FALSE` is none: if it is self-signed, [`Pinned`] accepts it alone.
 pub(super) fn to_issuers(listed: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut issuers = RootCertStore::empty();
-    let permitted = listed
-        .iter()
-        .filter(|one| certificate::can_verify(one) && certificate::may_issue(one));
+    let permitted = listed.iter().filter(|one| certificate::may_issue(one));
     issuers.add_parsable_certificates(permitted.cloned());
     if issuers.is_empty() {
         // The library requires a root. This one has no key, so it verifies nothing.

@@ -1,7 +1,5 @@
 //! etcd's URL options and `initial-cluster`.
 
-use std::net::{IpAddr, ToSocketAddrs};
-
 use super::{Translation, conflict};
 use crate::cluster::Address;
 use crate::config::data_dir::is_unused;
@@ -13,7 +11,7 @@ use crate::config::validate::proxy::parse_mode;
 use crate::config::values::address::{Listen, PortAddress};
 use crate::config::values::initial_cluster::{InitialCluster, split_members};
 use crate::config::values::urls::{
-    choose_advertised, parse_listen_urls, parse_peer_url, parse_urls,
+    choose_advertised, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
 };
 use crate::config::values::{InvalidValue, invalid};
 use crate::user_file::excerpt;
@@ -442,21 +440,4 @@ fn parse_initial_cluster(text: &str) -> Result<InitialCluster<Address>, InvalidV
     members
         .map(|(name, urls)| Ok((name.to_owned(), parse_peer_url(&urls.join(","))?)))
         .collect()
-}
-
-/// Tells whether two addresses are equal, or resolve to the same one, which is enough for etcd.
-fn is_same_place(one: &Address, other: &Address) -> bool {
-    let resolve = |address: &Address| -> Vec<IpAddr> {
-        let found = (address.host.as_str(), address.port).to_socket_addrs();
-        found
-            .into_iter()
-            .flatten()
-            .map(|found| found.ip())
-            .collect()
-    };
-    let have_common_ip = || {
-        let others = resolve(other);
-        resolve(one).iter().any(|ip| others.contains(ip))
-    };
-    one.is_same_endpoint(other) || one.port == other.port && have_common_ip()
 }

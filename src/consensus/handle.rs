@@ -56,6 +56,13 @@ impl Handle {
         }
     }
 
+    /// Creates a handle whose driver has stopped, so that each request fails at once.
+    #[cfg(test)]
+    pub(crate) fn without_driver(applied: AppliedState) -> Self {
+        let (inputs, _) = mpsc::unbounded_channel();
+        Self::new(inputs, Arc::new(RwLock::new(applied)), Arc::default())
+    }
+
     /// Commits `command`; returns when a quorum has it on disk and this member has applied it.
     ///
     /// # Errors

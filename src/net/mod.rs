@@ -4,7 +4,7 @@
 #[cfg(test)]
 #[path = "../../tests/daemon/authority.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the daemon's tests use it too")]
-mod authority;
+pub(crate) mod authority;
 mod certificate;
 mod connect;
 pub(crate) mod explain;

@@ -78,3 +78,42 @@ async fn follow_reloads(connector: Connector, reloads: Option<watch::Receiver<u6
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::config::{Action, read_action};
+    use crate::net::authority::Authority;
+
+    #[tokio::test]
+    async fn a_standby_with_a_plain_listener_shows_no_certificate() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let authority = Authority::new(folder.path());
+        let (cert, key) = authority.sign("host");
+        for (urls, is_accepted) in [
+            ("https://127.0.0.1:1", true),
+            ("https://127.0.0.1:1,http://127.0.0.1:2", false),
+        ] {
+            let flags = [
+                String::from("-config="),
+                format!("--data-dir={}/data", folder.path().display()),
+                format!("--listen-client-urls={urls}"),
+                format!("--cert-file={}", cert.display()),
+                format!("--key-file={}", key.display()),
+                format!("--trusted-ca-file={}", authority.certificate().display()),
+            ];
+            let action = read_action(flags.map(OsString::from), &Default::default());
+            let Action::Run { config, .. } = action.expect("valid") else {
+                panic!("it does not run");
+            };
+            let standby = open_connector(&config).expect("valid files");
+            let member = Acceptor::open(config.client_tls.expect("TLS")).expect("valid files");
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (_connected, accepted) =
+                tokio::join!(standby.connect("localhost", near), member.accept(far));
+            assert_eq!(accepted.is_ok(), is_accepted, "{urls}");
+        }
+    }
+}

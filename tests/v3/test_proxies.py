@@ -13,6 +13,7 @@ from fixture.members import ROOT, Cluster, Member
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, run, wait_for
 from test_etcdctl import Etcdctl
+from test_memory import MB, read_memory
 
 KEY = {"key": encode("a")}
 CHECK, PUT, RANGE = "grpc.health.v1.Health/Check", "etcdserverpb.KV/Put", "etcdserverpb.KV/Range"
@@ -168,6 +169,20 @@ def check_connections(curl):
     curl.start("many", "/v2/keys/quiet[1-7]?wait=true", "--parallel")
     curl.wait_for_output("many", "-max-connections-per-address")
     wait_for(lambda: curl.processes.read_log("many").count("HTTP/2 200") == 6, "six watches share one connection")
+
+
+def test_a_health_watch_does_not_keep_its_request(start_cluster, processes):
+    """It needs no login, and is in no budget."""
+    [member] = start_cluster(size=1).members
+    curl, request = Curl(processes, member.url, "--http2-prior-knowledge"), processes.folder / "request"
+    # In protobuf: a service name of 1 MiB, and the status SERVICE_UNKNOWN.
+    request.write_bytes(to_frame(b"\x0a\x80\x80\x40" + b"s" * (1 << 20)))
+    options = ["-H", "content-type: application/grpc", "--data-binary", f"@{request}"]
+    before, count = read_memory(member), 40
+    for name in map("watch-{}".format, range(count)):
+        curl.start(name, "/grpc.health.v1.Health/Watch", *options)
+        curl.wait_for_output(name, "\x08\x03")
+    assert read_memory(member) - before < 0.75 * count * MB
 
 
 def read_usage(curl, resource):

@@ -6,14 +6,16 @@ use futures_util::FutureExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
-use crate::cluster::{ClusterId, JoinRequest, Member, PublicKey, Refusal};
+use crate::access::Caller;
+use crate::cluster::{ClusterId, JoinRequest, Member, Permit, PublicKey, Refusal};
 use crate::consensus::input::Write;
 use crate::consensus::response::{Responder, V2Responder};
 use crate::consensus::start::watch_tasks;
 use crate::consensus::{
     ClusterChange, DriverInput, InputSender, LiveWatch, Refused, V2Written, WatchRest,
 };
-use crate::store::{Command, Content, HistoryLimits, Interest, Path, codec};
+use crate::store::mvcc::{self, Operation};
+use crate::store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
 
 const NOW: Duration = Duration::from_secs(1);
@@ -23,15 +25,26 @@ struct Cluster {
     cores: Vec<Core>,
     /// Inputs that the cores queue for themselves.
     inputs: mpsc::UnboundedReceiver<DriverInput>,
+    /// The time at which messages arrive.
+    now: Duration,
 }
 
 impl Cluster {
     fn new(size: u64) -> Self {
+        let store = Store::new(HistoryLimits::default()).at_latest_version();
+        Self::with_store(size, &store)
+    }
+
+    fn with_store(size: u64, store: &Store) -> Self {
         let (sender, inputs) = mpsc::unbounded_channel();
         let cores = (1..=size)
-            .map(|id| start(id, size, sender.clone()))
+            .map(|id| start(id, size, store.clone(), sender.clone()))
             .collect();
-        let mut cluster = Self { cores, inputs };
+        let mut cluster = Self {
+            cores,
+            inputs,
+            now: NOW,
+        };
         cluster.cores[0].raft.campaign().expect("a voter");
         cluster.run(size);
         assert!(cluster.cores[0].leads());
@@ -65,12 +78,12 @@ impl Cluster {
                 .cores
                 .iter_mut()
                 .find(|core| core.settings.member == message.to);
-            to.expect("a member").step(message, NOW);
+            to.expect("a member").step(message, self.now);
         }
     }
 }
 
-fn start(id: u64, size: u64, inputs: InputSender) -> Core {
+fn start(id: u64, size: u64, store: Store, inputs: InputSender) -> Core {
     let configuration = Configuration {
         voters: (1..=size).collect(),
         ..Configuration::default()
@@ -80,7 +93,6 @@ fn start(id: u64, size: u64, inputs: InputSender) -> Core {
         term: 1,
         configuration,
     };
-    let store = Store::new(HistoryLimits::default()).at_latest_version();
     let applied = AppliedState::new(store, &snapshot, 1, Instant::now(), NOW);
     let hard_state = HardState {
         term: 1,
@@ -108,7 +120,11 @@ fn start(id: u64, size: u64, inputs: InputSender) -> Core {
 
 /// Does all work of a core, with its writes. Returns its messages.
 fn finish_work(core: &mut Core) -> Vec<Message> {
-    let works: Vec<Work> = std::iter::from_fn(|| core.work(NOW)).collect();
+    finish_work_at(core, NOW)
+}
+
+fn finish_work_at(core: &mut Core, now: Duration) -> Vec<Message> {
+    let works: Vec<Work> = std::iter::from_fn(|| core.work(now)).collect();
     let written = works
         .iter()
         .filter_map(|work| Some(work.write.as_ref()?.number))
@@ -116,7 +132,7 @@ fn finish_work(core: &mut Core) -> Vec<Message> {
     let mut messages: Vec<_> = works.into_iter().flat_map(|work| work.messages).collect();
     if let Some(number) = written {
         core.persisted(number);
-        messages.extend(finish_work(core));
+        messages.extend(finish_work_at(core, now));
     }
     messages
 }
@@ -202,6 +218,7 @@ fn writes_overtake_the_delivery_to_many_long_polls_and_each_gets_its_own_event()
     let Cluster {
         mut cores,
         mut inputs,
+        ..
     } = Cluster::new(1);
     let core = &mut cores[0];
     let mut early: Vec<_> = (0..1_000).map(|_| long_poll(core)).collect();
@@ -352,4 +369,71 @@ fn a_write_that_a_snapshot_has_skipped_ends_at_its_next_retry() {
     follower.applier.install(&meta, store);
     follower.forward_retries(2 * NOW);
     assert!(matches!(result.try_recv(), Ok(Err(Refused::Unanswered))));
+}
+
+/// Returns the store of five initial voters of which three have joined, with a lease of 2 s.
+fn incomplete_store() -> Store {
+    let id = |number: u8| MemberId::new(number.into()).expect("not zero");
+    let members = (1..=3).map(|number| {
+        codec::encode_command(&Command::PutMember(Member {
+            id: id(number),
+            key: PublicKey::new([number; 32]),
+            name: format!("m{number}"),
+            client_url: format!("http://m{number}:4001"),
+            peer_url: format!("http://m{number}:7001"),
+        }))
+    });
+    let grant = mvcc::encode(&Caller::Root, &Operation::Grant { id: 7, ttl: 2 });
+    let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+    for command in members.chain([grant]) {
+        let entry = codec::entry(ClusterTime::ZERO, None, &command);
+        let entry = codec::decode_entry(&entry).expect("valid");
+        store
+            .apply_entry(&entry, 1, &mut Vec::new())
+            .expect("applied");
+    }
+    store.mark_as_etcd3([4, 5].map(|number| Permit {
+        id: id(number),
+        name: String::new(),
+        peer_urls: Vec::new(),
+        is_learner: false,
+    }));
+    store
+}
+
+/// Ticks the leader for this time, and delivers the messages that `arrives` accepts. Returns whether the lease is left.
+fn pass(cluster: &mut Cluster, millis: u64, arrives: impl Fn(&Message) -> bool) -> bool {
+    let end = cluster.now + Duration::from_millis(millis);
+    while cluster.now < end {
+        cluster.now += cluster.cores[0].settings.heartbeat;
+        let now = cluster.now;
+        let leader = cluster.cores.iter_mut().find(|core| core.leads());
+        leader.expect("a leader").tick(now);
+        let work = |core: &mut Core| finish_work_at(core, now);
+        while let Some(mut messages) =
+            (cluster.cores.iter_mut().map(work)).find(|sent| !sent.is_empty())
+        {
+            messages.retain(&arrives);
+            cluster.deliver(messages, 3);
+        }
+    }
+    (cluster.cores[0].applier).with_store(|store| store.leases().count() == 1)
+}
+
+#[test]
+fn a_lease_runs_only_in_a_term_that_began_with_the_quorum_of_all_initial_voters() {
+    let mut cluster = Cluster::with_store(3, &incomplete_store());
+    let before = cluster.cores[0].log_state().last_index;
+    // Two voters are Raft's quorum, but no client can renew. No entry may spend the lease's extension for a new term.
+    assert!(pass(&mut cluster, 5_000, |message| message.to.get() != 3));
+    assert_eq!(cluster.cores[0].log_state().last_index, before);
+
+    let is_no_transfer = |message: &Message| !matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::TimeoutNow);
+    assert!(pass(&mut cluster, 5_000, is_no_transfer));
+    assert!(cluster.cores[0].leads());
+    assert_eq!(cluster.cores[0].log_state().last_index, before);
+
+    assert!(pass(&mut cluster, 1_500, |_| true));
+    assert!(!cluster.cores[0].leads());
+    assert!(!pass(&mut cluster, 5_000, |_| true));
 }

@@ -129,3 +129,27 @@ impl Service {
         Ok((read(&applied)?, Header::of(&applied)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::cluster::MemberId;
+    use crate::config::V3Limits;
+    use crate::consensus::Handle;
+    use crate::store::HistoryLimits;
+
+    #[tokio::test]
+    async fn a_failed_barrier_permits_a_local_read_only_without_a_leader() {
+        for (leader, expected) in [(None, Some(false)), (MemberId::new(2), None)] {
+            let store = Store::new(HistoryLimits::default());
+            let snapshot = Default::default();
+            let mut applied =
+                AppliedState::new(store, &snapshot, 1, Instant::now(), Duration::ZERO);
+            applied.raft_status.leader = leader;
+            let service = Service::new(Handle::without_driver(applied), V3Limits::default());
+            assert_eq!(service.try_barrier().await.ok(), expected);
+        }
+    }
+}

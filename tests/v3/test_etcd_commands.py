@@ -222,9 +222,21 @@ class Pair:
         return processes.start(name, program, *shlex.split(line), env=self.environment(program, {}))
 
 
+def wait_until_listed(cluster):
+    """Wait for the last change of the member list: a member records its v3 address only after it serves."""
+
+    def list_urls():
+        members = cluster.members[0].gateway.call("cluster/member/list", {"linearizable": True})["members"]
+        return {url for member in members for url in member.get("clientURLs", [])}
+
+    wait_for(lambda: list_urls() == {member.url for member in cluster.members}, "the v3 addresses are listed")
+
+
 @pytest.fixture
 def pair(start_cluster, programs, upstream35):
-    member = start_cluster(size=1, election_ms=1000).members[0]
+    cluster = start_cluster(size=1, election_ms=1000)
+    wait_until_listed(cluster)
+    member = cluster.members[0]
     member.gateway.call("lease/grant", {"ID": str(int(LEASE, 16)), "TTL": 900})
     both = Pair(programs, upstream35, member.url)
     both.succeed("put c/a 1")
@@ -237,7 +249,7 @@ def in_all_formats(lines):
 
 
 def test_reads_and_errors(pair):
-    pair.compare(in_all_formats([*FORMATTED, "endpoint health", "endpoint status --cluster"]))
+    pair.compare(in_all_formats([*FORMATTED, "endpoint health"]))
     pair.compare(["get '' --from-key --count-only -w=fields", "get c/a --hex -w json"])
     pair.compare(READS)
     pair.compare(["get c/a"], ETCDCTL_WRITE_OUT="json")
@@ -253,6 +265,10 @@ def test_reads_and_errors(pair):
         message = pair.run(pair.ours, f"get c/a {flag} {value}", ETCDCTL_ENDPOINTS="" if flag == "--endpoints" else bracketed).stderr
         assert re.search(rf"{flag}[ :]", message), message
     pair.compare(["version"], mask=r"\.\d+(?=\nAPI)")
+    # While a lease exists, the leader logs its clock every 10 s, which changes Raft's indices between two commands.
+    for lease in pair.succeed("lease list").splitlines()[1:]:
+        pair.run(pair.ours, f"lease revoke {lease}")
+    pair.compare(in_all_formats(["endpoint status --cluster"]))
 
 
 def test_writes(pair):
@@ -268,8 +284,8 @@ def test_endpoints_that_are_down(pair):
     up, down = pair.variables["ETCDCTL_ENDPOINTS"], f"127.0.0.1:{free_ports(1)[0]}"
     lines = ["get c/a", "endpoint health -w json", "endpoint status -w table", "get c/a --user a:b --dial-timeout 200ms"]
     assert pair.compare([f"{line} --command-timeout 200ms" for line in lines], ETCDCTL_ENDPOINTS=down) == [1, 1, 1, 2]
-    lines = ["get c/a", "endpoint health", "snapshot save unused"]
-    assert pair.compare(lines, ETCDCTL_ENDPOINTS=f"{down},{up}", ETCDCTL_COMMAND_TIMEOUT="2s") == [0, 1, 5]
+    lines = ["get c/a --command-timeout 30s", "endpoint health --command-timeout 2s", "snapshot save unused"]
+    assert pair.compare(lines, ETCDCTL_ENDPOINTS=f"{down},{up}") == [0, 1, 5]
 
 
 @pytest.mark.parametrize("verb", ["lock", "elect"])
@@ -325,7 +341,8 @@ def test_without_a_quorum(start_cluster, programs, upstream35, processes, folder
     assert len(pair.succeed("endpoint health", ETCDCTL_CLUSTER="true").splitlines()) == 2
     assert pair.compare(["defrag", "endpoint hashkv"], mask=r"127.*", ETCDCTL_CLUSTER="true") == [0, 0]
     gone.kill()
-    holder = pair.start(processes, "holder", pair.ours, "lock q --command-timeout 200ms echo in")
+    # The next four commands outlast its timeout, within which it must also release the lock.
+    holder = pair.start(processes, "holder", pair.ours, "lock q --command-timeout 1s echo in")
     short = {"ETCDCTL_COMMAND_TIMEOUT": "300ms"}
     assert pair.compare(["endpoint health -w json"], **short) == [1]
     for line in ("get k", "put k v"):
@@ -348,6 +365,7 @@ def test_a_lock_ends_with_its_lease(pair, processes):
 def test_certificates_and_users(server, start_cluster, programs, upstream35, processes, folder):
     if server == "ours":
         cluster = start_cluster(size=1, has_tls=True, election_ms=1000)
+        wait_until_listed(cluster)
         options = ["-ca-file", cluster.ca]
     else:
         cluster = UpstreamCluster(upstream35 / "etcd", processes, size=1, has_tls=True, election_ms=500)
@@ -398,6 +416,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
 
 def test_members(start_cluster, programs, upstream35):
     cluster = start_cluster(size=2, election_ms=1000)
+    wait_until_listed(cluster)
     leader, follower = cluster.leader(), cluster.follower()
     pair = Pair(programs, upstream35, leader.url)
     ids = {one["name"]: f"{one['ID']:x}" for one in json.loads(pair.succeed("member list -w json"))["members"]}

@@ -255,6 +255,7 @@ def test_a_single_member_with_our_options_grows_with_those_of_etcd(programs, ups
         host.options = ["-peer-secret-file", secret]
     hosts.start(first, second)
     third_id = hosts.add(second, third, "--learner")
+    wait_for(lambda: third_id in list_states(programs, first), "the first member has applied the addition")
     assert list_states(programs, first)[third_id] == "unstarted"
     third.start()
     assert third.process.wait(TIMEOUT) == 1
@@ -375,6 +376,7 @@ def test_peer_urls_change_by_member_update_and_their_scheme_on_all_hosts_at_once
     hosts.start(moved)
     by_name = named.peer_url.replace("127.0.0.1", "localhost")
     assert "updated" in update(named, by_name)
+    wait_for(lambda: by_name in hosts.list(named), "the member has applied its new URL")
     named.stop()
     hosts.start(named)
     assert f"used={by_name}" in named.read_log().replace('"', "")

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 from fixture.gateway import Gateway, Refused, encode, get_revision
+from fixture.network import list_files
 from fixture.ports import free_ports
-from fixture.processes import kill_tree, run, wait_for
+from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
 DOCS = Path(__file__).parents[2] / "docs" / "configuration.md"
 CONFIG_ERROR = 78
@@ -40,7 +41,7 @@ def connect(port, tls):
 
 
 def listening_ports(process):
-    inodes = {entry.readlink().name for entry in Path(f"/proc/{process.pid}/fd").iterdir() if entry.exists()}
+    inodes = set(list_files(process.pid))
     rows = [row.split() for name in ("tcp", "tcp6") for row in Path("/proc/net", name).read_text().splitlines()[1:]]
     return {int(row[1].split(":")[1], 16) for row in rows if row[3] == "0A" and f"socket:[{row[9]}]" in inodes}
 
@@ -328,7 +329,7 @@ def test_a_cluster_with_generated_certificates_compacts_and_ends_tokens(new_host
     wait_for(lambda: subprocess.run(health, capture_output=True, check=False).returncode == 0, "both are healthy")
     gateway = Gateway(hosts[1].port, unverified)
     revision = get_revision(gateway.put("k", "2"))
-    wait_for(lambda: not gateway.try_call("kv/range", {"key": encode("k"), "revision": revision - 1}), "it is compacted")
+    wait_for(lambda: not gateway.try_call("kv/range", {"key": encode("k"), "revision": revision - 1}, TIMEOUT), "it is compacted")
     with pytest.raises(Refused, match="compacted"):
         gateway.call("kv/range", {"key": encode("k"), "revision": revision - 1})
     with gateway.open("watch", {"create_request": {"key": encode("k"), "progress_notify": True}}) as stream:

@@ -416,7 +416,7 @@ def test_a_minority_goes_on_only_by_force(start_etcd):
     cluster = start_etcd()
     member = cluster.members[0]
     member.gateway.call("lease/grant", {"ID": 7, "TTL": 2})
-    member.gateway.call("kv/put", {"key": encode("/leased"), "lease": 7})
+    revision = get_revision(member.gateway.call("kv/put", {"key": encode("/leased"), "lease": 7}))
     cluster.kill()
     cluster.start_ours(member)
     cluster.wait_for_our_log(member, "waiting for a majority: 1 of 3 voters run oxetcd")
@@ -424,10 +424,12 @@ def test_a_minority_goes_on_only_by_force(start_etcd):
     with pytest.raises(NoAnswer):
         member.gateway.list("/")
     member.kill()
+    started = time.monotonic()
     cluster.start_ours(member, "-force-new-cluster")
     wait_until_serving([member])
-    assert member.gateway.list("/") == {"/leased": ""}
+    assert [decode(kv["key"]) for kv in member.gateway.call("kv/range", {**EVERYTHING, "revision": revision})["kvs"]] == ["/leased"]
     wait_for(lambda: not member.gateway.list("/"), "the lease expires")
+    assert time.monotonic() - started >= 2
     assert len(member.gateway.call("cluster/member/list")["members"]) == 1
 
 
@@ -489,7 +491,7 @@ def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd):
         assert not member.gateway.try_call("kv/put", {"key": encode("/ours")}, timeout=1)
         assert not member.gateway.try_call("kv/range", {"key": encode("/ours")}, timeout=1)
     wait_for(returning.is_serving, "etcd has its quorum again")
-    assert any("no quorum, since initial members" in cluster.read_our_log(member) for member in switched)
+    wait_for(lambda: "no quorum, since initial members" in "".join(map(cluster.read_our_log, switched)), "the leader says why")
 
 
 def test_a_damaged_host_joins_without_its_data_and_later_keys_go_back(start_etcd, programs, folder):

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use crate::config::OWN_FOLDER;
 use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
@@ -22,7 +23,7 @@ pub(super) fn check(directory: &Path) -> Result<(), Failure> {
     let newer = std::env::var(NEWER).ok();
     let is_newer = newer.is_some();
     let default = Path::new(DATA_DIRECTORY);
-    let is_default = directory == default || is_newer && directory == default.join("oxetcd");
+    let is_default = directory == default || is_newer && directory == default.join(OWN_FOLDER);
     let list = std::env::var_os(LIST);
     let found =
         list.and_then(|list| find_replaced(directory, is_default, is_newer, Path::new(&list)));

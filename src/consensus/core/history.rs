@@ -32,7 +32,7 @@ impl Core {
                 return None;
             }
             let (revision, reason) = match self.settings.store_bytes_max {
-                Some(quota) if is_short_of_room(store, quota) => (halve(keyspace)?, "quota"),
+                Some(quota) if is_near_quota(store, quota) => (halve(keyspace)?, "quota"),
                 Some(_) | None => (keyspace.aged_compaction(now)?, "age"),
             };
             let history_bytes = keyspace.past_bytes();
@@ -48,11 +48,11 @@ impl Core {
     }
 }
 
-/// Returns whether old versions take more than half of the room that the current data leaves.
-fn is_short_of_room(store: &Store, quota: u64) -> bool {
+/// Returns whether old versions take more than half of the space that the current data leaves.
+fn is_near_quota(store: &Store, quota: u64) -> bool {
     let past = store.keyspace().past_bytes() as u64;
-    let room = quota.saturating_sub(store.size().bytes as u64 - past);
-    past > (room / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
+    let free = quota.saturating_sub(store.size().bytes as u64 - past);
+    past > (free / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
 }
 
 /// Returns the revision in the middle of the history, unless there is none.

@@ -174,7 +174,10 @@ impl Core {
             let all = voters + store.missing_voters().count();
             store.is_forming() && voters + ready < majority(all)
         });
-        for id in due.into_iter().filter(|_| !is_early) {
+        if is_early {
+            return;
+        }
+        for id in due {
             self.changes.add(ClusterChange::Promote(id), None, now);
         }
     }

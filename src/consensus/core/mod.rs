@@ -56,7 +56,7 @@ use crate::wal::{HardState, SnapshotMeta};
 use apply::Applier;
 use clock::Clock;
 use hashes::{Agreement, Hashes};
-use snapshot_schedule::{SnapshotSchedule, weigh};
+use snapshot_schedule::{SnapshotSchedule, total_bytes};
 
 pub use work::{Recovered, WalWrite, Work};
 
@@ -152,7 +152,7 @@ impl Core {
         let metrics = read(&applied).metrics.clone();
         let subscriptions = Subscriptions::new(watch_tasks, metrics.clone());
         let raft_status = read(&applied).raft_status;
-        let store_bytes = weigh(&read(&applied).store);
+        let store_bytes = total_bytes(&read(&applied).store);
         let mut core = Self {
             ticked_until: now,
             clock,

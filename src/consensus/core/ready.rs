@@ -9,7 +9,7 @@ use tracing::info;
 use super::{Core, WalWrite, Work};
 use crate::cluster::MemberId;
 use crate::consensus::adapter::convert;
-use crate::consensus::core::snapshot_schedule::{SnapshotJob, weigh};
+use crate::consensus::core::snapshot_schedule::{SnapshotJob, total_bytes};
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
 use crate::wal::{Batch, SnapshotMeta};
@@ -148,7 +148,7 @@ impl Core {
         self.raft.advance_apply_to(self.applier.applied_index());
         self.forget_entries();
         let (written, store_bytes) =
-            (self.applier).with_store(|store| (store.clock(), weigh(store)));
+            (self.applier).with_store(|store| (store.clock(), total_bytes(store)));
         self.clock.advance_to(written, now);
         self.clock_proposed = self.clock_proposed.filter(|stamp| *stamp > written);
         self.maintenance_proposed.take_if(|stamp| *stamp <= written);
@@ -191,7 +191,7 @@ impl Core {
         self.clock.follow(meta.term, store.clock(), now);
         self.clock.advance_to(store.clock(), now);
         self.raft.mut_store().reset(meta.clone());
-        self.snapshots.record_installed(meta, weigh(&store));
+        self.snapshots.record_installed(meta, total_bytes(&store));
         self.applier.install(meta, store);
     }
 

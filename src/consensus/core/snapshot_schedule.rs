@@ -54,7 +54,7 @@ pub(crate) struct SnapshotSchedule {
     durable_index: u64,
     last_bytes: u64,
     log_bytes: u64,
-    /// The [size](weigh) of the store now, and when the last snapshot was started.
+    /// The [size](total_bytes) of the store now, and when the last snapshot was started.
     store_bytes: u64,
     last_store_bytes: u64,
     /// The callers that wait for a snapshot, each with the index that it must contain. Bounded by the requests of clients.
@@ -86,7 +86,7 @@ struct SpaceAttempt {
 }
 
 impl SnapshotSchedule {
-    /// Creates the schedule of a member whose last snapshot is at index `last`, with a store of this [size](weigh).
+    /// Creates the schedule of a member whose last snapshot is at index `last`, with a store of this [size](total_bytes).
     pub(crate) fn new(settings: &Settings, last: u64, store_bytes: u64) -> Self {
         let every = settings.snapshot_every;
         Self {
@@ -109,7 +109,7 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Counts the bytes of applied entries, after which the store has this [size](weigh).
+    /// Counts the bytes of applied entries, after which the store has this [size](total_bytes).
     pub(crate) fn add_applied(&mut self, bytes: u64, store_bytes: u64) {
         self.log_bytes += bytes;
         self.store_bytes = store_bytes;
@@ -257,7 +257,7 @@ impl SnapshotSchedule {
         self.failures >= 2 && self.is_needed
     }
 
-    /// Records that a snapshot from the leader replaced the store by one of this [size](weigh).
+    /// Records that a snapshot from the leader replaced the store by one of this [size](total_bytes).
     pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta, store_bytes: u64) {
         self.last_index = meta.index;
         self.durable_index = meta.index;
@@ -281,7 +281,7 @@ impl SnapshotSchedule {
 }
 
 /// Returns the size of a store with its history, in bytes: roughly that of its snapshot, and of its memory.
-pub(crate) fn weigh(store: &Store) -> u64 {
+pub(crate) fn total_bytes(store: &Store) -> u64 {
     let size = store.size();
     (size.bytes + size.event_bytes) as u64
 }

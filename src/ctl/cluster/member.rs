@@ -64,20 +64,20 @@ struct Row<'a> {
 }
 
 async fn list(session: &Session) -> Result<(), Exit> {
-    let page = members::read_page(session).await?;
-    let survey = Survey::take_of(session, page.members).await;
+    let list = members::read_list(session).await?;
+    let survey = Survey::take_of(session, list.members).await;
     let has_leader = survey.members.iter().any(|one| one.member.is_leader);
     let joined = survey.members.iter().map(|Answered { member, answer }| {
         let state = match answer {
             Err(absence) if absence.is_absent() => absence.state(),
             _ if member.is_leader => "leader",
-            _ if page.learners.contains(&member.id) => "learner",
+            _ if list.learners.contains(&member.id) => "learner",
             _ if has_leader => "follower",
             _ => "unknown",
         };
         (member, state)
     });
-    let unstarted = page.unstarted.iter().map(|member| (member, "unstarted"));
+    let unstarted = list.unstarted.iter().map(|member| (member, "unstarted"));
     let rows = joined.chain(unstarted).map(|(member, state)| Row {
         name: &member.name,
         id: &member.id,
@@ -113,9 +113,9 @@ async fn list(session: &Session) -> Result<(), Exit> {
 }
 
 async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
-    let page = members::read_page(session).await?;
+    let list = members::read_list(session).await?;
     survey::refuse_split(&survey::foreign_endpoints(session).await)?;
-    let all = || page.members.iter().chain(&page.unstarted);
+    let all = || list.members.iter().chain(&list.unstarted);
     let Some(member) =
         all().find(|member| !wanted.is_empty() && (member.name == wanted || member.id == wanted))
     else {
@@ -125,9 +125,9 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
             names.join(", ")
         )));
     };
-    let has_joined = page.members.contains(member);
+    let has_joined = list.members.contains(member);
     let answer = if has_joined {
-        send_removal(session, &page.members, member).await?
+        send_removal(session, &list.members, member).await?
     } else {
         send_removal_by_id(session, member).await?
     };
@@ -137,7 +137,7 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     let text = format!("Removed member {} from cluster\n", name_or_id(member));
     let json = json!({ "removed": { "name": member.name, "id": member.id } });
     session.output.print_result(&text, &json)?;
-    if has_joined && page.is_etcd3 {
+    if has_joined && list.is_etcd3 {
         stderr::line(format_args!(
             "if etcd still runs on that host, it exits; to use the host again, empty its data directory and run member add"
         ));

@@ -37,7 +37,7 @@ pub(crate) struct Member {
 /// The members of a cluster, with the states that `member add` creates.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Page {
+pub(crate) struct MemberList {
     /// Those that have joined.
     pub(crate) members: Vec<Member>,
     /// Those that were added and have not joined.
@@ -57,7 +57,7 @@ pub(crate) struct Page {
 ///
 /// No member can be reached, or none returns a list of members.
 pub(crate) async fn list(session: &Session) -> Result<Vec<Member>, Exit> {
-    Ok(read_page(session).await?.members)
+    Ok(read_list(session).await?.members)
 }
 
 /// Reads the members as [`list`] does, with their states.
@@ -65,24 +65,24 @@ pub(crate) async fn list(session: &Session) -> Result<Vec<Member>, Exit> {
 /// # Errors
 ///
 /// Returns the errors of [`list`].
-pub(crate) async fn read_page(session: &Session) -> Result<Page, Exit> {
+pub(crate) async fn read_list(session: &Session) -> Result<MemberList, Exit> {
     let answer = session.client.send(&Request::page("/v2/members")).await?;
-    let page = serde_json::from_slice::<Page>(&answer.body);
-    let mut page = match page.ok().filter(|_| answer.is_success()) {
-        Some(page) => page,
-        None => Page {
+    let list = serde_json::from_slice::<MemberList>(&answer.body);
+    let mut list = match list.ok().filter(|_| answer.is_success()) {
+        Some(list) => list,
+        None => MemberList {
             members: list_of_0_4(session).await?,
-            ..Page::default()
+            ..MemberList::default()
         },
     };
     let leader = find_leader(session).await?;
-    for member in &mut page.members {
+    for member in &mut list.members {
         member.is_leader = leader
             .as_ref()
             .is_some_and(|leader| *leader == member.id || member.peer_urls.contains(leader));
     }
-    page.members.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(page)
+    list.members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(list)
 }
 
 /// The members in the tree of etcd 0.4.

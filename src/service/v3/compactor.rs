@@ -25,7 +25,7 @@ const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 /// The schedule of compactions. Pure.
 struct Schedule {
     rule: AutoCompaction,
-    /// The revisions of late, the oldest first.
+    /// Recent revisions with their times, the oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The time before which no periodic compaction is due.
     next: Duration,

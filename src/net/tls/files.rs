@@ -67,7 +67,7 @@ pub(super) fn add_ca_certificates(
     Ok(found)
 }
 
-/// Returns the roots of chains. A certificate with `CA:FALSE` is none: if it is self-signed, [`Pinned`] accepts it alone.
+/// Returns the roots of chains. A certificate with `CA:FALSE` is none: if it is self-signed, `Pinned` accepts it alone.
 pub(super) fn to_issuers(listed: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut issuers = RootCertStore::empty();
     let permitted = listed.iter().filter(|one| certificate::may_issue(one));

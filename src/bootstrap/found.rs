@@ -13,7 +13,7 @@ use crate::config::MemberConfig;
 use crate::consensus;
 use crate::host::{Failure, systemd};
 use crate::membership::client::RetryPolicy;
-use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
+use crate::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, WallTime, image};
 use crate::wal::{DataDir, Founding, SnapshotMeta, draw_member, random_number, write_snapshot};
 
 /// The origin and the initial settings of a new cluster.
@@ -70,14 +70,14 @@ pub(super) fn found_cluster(
     get_or_create_id(&mut directory, &spec.name, founding)?;
     let member = identify(&directory, spec)?;
     let empty = Store::new(limits).at_latest_version();
-    let mut store = add_founder(empty, &member, &settings)?;
+    let mut store = add_founder(empty, consensus::wall_clock(), &member, &settings)?;
     if let Some(permits) = permits {
         store.mark_as_etcd3(permits);
     }
     write_first_snapshot(directory, member, store)
 }
 
-/// Founds the cluster that continues one of etcd with its data in `store`. The founder keeps its id.
+/// Founds the cluster that continues one of etcd with its data in `store`, whose deadlines count from `zero`. The founder keeps its id.
 ///
 /// # Errors
 ///
@@ -85,7 +85,7 @@ pub(super) fn found_cluster(
 pub(super) fn found_from_etcd(
     mut directory: DataDir,
     (spec, id): (MemberSpec, MemberId),
-    store: Store,
+    (store, zero): (Store, WallTime),
     settings: &Settings,
     permits: Vec<Permit>,
 ) -> Result<PreparedMember, Failure> {
@@ -94,7 +94,7 @@ pub(super) fn found_from_etcd(
     directory.found(&spec.name, Founding::Forced)?;
     directory.adopt_id(id)?;
     let member = identify(&directory, spec)?;
-    let mut store = add_founder(store, &member, settings)?;
+    let mut store = add_founder(store, zero, &member, settings)?;
     store.mark_as_etcd3(permits);
     write_first_snapshot(directory, member, store)
 }
@@ -137,10 +137,14 @@ pub(super) fn draw_cluster() -> Result<ClusterId, Failure> {
     ClusterId::new(random_number()?).ok_or_else(zero)
 }
 
-/// Adds the founder and the settings to the first store of a cluster.
-fn add_founder(mut store: Store, founder: &Member, settings: &Settings) -> Result<Store, Failure> {
+/// Adds the founder and the settings to the first store of a cluster, whose clock reads zero at the wall time `zero`.
+fn add_founder(
+    mut store: Store,
+    zero: WallTime,
+    founder: &Member,
+    settings: &Settings,
+) -> Result<Store, Failure> {
     let settings = Command::PutSettings(bytes::Bytes::from(settings.to_string()));
-    let zero = consensus::wall_clock();
     let founder = Command::PutMember(founder.clone());
     for command in [Command::SetWallClock { zero }, founder, settings] {
         let stamped = Stamped {

@@ -22,6 +22,7 @@ use super::found::found_from_etcd;
 use super::join::{JoinAttempt, try_to_join};
 use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
+use crate::backoff::Backoff;
 use crate::cluster::{MemberId, MemberSpec, Permit};
 use crate::config::{EtcdFiles, MemberConfig};
 use crate::consensus::wall_clock;
@@ -33,8 +34,9 @@ use crate::plural::counted;
 use crate::store::HistoryLimits;
 use crate::wal::{DataDir, Note};
 
-/// The time between two rounds of questions to the other hosts. Once etcd has lost its quorum, clients wait for three rounds.
-const SURVEY_INTERVAL: Duration = Duration::from_millis(300);
+/// The delay between two rounds of questions to the other hosts. It starts again with each change of the status, since clients wait
+/// for three rounds once etcd has lost its quorum.
+const SURVEY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 
 /// The time after a refusal to join, which an operator has to resolve.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -122,6 +124,7 @@ impl Takeover {
             peer_url,
         };
         let (mut survey, mut reported) = (Survey::default(), String::new());
+        let mut backoff = SURVEY_BACKOFF;
         while self.record.state.phase != Phase::Founding {
             let own = &self.record.state;
             survey = survey.repeat(&access.pages, own, &config.peers).await;
@@ -129,7 +132,7 @@ impl Takeover {
                 check_force(&survey, own)?;
                 break;
             }
-            let mut interval = SURVEY_INTERVAL;
+            let mut is_refused = false;
             let status = match decide(own, &survey.states()) {
                 Step::Wait => survey.describe(own),
                 Step::Vote(founder) => {
@@ -159,9 +162,7 @@ impl Takeover {
                         }
                         JoinAttempt::Failed(back, failure) => {
                             directory = *back;
-                            if failure.refusal().is_some() {
-                                interval = REFUSAL_INTERVAL;
-                            }
+                            is_refused = failure.refusal().is_some();
                             explain_join(&failure, &spec)
                         }
                     }
@@ -171,8 +172,10 @@ impl Takeover {
                 info!("{status}");
                 systemd::status(&status);
                 reported = status;
+                backoff.reset();
             }
-            sleep(interval).await;
+            let delay = backoff.next_delay();
+            sleep(if is_refused { REFUSAL_INTERVAL } else { delay }).await;
         }
         self.found(config, directory, spec).map(Some)
     }
@@ -276,7 +279,8 @@ impl Takeover {
                 self.path.display()
             )));
         };
-        let store = content.to_store(wall_clock());
+        let now = wall_clock();
+        let store = content.to_store(now);
         let store = store.map_err(|error| Failure::Directory(error.to_string()))?;
         if !content.orphans.is_empty() {
             let count = counted(content.orphans.len(), "key has", "keys have");
@@ -306,7 +310,7 @@ impl Takeover {
         let member = found_from_etcd(
             directory,
             (spec, id),
-            store,
+            (store, now),
             &config.settings,
             permits.collect(),
         )?;

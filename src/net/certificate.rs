@@ -7,6 +7,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::public_key::PublicKey;
+use x509_parser::x509::X509Version;
 use x509_parser::{oid_registry as oid, parse_x509_certificate};
 
 /// An extended key usage.
@@ -44,6 +45,15 @@ pub(super) fn may_issue(certificate: &CertificateDer<'_>) -> bool {
         |parsed| matches!(parsed.basic_constraints(), Ok(Some(found)) if !found.value.ca),
     );
     can_verify(certificate) && !is_leaf
+}
+
+/// Tells whether Go takes it for an issuer: it says `CA:TRUE` or has version 1, and its key usage, if any, permits that.
+pub(super) fn is_marked_as_issuer(certificate: &CertificateDer<'_>) -> bool {
+    holds(certificate, |parsed| {
+        let may_sign = (parsed.key_usage())
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        may_sign && (parsed.is_ca() || parsed.version() == X509Version::V1)
+    })
 }
 
 /// Returns the name that the certificate of `host` must have; an IPv6 zone is no part of it.

@@ -66,6 +66,7 @@ pub(crate) fn check_peer(
     // Other members may allow other names.
     let chains_only = &TlsPolicy {
         accepts_version_1: policy.accepts_version_1,
+        needs_marked_issuers: policy.needs_marked_issuers,
         ..TlsPolicy::default()
     };
     let (_, clients) = server_config(files, chains_only, provider(), ALL_VERSIONS)?;

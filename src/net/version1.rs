@@ -55,7 +55,9 @@ impl<'a> Version1<'a> {
         validity::check(&self.der.into(), now)?;
         let mut issuers = authorities.iter().filter(|one| certificate::may_issue(one));
         if issuers.any(|issuer| {
-            parse_x509_certificate(issuer).is_ok_and(|(_, issuer)| self.is_signed_by(&issuer))
+            certificate::is_marked_as_issuer(issuer)
+                && parse_x509_certificate(issuer)
+                    .is_ok_and(|(_, issuer)| self.is_signed_by(&issuer))
         }) {
             return Ok(());
         }

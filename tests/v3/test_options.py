@@ -399,19 +399,26 @@ def test_a_restore_has_the_variables_only_if_its_cluster_was_formed_with_them(ne
     assert not (host.directory / "restored").exists()
 
 
-@pytest.mark.parametrize("has_ca", [False, True])
-def test_a_certificate_that_is_no_ca_verifies_only_itself(new_host, folder, has_ca):
+@pytest.mark.parametrize(("has_ca", "extensions", "is_issuer"), [
+    (False, "basicConstraints=critical,CA:FALSE", False),
+    (True, "basicConstraints=critical,CA:FALSE", False),
+    (True, "extendedKeyUsage=clientAuth", False),
+    (True, "basicConstraints=CA:TRUE\nkeyUsage=digitalSignature", False),
+    (True, "basicConstraints=CA:TRUE", True),
+])
+def test_a_certificate_that_is_no_ca_verifies_only_itself(new_host, folder, has_ca, extensions, is_issuer):
     host, authority = new_host(scheme="https"), Authority(folder)
     (folder / "app").mkdir()
     app, trusted = Authority(folder / "app"), folder / "trusted.crt"
-    run("openssl", "req", "-x509", "-key", app.key, "-subj", "/CN=app", "-addext", "basicConstraints=critical,CA:FALSE",
-        "-out", app.cert)
+    (folder / "app.ext").write_text(extensions)
+    run("openssl", "x509", "-req", "-key", app.key, "-extfile", folder / "app.ext", "-out", app.cert,
+        stdin=run("openssl", "req", "-new", "-key", app.key, "-subj", "/CN=app"))
     trusted.write_text(app.cert.read_text() + (authority.cert.read_text() if has_ca else ""))
     own = authority.issue("member")
     host.start(*host.flags(), f"--cert-file={own[0]}", f"--key-file={own[1]}", f"--trusted-ca-file={trusted}")
     identities = [(app.cert, app.key), own, app.issue("root"), app.issue("old", usage=None)]
     statuses = [status(host.port, "/version", authority.context(identity)) for identity in identities]
-    assert statuses == [200, 200 if has_ca else None, None, None]
+    assert statuses == [200, 200 if has_ca else None, *[200 if is_issuer else None] * 2]
 
 
 def test_a_certificate_may_serve_only_the_metrics(new_host, folder):

@@ -20,6 +20,8 @@ pub(crate) struct TlsPolicy {
     pub(crate) allowed_hosts: Vec<String>,
     /// Whether a client may have an X.509 version 1 certificate, as Go permits.
     pub(crate) accepts_version_1: bool,
+    /// Whether an issuer in the CA file must say that it is one, as Go requires.
+    pub(crate) needs_marked_issuers: bool,
     /// Whether a server's own certificate may stand in the CA file, whoever has issued it, as Go permits.
     pub(crate) pins_servers: bool,
     /// Whether the port has no files, and a generated certificate instead.

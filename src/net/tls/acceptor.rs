@@ -266,7 +266,7 @@ pub(in crate::net) fn server_config(
             let mut roots = RootCertStore::empty();
             let listed = add_ca_certificates(&mut roots, ca)?;
             let verifier =
-                WebPkiClientVerifier::builder_with_provider(to_issuers(&listed), provider)
+                WebPkiClientVerifier::builder_with_provider(to_issuers(&listed, policy), provider)
                     .clear_root_hint_subjects()
                     .add_root_hint_subjects(roots.subjects());
             let verifier = verifier.build().map_err(|error| unusable(ca, &error))?;

@@ -296,7 +296,7 @@ pub(in crate::net) fn client_config(
         return Err(Error::NoCaCertificates);
     }
     let servers =
-        WebPkiServerVerifier::builder_with_provider(to_issuers(&listed), provider.clone())
+        WebPkiServerVerifier::builder_with_provider(to_issuers(&listed, policy), provider.clone())
             .build()
             .map_err(|_| Error::NoCaCertificates)?;
     let servers: Arc<dyn ServerCertVerifier> = if policy.pins_servers {

@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, Der, PrivateKeyDer, TrustA
 use tokio_rustls::rustls::{self, InconsistentKeys, RootCertStore};
 
 use super::Error;
-use crate::config::TlsFiles;
+use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::{certificate, explain, pem, validity};
 
 /// Check that the certificate is valid at this time.
@@ -68,9 +68,14 @@ pub(super) fn add_ca_certificates(
 }
 
 /// Returns the roots of chains. A certificate with `CA:FALSE` is none: if it is self-signed, `Pinned` accepts it alone.
-pub(super) fn to_issuers(listed: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+pub(super) fn to_issuers(
+    listed: &[CertificateDer<'static>],
+    policy: &TlsPolicy,
+) -> Arc<RootCertStore> {
     let mut issuers = RootCertStore::empty();
     let permitted = listed.iter().filter(|one| certificate::may_issue(one));
+    let permitted = permitted
+        .filter(|one| !policy.needs_marked_issuers || certificate::is_marked_as_issuer(one));
     issuers.add_parsable_certificates(permitted.cloned());
     if issuers.is_empty() {
         // The library requires a root. This one has no key, so it verifies nothing.

@@ -82,6 +82,7 @@ impl Translation {
             only_version: (min == max).then_some(min),
             cipher_suites: suites.unwrap_or_default(),
             accepts_version_1: self.is_etcd3,
+            needs_marked_issuers: self.is_etcd3,
             ..TlsPolicy::default()
         })
     }

@@ -136,7 +136,8 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     flags.collect()
 }
 
-/// Gives our flags in a message the names that they have in etcd's program.
+/// Gives our flags in a message the names that they have in etcd's program. A name that may be part of the user's text
+/// stays: both are valid.
 pub(super) fn rename_flags(message: &str) -> String {
     let names = [
         ("--peers", "--endpoints"),
@@ -146,7 +147,27 @@ pub(super) fn rename_flags(message: &str) -> String {
         ("--username", "--user"),
         ("--total-timeout", "--command-timeout"),
     ];
-    names.iter().fold(message.to_owned(), |text, (own, etcd)| {
+    let variables =
+        std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_"));
+    let typed: Vec<_> = std::env::args_os()
+        .chain(variables.map(|(_, value)| value))
+        .collect();
+    let is_typed = |own: &str| {
+        typed
+            .iter()
+            .any(|word| word.to_string_lossy().contains(own))
+    };
+    // Such as a path from a file.
+    let is_in_word = |own: &str| {
+        let mut starts = message
+            .match_indices(own)
+            .map(|(start, _)| &message[..start]);
+        starts.any(|before| !before.is_empty() && !before.ends_with([' ', '\n', '(', '\'']))
+    };
+    let names = names
+        .iter()
+        .filter(|(own, _)| !is_typed(own) && !is_in_word(own));
+    names.fold(message.to_owned(), |text, (own, etcd)| {
         text.replace(own, etcd)
     })
 }

@@ -466,9 +466,17 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
         return f"--data-dir {one.directory} snapshot --name {one.name} restore {folder}/saved {peer}"
 
     for member in cluster.members:
-        for flag in (f"--initial-cluster {everyone}", "", f"--initial-cluster {member.name}=http://127.0.0.1:1"):
+        for flag, remedy in [
+            (f"--initial-cluster {everyone}", "member add"),
+            ("", f"Add --initial-cluster {member.name}=http://{member.peer_address}\n"),
+            (f"--initial-cluster {member.name}=http://127.0.0.1:1", "Use --initial-advertise-peer-urls http://127.0.0.1:1\n"),
+            ("--initial-cluster other=http://127.0.0.1:1", "Give --name"),
+        ]:
             refused = pair.run(pair.ours, f"{restore(member)} {flag}")
-            assert refused.returncode == 1 and "member add" in refused.stderr and not member.directory.exists()
+            assert refused.returncode == 1 and remedy in refused.stderr and not member.directory.exists()
+            assert ("On every host" in refused.stderr) == (everyone in flag)
+    for path in ("./x--key-file", "'a --peers'"):
+        assert path.strip("'") in pair.run(pair.ours, f"snapshot status {path}").stderr
     first, *others = cluster.members
     alone = f"{restore(first)} --initial-cluster {first.name}=http://{first.peer_address}"
     if is_upstream:

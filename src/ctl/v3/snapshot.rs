@@ -216,17 +216,36 @@ fn check_alone(matches: &ArgMatches) -> Result<(), Exit> {
     let entries = split(cluster).map(|entry| entry.split_once('=').unwrap_or((entry, "")));
     let (own, others): (Vec<_>, Vec<_>) = entries.partition(|(member, _)| *member == name);
     let is_listed = |url| own.iter().any(|(_, listed)| is_same_url(listed, url));
-    let problem = if own.is_empty() {
-        format!("couldn't find local name {name:?} in the initial cluster configuration")
-    } else if !others.is_empty() {
-        String::from("not restored: --initial-cluster has other members")
-    } else if split(urls).count() != own.len() || !split(urls).all(is_listed) {
-        format!("--initial-advertise-peer-urls={urls} does not match --initial-cluster={cluster}")
-    } else {
-        return Ok(());
+    let mismatch = |problem: String, remedy: String| {
+        let remedy = if args::text(matches, "initial-cluster").is_some() {
+            remedy
+        } else {
+            let entries = Vec::from_iter(split(urls).map(|url| format!("{name}={url}")));
+            format!("Add --initial-cluster {}", entries.join(","))
+        };
+        Err(Exit::usage(format!("{problem}\n{remedy}")))
     };
+    if own.is_empty() {
+        return mismatch(
+            format!("couldn't find local name {name:?} in the initial cluster configuration"),
+            String::from("Give --name the name that this member has in --initial-cluster"),
+        );
+    }
+    if others.is_empty() {
+        if split(urls).count() == own.len() && split(urls).all(is_listed) {
+            return Ok(());
+        }
+        let listed = Vec::from_iter(own.iter().map(|(_, url)| *url)).join(",");
+        return mismatch(
+            format!(
+                "--initial-advertise-peer-urls={urls} does not match --initial-cluster={cluster}"
+            ),
+            format!("Use --initial-advertise-peer-urls {listed}"),
+        );
+    }
     Err(Exit::usage(format!(
-        "{problem}\nA restore on each host would make separate clusters. Do this instead:\n\
+        "not restored: --initial-cluster has other members\n\
+         A restore on each host would make separate clusters. Do this instead:\n\
          1. On every host, stop etcd and move its data directory away.\n\
          2. On ONE host, restore with that member alone: --name NAME --initial-cluster NAME=URL \
          --initial-advertise-peer-urls URL. Give the directory to the user of etcd, and start etcd.\n\

@@ -96,7 +96,7 @@ pub struct RaftMessage {
     pub commit: u64,
     /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// In a response: whether the request is rejected.
+    /// In a response: whether the request is rejected. In a heartbeat: whether the leader rejects reads and writes.
     pub reject: bool,
     /// In a rejection: the index up to which the sender's log may agree.
     pub reject_hint: u64,

@@ -52,6 +52,8 @@ pub struct Metrics {
     pub failed_snapshots: Number,
     /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
     unsynced_since: Number,
+    /// Since when the leader hears from no majority of the voters and the missing ones, in the same form.
+    quorum_lost_since: Number,
     /// The location of the log, once it is written.
     log: OnceLock<Arc<Presence>>,
     /// Held during a lookup, so that a file system that hangs blocks only one thread.
@@ -85,8 +87,19 @@ impl Metrics {
 
     /// Records since when a write to the log waits to be on disk.
     pub(super) fn set_unsynced_since(&self, since: Option<Duration>) {
-        let nanos = |since: Duration| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX - 1) + 1;
-        self.unsynced_since.set(since.map_or(0, nanos));
+        self.unsynced_since.set(encode_time(since));
+    }
+
+    /// Records whether the leader lacks a quorum at `now` because initial voters have not joined.
+    pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
+        let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
+        self.quorum_lost_since.set(encode_time(since));
+    }
+
+    /// Returns since when it lacks that quorum; none if it does not.
+    pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
+        let nanos = self.quorum_lost_since.get().checked_sub(1);
+        nanos.map(Duration::from_nanos)
     }
 
     /// Returns the age of the oldest write to the log that is not on disk yet; zero if there is none. `now` counts from
@@ -97,6 +110,13 @@ impl Metrics {
             None => Duration::ZERO,
         }
     }
+}
+
+/// Returns a time in nanoseconds plus one, and 0 for none.
+fn encode_time(time: Option<Duration>) -> u64 {
+    time.map_or(0, |time| {
+        u64::try_from(time.as_nanos()).unwrap_or(u64::MAX - 1) + 1
+    })
 }
 
 /// Allows one log line in each second, and counts those in between.

@@ -20,7 +20,7 @@ use crate::store::Store;
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether too few voters have been heard from recently.
-    is_lost: bool,
+    pub(super) is_lost: bool,
     /// Whether leases could not be renewed in this term. The next one gives each its full TTL.
     needs_new_term: bool,
     /// The voters that have responded to each pending query.
@@ -66,6 +66,7 @@ impl Core {
             let voters = liveness.voters.iter();
             voters.filter(|id| liveness.may_be_alive(**id)).count() < size
         });
+        self.metrics.set_quorum_lost(is_lost, now);
         if is_lost {
             self.full_quorum.needs_new_term =
                 (self.applier).with_store(|store| store.leases().count() > 0);

@@ -284,6 +284,9 @@ impl Core {
                     debug!(from = %message.from, "entries dropped, the disk is full");
                     return;
                 }
+                if raft.kind == RaftKind::Heartbeat && raft.term >= self.term() {
+                    self.metrics.set_quorum_lost(raft.reject, now);
+                }
                 if let Err(error) = self.raft.step(convert::to_raft_message(from, to, raft)) {
                     debug!(from = %message.from, %error, "message refused by raft");
                 }

@@ -238,6 +238,7 @@ impl Core {
                 && raft.kind == RaftKind::Heartbeat
             {
                 raft.clock = Some(reading);
+                raft.reject = self.full_quorum.is_lost;
                 if raft.context.is_empty() {
                     // Followers echo it, so that the statistics can match responses while several heartbeats are in flight.
                     raft.context = reading.as_nanos().to_be_bytes().to_vec().into();

@@ -87,6 +87,7 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
         .filter_map(|one| Some((one.member.name.as_str(), one.answer.as_ref().ok()?)))
         .collect();
     let mut findings = vec![unreachable(answered), quorum(answered, &members)];
+    findings.extend(missing_voters(&members));
     findings.push(leaders(&members));
     findings.push(lag(&members));
     findings.push(clocks(&members));
@@ -156,7 +157,14 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
     let is_learner =
         |(_, report): &&Member<'_>| report.metrics.number_or_0("etcd_server_is_learner") > 0.0;
     let learners = members.iter().filter(is_learner).count();
-    let voters = answered.len() - learners;
+    // One that has joined and is silent is among `answered` already.
+    let is_silent =
+        |name: &str| (answered.iter()).any(|one| one.member.name == name && one.answer.is_err());
+    let missing = name_missing_voters(members)
+        .split_terminator(", ")
+        .filter(|name| !is_silent(name))
+        .count();
+    let voters = answered.len() - learners + missing;
     let needed = voters / 2 + 1;
     let living = members.len() - learners;
     let verb = if living == 1 { "is" } else { "are" };
@@ -186,6 +194,28 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
         Level::Warning
     };
     finding(level, check, text, advice)
+}
+
+/// Returns the list of the initial voters that have not joined, from the member that is furthest in the log.
+fn name_missing_voters(members: &[Member<'_>]) -> String {
+    let applied = |metrics: &Metrics| metrics.number_or_0("etcd_server_proposals_applied_total");
+    let all = members.iter().map(|(_, report)| &report.metrics);
+    let newest = all.max_by(|one, other| applied(one).total_cmp(&applied(other)));
+    newest.map_or_else(String::new, |metrics| {
+        metrics.label("oxetcd_missing_voters", "names")
+    })
+}
+
+fn missing_voters(members: &[Member<'_>]) -> Option<Finding> {
+    let names = name_missing_voters(members);
+    (!names.is_empty()).then(|| {
+        finding(
+            Level::Warning,
+            "members",
+            format!("initial members that have not joined count for the quorum: {names}"),
+            "switch these hosts to oxetcd, or start it there; they can join while most of the joined members are up",
+        )
+    })
 }
 
 fn leaders(members: &[Member<'_>]) -> Finding {

@@ -14,8 +14,6 @@ use crate::store::Alarm;
 /// The version of oxetcd.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const NO_LEADER: &str = "there is no leader";
-
 /// A member whose log has not been synced for this time is not ready.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -63,9 +61,11 @@ impl EtcdCheck {
                 (view.raft_status.diverged || stop.is_some()).then_some("alarm activated: CORRUPT")
             }
             Self::SerializableRead => api.service.find_stall().await,
-            // A barrier would wait for a leader, longer than a probe does.
-            Self::LinearizableRead if api.service.leaderless_for().is_some() => Some(NO_LEADER),
             Self::LinearizableRead => {
+                // A barrier would wait for a leader, longer than a probe does.
+                if let Some(reason) = explain_no_leader(api) {
+                    return Check::new(self.name(), Some(reason));
+                }
                 let confirmed = api.service.barrier().await;
                 confirmed.is_err().then_some("no quorum confirms a read")
             }
@@ -146,6 +146,18 @@ fn is_excluded(query: Option<&str>, name: &str) -> bool {
         })
 }
 
+/// Returns the reason why the member has no leader that serves; none if it has one.
+fn explain_no_leader(api: &ApiState) -> Option<String> {
+    let view = api.service.applied();
+    if view.raft_status.leader.is_none() {
+        return Some(String::from("there is no leader"));
+    }
+    view.metrics.quorum_lost_since().map(|_| {
+        let names = view.store.name_missing_voters().join(", ");
+        format!("there is no quorum, since initial members that have not joined count too: {names}")
+    })
+}
+
 async fn check_driver(api: &ApiState) -> Check {
     Check::new("driver", api.service.find_stall().await)
 }
@@ -167,7 +179,7 @@ async fn check_service(api: &ApiState, query: Option<&str>) -> Vec<Check> {
         format!("a write to the log has not been synced for {seconds:.1} s")
     });
     let mut checks = vec![
-        Check::new("leader", status.leader.is_none().then_some(NO_LEADER)),
+        Check::new("leader", explain_no_leader(api)),
         Check::new(
             "disk",
             vanished

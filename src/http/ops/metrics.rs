@@ -63,8 +63,18 @@ fn sample_raft(sample: &mut Sample, api: &ApiState, view: &AppliedState) {
     let leader = members.find(|member| Some(member.id) == status.leader);
     let leader = leader.map_or("", |leader| &leader.name);
     sample.set_for("oxetcd_leader_info", [leader], 1);
+    let missing = view.store.name_missing_voters();
+    sample.set_for(
+        "oxetcd_missing_voters",
+        [&missing.join(", ")],
+        missing.len() as u64,
+    );
+    let has_quorum = view.metrics.quorum_lost_since().is_none();
     let flags = [
-        ("etcd_server_has_leader", status.leader.is_some()),
+        (
+            "etcd_server_has_leader",
+            status.leader.is_some() && has_quorum,
+        ),
         ("etcd_server_is_leader", status.role == Role::Leader),
         ("etcd_server_is_learner", !view.is_voter(member.id)),
     ];

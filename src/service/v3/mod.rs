@@ -64,14 +64,15 @@ impl Service {
         Header::of(&self.applied())
     }
 
-    /// Returns for how long this member has been without a leader; none if it has one.
+    /// Returns for how long this member has been without a leader that has a quorum; none if it has one.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
-        status
-            .leader
-            .is_none()
-            .then(|| applied.origin.elapsed().saturating_sub(status.led_since))
+        let since = match status.leader {
+            Some(_) => applied.metrics.quorum_lost_since()?,
+            None => status.led_since,
+        };
+        Some(applied.origin.elapsed().saturating_sub(since))
     }
 
     /// Waits for a barrier if the cluster has a quorum, and returns whether it has. This is for calls that etcd serves from

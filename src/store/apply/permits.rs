@@ -47,6 +47,18 @@ impl Store {
         voters.map(|permit| permit.id)
     }
 
+    /// Returns the names of the [missing voters](Self::missing_voters), sorted; for one without a name, its peer URL.
+    pub(crate) fn name_missing_voters(&self) -> Vec<&str> {
+        let permits = self.missing_voters().filter_map(|id| self.permit(id));
+        let names = permits.filter_map(|permit| {
+            let name = Some(&permit.name).filter(|name| !name.is_empty());
+            name.or(permit.peer_urls.first()).map(String::as_str)
+        });
+        let mut names: Vec<_> = names.collect();
+        names.sort_unstable();
+        names
+    }
+
     /// Returns the member with this id.
     pub(crate) fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(id).map(|entry| &entry.member)

@@ -47,8 +47,11 @@ pub(super) async fn follow_record(
         return Ok(());
     };
     let listen = &config.peer.listen;
-    let is_recorded_used = match (is_served(listen, &recorded), is_served(listen, &configured)) {
-        _ if recorded == configured || recorded.tls != configured.tls => false,
+    let has_scheme =
+        |url: &Address| recorded.tls == configured.tls || has_listener(config, url.tls);
+    let is_usable = |url| has_scheme(url) && is_served(listen, url);
+    let is_recorded_used = match (is_usable(&recorded), is_usable(&configured)) {
+        _ if recorded == configured || !has_scheme(&recorded) => false,
         (true, false) => true,
         (false, true) => false,
         // No other host could reach a member that was first started with the default address.
@@ -101,6 +104,12 @@ async fn fetch_record(
         }
         Ok(_) | Err(_) => None,
     })
+}
+
+/// Returns whether the peer port has a listener with TLS, or one without.
+pub(super) fn has_listener(config: &MemberConfig, with_tls: bool) -> bool {
+    let has_tls = config.peer_tls.is_some() || config.etcd3.peer_tls.is_generated;
+    with_tls == has_tls || !with_tls && !config.etcd3.plain_peers.is_empty()
 }
 
 /// Returns whether connections to `address` may arrive where the member listens.

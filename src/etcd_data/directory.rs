@@ -7,11 +7,12 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unreadable};
-use super::replay::Replay;
+use super::replay::{Replay, sets_password};
 use super::tree::Tree;
 use super::v2::{CLIENT_KEYS, Member};
 use crate::etcd3::log::{Log, Position};
 use crate::etcd3::{self, CORRUPT, Database, Origin};
+use crate::store::encoding::hash;
 use crate::store::{self, ClusterTime, HistoryLimits, LoadedNode, Store, WallTime};
 
 /// The database, below the data directory.
@@ -47,19 +48,20 @@ pub(crate) struct Summary {
     pub(crate) last: Position,
     pub(crate) committed: Position,
     pub(crate) writes: Writes,
+    /// The term of the last entry since the snapshot that sets a password, which `writes` only counts; 0 for none.
+    pub(crate) password_term: u64,
     pub(crate) members: Vec<Member>,
 }
 
-/// Counters of which one changes with each write of a key, a user or a role, and none with an election.
+/// A fingerprint that changes with each write of a key, a user or a role, and not with an election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Writes {
     pub(crate) revision: i64,
     pub(crate) access_revision: u64,
-    pub(crate) has_access_control: bool,
-    pub(crate) v2_keys: usize,
-    /// The highest index of those keys.
-    pub(crate) v2_index: u64,
+    /// The hashes of the content: once etcd has discarded an uncommitted write, the next one gets the same revision.
+    pub(crate) v3_hash: u64,
+    pub(crate) v2_hash: u64,
 }
 
 /// The reason why the data of etcd cannot be taken over.
@@ -83,6 +85,14 @@ pub(crate) enum Error {
     /// The text has the reason and the remedy.
     #[error("{0}")]
     Unsupported(String),
+}
+
+impl Summary {
+    /// Returns whether its data equals that of a log that ends at `last` with these `writes`. Within a term, one log continues the
+    /// other, so equal counts mean equal passwords.
+    pub(crate) fn has_same_writes(&self, last: Position, writes: Writes) -> bool {
+        self.writes == writes && self.password_term <= last.term
+    }
 }
 
 impl Directory {
@@ -160,17 +170,23 @@ impl Directory {
         }
         let mut replay =
             Replay::new(database, limits).map_err(|error| damaged(error.to_string()))?;
-        for &Position { index, .. } in &entries {
+        let mut password_term = 0;
+        for &Position { term, index } in &entries {
             let entry = log
                 .read_entry(index)
                 .map_err(unreadable(&self.log_folder))?;
-            if !tree.apply_entry(&entry) && index > applied {
+            if tree.apply_entry(&entry) {
+                continue;
+            }
+            if sets_password(entry.data.clone()) {
+                password_term = term;
+            }
+            if index > applied {
                 let applied = replay.apply(entry.data);
                 applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
             }
         }
         let (store, origin) = replay.finish();
-        let v2_keys = || tree.below(CLIENT_KEYS).map(|key| tree.nodes[key].modified);
         let committed = entries.iter().rfind(|entry| entry.index <= log.committed);
         let summary = Summary {
             cluster: log.identity.cluster,
@@ -180,10 +196,10 @@ impl Directory {
             writes: Writes {
                 revision: store.keyspace().revision(),
                 access_revision: origin.access.revision,
-                has_access_control: origin.access.is_enabled,
-                v2_keys: v2_keys().count(),
-                v2_index: v2_keys().max().unwrap_or(0),
+                v3_hash: store.hash_loaded(),
+                v2_hash: hash_v2_keys(&tree),
             },
+            password_term,
             members: tree.members(),
         };
         if let Some(obstacle) = find_obstacle(&tree, &origin, summary.member) {
@@ -285,6 +301,22 @@ impl Content {
         }
         Ok(store)
     }
+}
+
+fn hash_v2_keys(tree: &Tree) -> u64 {
+    let hashes = tree.below(CLIENT_KEYS).map(|key| {
+        let node = &tree.nodes[key];
+        hash::numbers([
+            hash::bytes(key.as_bytes()),
+            node.value
+                .as_ref()
+                .map_or(0, |value| hash::bytes(value.as_bytes())),
+            node.modified,
+            node.expires
+                .map_or(0, |time| time.as_second().cast_unsigned()),
+        ])
+    });
+    hashes.fold(0, u64::wrapping_add)
 }
 
 /// The first step of a remedy that needs etcd.

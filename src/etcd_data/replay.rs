@@ -5,7 +5,7 @@ use prost::Message as _;
 use tracing::warn;
 
 use super::access;
-use super::message::{Sender, V3Change, V3Request};
+use super::message::{AccessChange, Sender, V3Change, V3Request};
 use crate::access::ranges::{Grants, Permission, Rights};
 use crate::etcd3::{CORRUPT, Database, NOSPACE, Origin};
 use crate::grpc::to_op;
@@ -30,6 +30,17 @@ pub(super) enum Undecodable {
     Malformed(#[from] prost::DecodeError),
     #[error("a transaction has an unknown comparison or sort order")]
     Invalid,
+}
+
+/// Returns whether a request asks to set a password.
+pub(super) fn sets_password(request: Bytes) -> bool {
+    let change = V3Request::decode(request)
+        .ok()
+        .and_then(|request| request.access);
+    matches!(
+        change,
+        Some(AccessChange::AddUser(_) | AccessChange::ChangePassword(_))
+    )
 }
 
 impl Replay {

@@ -6,6 +6,7 @@ import json
 import os
 import random
 import shutil
+import subprocess
 import threading
 import time
 
@@ -431,6 +432,10 @@ def test_a_minority_goes_on_only_by_force(start_etcd):
     wait_for(lambda: not member.gateway.list("/"), "the lease expires")
     assert time.monotonic() - started >= 2
     assert len(member.gateway.call("cluster/member/list")["members"]) == 1
+    other = cluster.members[1]
+    cluster.start_ours(other)
+    cluster.wait_for_our_log(other, "move 'member' and 'oxetcd' away")
+    assert "has lost its data" not in cluster.read_our_log(other)
 
 
 def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
@@ -475,7 +480,57 @@ def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
     assert first.gateway.list("/") == {"/theirs": "1"}
 
 
-def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd):
+@pytest.mark.parametrize(("version", "path", "field"), [("3.5", "kv/put", "key"), ("3.4", "auth/user/changepw", "password")])
+def test_a_write_in_place_of_a_discarded_one_is_not_dropped(start_etcd, path, field):
+    """Both histories end at the same revisions."""
+    # The leader takes writes for this time after it has lost its quorum.
+    cluster = start_etcd(election_ms=2000)
+    leader = cluster.leader()
+    first, second = (member for member in cluster.members if member is not leader)
+    leader.gateway.call("auth/user/add", {"name": "ann", "password": "old"})
+    wait_until_serving(cluster.members)
+
+    def to_request(text):
+        return {"key": encode(text)} if field == "key" else {"name": "ann", "password": text}
+
+    def is_logged():
+        return any(b"pending" in log.read_bytes() for log in (leader.directory / "member/wal").glob("*.wal"))
+
+    for member in first, second:
+        member.kill()
+    writer = threading.Thread(target=leader.gateway.try_call, args=[path, to_request("pending")])
+    writer.start()
+    wait_for(is_logged, "the leader logs the write")
+    leader.kill()
+    writer.join()
+    cluster.switch(first, leader)
+    cluster.go_back(first, second)
+    leader.start()
+    first.gateway.call(path, to_request("acknowledged"))
+    wait_until_serving(cluster.members)
+    cluster.kill()
+    for member in first, leader:
+        assert_refused(cluster, member, "etcd has written to")
+
+
+def test_the_scheme_in_the_data_outlasts_stale_options(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,), url = cluster.members, f"https://{cluster.members[0].peer_address}"
+
+    def list_members():
+        return member.gateway.call("cluster/member/list")["members"]
+
+    member.gateway.call("cluster/member/update", {"ID": list_members()[0]["ID"], "peerURLs": [url]})
+    member.options = ["--listen-peer-urls", url, "--peer-auto-tls"]
+    # The takeover, and a restart.
+    for _ in range(2):
+        member.stop()
+        cluster.switch(member)
+        assert [one["peerURLs"] for one in list_members()] == [[url]]
+    assert "which is used" in cluster.read_our_log(member)
+
+
+def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd, programs):
     cluster = start_etcd(size=5)
     switched, returning = cluster.members[:2], cluster.members[2]
     switched[0].kill()
@@ -485,6 +540,18 @@ def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd):
     for member in switched[1], returning:
         member.kill()
     cluster.switch(*switched, returning)
+    returning.kill()
+    reason = "there is no quorum, since initial members that have not joined count too: m3, m4"
+    for member in switched:
+        wait_for(lambda member=member: member.request("GET", "/health")[1].get("reason") == reason, "it is not healthy")
+        assert member.request("GET", "/health")[0] == 503
+        assert "\netcd_server_has_leader 0\n" in run("curl", "-s", f"{member.url}/metrics")
+    doctor = subprocess.run([programs / "etcdctl", "-C", switched[0].url, "doctor"], capture_output=True, text=True, check=False)
+    assert doctor.returncode == 5
+    assert "2 of 5 members are up, and 3 are needed" in doctor.stdout and "count for the quorum: m3, m4" in doctor.stdout
+    cluster.switch(returning)
+    for member in switched:
+        wait_for(lambda member=member: member.request("GET", "/health")[0] == 200, "it is healthy again")
     returning.kill()
     returning.start()
     for member in switched:

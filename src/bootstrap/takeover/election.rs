@@ -73,9 +73,11 @@ impl State {
         let is_continued =
             etcd.cluster == self.data.cluster && etcd.committed >= self.data.committed;
         let is_included = |founder: Founder| {
-            etcd.writes == founder.writes || is_continued && etcd.last <= founder.last
+            etcd.has_same_writes(founder.last, founder.writes)
+                || is_continued && etcd.last <= founder.last
         };
-        etcd.writes != self.data.writes && !self.founder.is_some_and(is_included)
+        !etcd.has_same_writes(self.data.last, self.data.writes)
+            && !self.founder.is_some_and(is_included)
     }
 
     /// Returns the voters in its log.
@@ -108,7 +110,7 @@ pub(super) fn decide(own: &State, others: &[State]) -> Step {
     {
         let committed = own.data.committed;
         let is_ahead = committed.index > founder.last.index || committed.term > founder.last.term;
-        if is_ahead && own.data.writes != founder.writes {
+        if is_ahead && !own.data.has_same_writes(founder.last, founder.writes) {
             return Step::Diverged(founder);
         }
         return Step::Join(founder);
@@ -163,6 +165,7 @@ mod tests {
                 revision: index.cast_signed(),
                 ..Writes::default()
             },
+            password_term: 0,
             members: (1..=size).map(to_member).collect(),
         };
         State {
@@ -202,6 +205,8 @@ mod tests {
         // An election alone loses nothing.
         (late.data.committed.term, late.data.writes) = (3, chosen.writes);
         assert_eq!(decide(&late, &others), Step::Join(chosen));
+        late.data.password_term = 3;
+        assert_eq!(decide(&late, &others), Step::Diverged(chosen));
     }
 
     #[test]

@@ -22,14 +22,15 @@ use super::found::found_from_etcd;
 use super::join::{JoinAttempt, try_to_join};
 use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
+use super::peer_url::has_listener;
 use crate::backoff::Backoff;
-use crate::cluster::{MemberId, MemberSpec, Permit};
+use crate::cluster::{Address, MemberId, MemberSpec, Permit};
 use crate::config::{EtcdFiles, MemberConfig};
 use crate::consensus::wall_clock;
 use crate::etcd_data::{self, Content, Directory, Member};
 use crate::host::{Failure, systemd};
-use crate::membership::PeerAccess;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
+use crate::membership::{NOT_EXPECTED, PeerAccess};
 use crate::plural::counted;
 use crate::store::HistoryLimits;
 use crate::wal::{DataDir, Note};
@@ -73,18 +74,16 @@ impl Takeover {
             if !config.name_chosen && !own.name.is_empty() {
                 config.name.clone_from(&own.name);
             }
-            let advertised = &mut config.peer.advertised;
-            let addresses = list_addresses(own);
             // Later the member list of the new cluster has it.
             if takeover.record.state.phase != Phase::Serving
-                && !addresses.iter().any(|one| one.is_same_endpoint(advertised))
-                && let Some(address) = addresses.into_iter().next()
+                && let Some(address) = choose_peer_address(config, own)
+                && address != config.peer.advertised
             {
                 info!(
                     peer_url = address.url(),
                     "using the peer URL in etcd's data"
                 );
-                *advertised = address.with_tls(advertised.tls);
+                config.peer.advertised = address;
             }
         }
         Ok(Some(takeover))
@@ -395,6 +394,19 @@ fn find_own(state: &State) -> Option<&Member> {
     members.find(|member| member.id == state.data.member)
 }
 
+/// Returns the peer address in etcd's data that is most like the advertised one. It keeps its scheme if the member listens with it.
+fn choose_peer_address(config: &MemberConfig, own: &Member) -> Option<Address> {
+    let advertised = &config.peer.advertised;
+    let addresses = list_addresses(own).into_iter();
+    let address =
+        addresses.min_by_key(|one| (!one.is_same_endpoint(advertised), one != advertised))?;
+    Some(if has_listener(config, address.tls) {
+        address
+    } else {
+        address.with_tls(advertised.tls)
+    })
+}
+
 fn explain_later_writes(config: &MemberConfig, etcd: &Directory) -> Failure {
     let (theirs, ours) = (etcd.path().join("member"), config.data_dir.display());
     let theirs = theirs.display();
@@ -418,16 +430,18 @@ fn check_force(survey: &Survey, own: &State) -> Result<(), Failure> {
 
 /// Returns the status of a host that the new cluster has not admitted.
 fn explain_join(failure: &JoinFailure, spec: &MemberSpec) -> String {
+    let MemberSpec { name, peer_url, .. } = spec;
     let reason = match failure {
         JoinFailure::Unavailable { reasons, .. } => list_reasons(reasons),
+        // The remedy in that refusal is for a host without data.
+        JoinFailure::Refused { by, refusal } if refusal.to_string().contains(NOT_EXPECTED) => {
+            format!(
+                "the cluster at {by} does not expect this host. To join it without the data here: stop this host, move 'member' and \
+             'oxetcd' away from its data directory, remove {name} from the cluster if it is listed, run 'etcdctl member add \
+             {name} --peer-urls {peer_url}', and start with initial-cluster-state=existing"
+            )
+        }
         JoinFailure::Refused { .. } | JoinFailure::NotAMember { .. } => failure.to_string(),
     };
-    let hint = failure.refusal().map(|_| {
-        let name = &spec.name;
-        format!(". If {name} has been a member of it, run 'etcdctl member remove' for it first")
-    });
-    format!(
-        "taking over from etcd, joining the new cluster: {reason}{}",
-        hint.unwrap_or_default()
-    )
+    format!("taking over from etcd, joining the new cluster: {reason}")
 }

@@ -72,13 +72,21 @@ impl Record {
 mod tests {
     use super::super::election::Phase;
     use super::*;
+    use crate::etcd_data::Directory;
+    use crate::store::HistoryLimits;
 
     #[test]
     fn format_1_is_read_and_written() {
         let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/old_etcd/3.5");
         let record = Record::load(&recorded).expect("valid").expect("a record");
         assert_eq!(record.state.phase, Phase::Serving);
-        assert_eq!(record.state.data.writes.revision, 8);
+        // The hashes must stay the same in later releases.
+        let etcd = Directory::open(&recorded, &recorded.join("member/wal"));
+        let content = etcd
+            .expect("not in use")
+            .expect("a log")
+            .read(HistoryLimits::default());
+        assert_eq!(record.state.data, content.expect("intact").summary);
         let directory = tempfile::tempdir().expect("a directory");
         record.save(directory.path()).expect("saved");
         let read = |directory: &Path| std::fs::read(directory.join(TAKEOVER_FILE)).expect("a file");

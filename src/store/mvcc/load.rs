@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::{Error, KeyValue, LeaseId, Operation, Revision};
+use crate::access::Rules;
 use crate::store::Store;
+use crate::store::codec::access_codec::hash_rules;
+use crate::store::encoding::hash;
 
 impl Store {
     /// Fills an unused keyspace with leases, which get their full TTL, and with one version of each key. It continues at
@@ -39,6 +42,24 @@ impl Store {
         state.keyspace.swept = revision;
         state.skip_to(revision);
         Ok(())
+    }
+
+    /// Returns a hash of the current v3 keys, the users and the roles. It leaves out what differs between members of etcd: the
+    /// history, and the hashes of passwords, which each member of 3.4 salts by itself.
+    pub(crate) fn hash_loaded(&self) -> u64 {
+        let keys = self
+            .v3
+            .keyspace
+            .versions
+            .live
+            .values()
+            .map(|key| key.hash());
+        let mut rules = Rules::clone(self.access());
+        for user in rules.users.values_mut() {
+            user.password.clear();
+        }
+        let grants = self.v3.hash_grants().unwrap_or(0);
+        hash::numbers([keys.fold(0, u64::wrapping_add), hash_rules(&rules), grants])
     }
 
     /// Carries out an operation of etcd's log, unless it fails, and compacts after it. `compacted` is the revision at which etcd is

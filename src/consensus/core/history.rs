@@ -1,6 +1,8 @@
 //! The leader's compactions of old v3 versions, where no retention is configured. They are ordinary entries, so members with other
 //! settings apply the same.
 
+use std::time::Duration;
+
 use tracing::info;
 
 use super::Core;
@@ -13,6 +15,9 @@ const QUOTA_SHARE_MIN: u64 = 64;
 /// The old versions that raise no alarm, since writes go on while a compaction is on its way. More of them do: the leader may have
 /// other settings.
 const LAG_BYTES: usize = 64 << 20;
+
+/// The old versions above which a compaction does not wait for the next heartbeat.
+const URGENT_BYTES: usize = LAG_BYTES / 4;
 
 impl Core {
     /// Sets whether compactions are left to a retention that the operator has configured.
@@ -41,9 +46,42 @@ impl Core {
         })
     }
 
-    /// Returns the bytes that count towards this member's alarm of the quota.
+    /// Proposes maintenance after entries were applied, if writes could outrun one step for each heartbeat.
+    pub(super) fn hasten_maintenance(&mut self, now: Duration) {
+        if !self.leads() || self.maintenance_proposed.is_some() {
+            return;
+        }
+        let is_urgent = self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            let is_near = |quota| is_near_quota(store, quota);
+            !keyspace.is_swept_to(keyspace.compacted())
+                || !self.keeps_history
+                    && keyspace.past_bytes() > URGENT_BYTES
+                    && self.settings.store_bytes_max.is_some_and(is_near)
+        });
+        if is_urgent && self.may_expire(now) {
+            self.propose_maintenance(now);
+        }
+    }
+
+    /// Returns the number of steps of maintenance to propose now. A sweep frees twice as many versions as were written since
+    /// its last steps, so it keeps up with any rate of writes, at any round trip.
+    pub(super) fn count_steps(&mut self) -> usize {
+        let (behind, revision) = self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            let last = self.maintained_revision;
+            let last = last.filter(|_| !keyspace.is_swept_to(keyspace.compacted()));
+            let behind = last.map_or(0, |last| keyspace.count_sweep_steps(last));
+            (behind, keyspace.revision())
+        });
+        self.maintained_revision = Some(revision);
+        1 + 2 * behind
+    }
+
+    /// Returns the bytes that count towards this member's alarm of the quota. Only the leader's retention keeps history.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
-        let allowance = if self.keeps_history { 0 } else { LAG_BYTES };
+        let is_kept = self.keeps_history && self.leads();
+        let allowance = if is_kept { 0 } else { LAG_BYTES };
         (store.size().bytes - store.keyspace().past_bytes().min(allowance)) as u64
     }
 }

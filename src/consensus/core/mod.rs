@@ -50,6 +50,7 @@ use super::pending::subscriptions::Subscriptions;
 use super::pending::writes::PendingWrites;
 use super::settings::Settings;
 use crate::cluster::MemberId;
+use crate::store::mvcc::Revision;
 use crate::store::mvcc::WatchIndex;
 use crate::store::{ClusterTime, CommandId, Store, WallTime};
 use crate::wal::{HardState, SnapshotMeta};
@@ -96,6 +97,8 @@ pub struct Core {
     clock_proposed: Option<ClusterTime>,
     /// The stamp of the last proposed maintenance of the v3 state, until it is applied.
     maintenance_proposed: Option<ClusterTime>,
+    /// The v3 revision when that was proposed; none after a pause in the maintenance.
+    maintained_revision: Option<Revision>,
     /// Whether a retention is configured for old v3 versions.
     keeps_history: bool,
     /// The wall time at the origin of this process's monotonic time, if it is known.
@@ -175,6 +178,7 @@ impl Core {
             installing: None,
             clock_proposed: None,
             maintenance_proposed: None,
+            maintained_revision: None,
             keeps_history: false,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
@@ -547,6 +551,7 @@ impl Core {
             self.peer_activity.become_leader(now);
         }
         (self.clock_proposed, self.maintenance_proposed) = (None, None);
+        self.maintained_revision = None;
         self.forward_retries(now);
     }
 }

@@ -184,7 +184,7 @@ impl Core {
         self.queue(reading, None, &codec::encode_command(&command));
     }
 
-    /// Queues a step of the v3 state's maintenance if one is due, and the last one is applied.
+    /// Queues steps of the v3 state's maintenance if they are due, and the last ones are applied.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
         if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
             return;
@@ -194,10 +194,12 @@ impl Core {
         // The step after a compaction begins to free its versions.
         let is_due = compaction.is_some()
             || (self.applier).with_store(|store| store.needs_maintenance(term, reading));
-        for operation in compaction
-            .into_iter()
-            .chain(is_due.then_some(Operation::Maintain))
-        {
+        if !is_due {
+            self.maintained_revision = None;
+            return;
+        }
+        let steps = std::iter::repeat_n(Operation::Maintain, self.count_steps());
+        for operation in compaction.into_iter().chain(steps) {
             self.maintenance_proposed = Some(reading);
             self.queue(reading, None, &mvcc::encode(&Caller::Root, &operation));
         }

@@ -152,6 +152,7 @@ impl Core {
         self.clock.advance_to(written, now);
         self.clock_proposed = self.clock_proposed.filter(|stamp| *stamp > written);
         self.maintenance_proposed.take_if(|stamp| *stamp <= written);
+        self.hasten_maintenance(now);
         if outcome.members_changed {
             work.members = Some(self.members_with_current_urls());
         }

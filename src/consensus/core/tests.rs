@@ -14,7 +14,7 @@ use crate::consensus::start::watch_tasks;
 use crate::consensus::{
     ClusterChange, DriverInput, InputSender, LiveWatch, Refused, V2Written, WatchRest,
 };
-use crate::store::mvcc::{self, Operation};
+use crate::store::mvcc::{self, Op, Operation, Put, Txn};
 use crate::store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, codec};
 use crate::wal::Configuration;
 
@@ -436,4 +436,125 @@ fn a_lease_runs_only_in_a_term_that_began_with_the_quorum_of_all_initial_voters(
     assert!(pass(&mut cluster, 1_500, |_| true));
     assert!(!cluster.cores[0].leads());
     assert!(!pass(&mut cluster, 5_000, |_| true));
+}
+
+/// Lets the leader accept a transaction that overwrites `count` keys.
+fn overwrite(leader: &mut Core, count: usize, value_bytes: usize) {
+    let puts = (0..count).map(|number| {
+        Op::Put(Put {
+            key: number.to_string().into(),
+            value: vec![0; value_bytes].into(),
+            ..Put::default()
+        })
+    });
+    let txn = Op::Txn(Txn {
+        success: puts.collect(),
+        ..Txn::default()
+    });
+    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
+    let write = Write {
+        command: mvcc::encode(&Caller::Root, &Operation::Kv(txn)),
+        responder: Responder::V3(oneshot::channel().0),
+        permit: permit.expect("a permit"),
+        overdue: None,
+    };
+    leader.accept(DriverRequest::Write(write), NOW);
+}
+
+/// Lets the leader's clock advance by `minutes`, and runs one heartbeat.
+fn tick_after(cluster: &mut Cluster, minutes: u64) {
+    let leader = &mut cluster.cores[0];
+    let later = leader.stamp(NOW).plus(Duration::from_secs(minutes * 60));
+    leader.clock.advance_to(later, NOW);
+    leader.tick(NOW);
+    cluster.run(u64::MAX);
+}
+
+fn read_keyspace(core: &Core) -> mvcc::Keyspace {
+    core.applier.with_store(|store| store.keyspace().clone())
+}
+
+/// Returns what `work` logs.
+fn capture_log(work: impl FnOnce()) -> String {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let writer = Arc::new(file.reopen().expect("the file"));
+    let subscriber = tracing_subscriber::fmt()
+        .with_writer(writer)
+        .with_ansi(false);
+    // With a single dispatcher, a thread without one could disable the events for all.
+    let _other = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    tracing::subscriber::with_default(subscriber.finish(), work);
+    std::fs::read_to_string(file.path()).expect("the log")
+}
+
+#[test]
+fn much_history_is_compacted_after_ten_minutes_unless_a_retention_keeps_it() {
+    let mut cluster = Cluster::new(1);
+    for _ in 0..66 {
+        overwrite(&mut cluster.cores[0], 1, 1 << 20);
+        cluster.run(1);
+    }
+    tick_after(&mut cluster, 9);
+    cluster.cores[0].keep_history(true);
+    tick_after(&mut cluster, 3);
+    assert_eq!(read_keyspace(&cluster.cores[0]).compacted(), -1);
+    cluster.cores[0].keep_history(false);
+    let log = capture_log(|| tick_after(&mut cluster, 0));
+    assert_eq!(read_keyspace(&cluster.cores[0]).past_bytes(), 0);
+    assert!(
+        log.contains("compacting automatically revision=67") && log.contains("reason=\"age\""),
+        "{log}"
+    );
+}
+
+#[test]
+fn the_sweep_needs_no_heartbeats_and_keeps_up_with_writes() {
+    const QUOTA: u64 = 2 << 20;
+    let core = &mut Cluster::new(1).cores[0];
+    core.settings.store_bytes_max = Some(QUOTA);
+    // Each round trip to the disk adds 3 MiB of history, in three times the versions that one step frees.
+    for _ in 0..20 {
+        (0..96).for_each(|_| overwrite(core, 128, 0));
+        let works = std::iter::from_fn(|| core.work(NOW));
+        let written = works.filter_map(|work| Some(work.write?.number)).max();
+        core.persisted(written.expect("a write"));
+        assert!(read_keyspace(core).past_bytes() < 32 << 20);
+    }
+    finish_work(core);
+    let keyspace = read_keyspace(core);
+    assert!(keyspace.compacted() > 0 && keyspace.is_swept_to(keyspace.compacted()));
+}
+
+#[test]
+fn only_the_retention_of_the_leader_counts_and_members_do_not_diverge() {
+    const QUOTA: u64 = 100_000;
+    for keeper in [0, 1] {
+        let mut cluster = Cluster::new(3);
+        cluster.cores[keeper].keep_history(true);
+        for core in &mut cluster.cores {
+            core.settings.store_bytes_max = Some(QUOTA);
+        }
+        for _ in 0..20 {
+            overwrite(&mut cluster.cores[0], 1, 10_000);
+        }
+        cluster.run(3);
+        let is_full = |core: &Core| {
+            let bytes = (core.applier).with_store(|store| core.count_quota_bytes(store));
+            bytes >= QUOTA
+        };
+        cluster.cores[0].raft.ping();
+        cluster.run(3);
+        let full: Vec<_> = cluster.cores.iter().map(is_full).collect();
+        assert_eq!(full, [keeper == 0, false, false]);
+        tick_after(&mut cluster, 0);
+        cluster.cores[0].raft.ping();
+        cluster.run(3);
+        let read = |core: &Core| {
+            let is_compacted = read_keyspace(core).compacted() > 0;
+            (is_compacted, core.applier.with_store(Store::hash))
+        };
+        let (_, hash) = read(&cluster.cores[0]);
+        let all: Vec<_> = cluster.cores.iter().map(read).collect();
+        assert_eq!(all, [(keeper != 0, hash); 3]);
+    }
 }

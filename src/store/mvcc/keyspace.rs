@@ -202,6 +202,12 @@ impl Keyspace {
         self.swept >= revision
     }
 
+    /// Returns the number of full steps of the sweep that the changes after `revision` will take.
+    pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
+        let later = self.changes.range(revision + 1..);
+        later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
+    }
+
     /// Returns the number of keys.
     pub(crate) fn count(&self) -> usize {
         self.versions.live.len()

@@ -355,6 +355,15 @@ fn retentions_and_durations_are_read_as_by_go() {
     assert_eq!(rule("--auto-compaction-retention=8"), minutes(480));
     assert_eq!(rule("--auto-compaction-retention=1.5h10m"), minutes(100));
     assert_eq!(rule("--auto-compaction-retention=0"), None);
+    for (value, is_noted) in [
+        ("0", true),
+        ("0s", true),
+        ("72h --auto-compaction-mode=revision", true),
+        ("72h", false),
+    ] {
+        let (_, notes) = read(&format!("--auto-compaction-retention={value}"), &[]).expect(value);
+        assert_eq!(notes.contains("etcd never compacts"), is_noted, "{value}");
+    }
     assert_eq!(
         rule("--auto-compaction-retention=9 --auto-compaction-mode=revision"),
         Some(AutoCompaction::Revisions(9))

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::access::Caller;
+use crate::cluster::ClusterVersion;
 use crate::config::AutoCompaction;
 use crate::consensus::Role;
 use crate::service::Service;
@@ -66,6 +67,7 @@ impl Schedule {
 impl Service {
     /// Compacts by this rule whenever this member leads. It never ends.
     pub(crate) async fn compact_automatically(self: Arc<Self>, rule: AutoCompaction) {
+        self.warn_of_old_rule().await;
         let started = Instant::now();
         let mut schedule = Schedule {
             rule,
@@ -87,6 +89,19 @@ impl Service {
                 }
             }
             sleep(schedule.interval()).await;
+        }
+    }
+
+    /// Waits until the cluster version is known, and warns if its apply rules compact whatever the retention.
+    async fn warn_of_old_rule(&self) {
+        while self.barrier().await.is_err() {
+            sleep(SAMPLE_INTERVAL_MIN).await;
+        }
+        if self.applied().store.version() == ClusterVersion::V3 {
+            warn!(
+                "below cluster version 4, v3 versions older than ten minutes are dropped at 64 MiB or at the quota, whatever \
+                 auto-compaction-retention says: run 'etcdctl cluster-version raise'"
+            );
         }
     }
 }

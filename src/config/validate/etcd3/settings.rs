@@ -66,7 +66,7 @@ impl Translation {
                 .filter(|hosts: &Vec<String>| !hosts.iter().any(|host| host == "*"))
                 .unwrap_or_default(),
             limits,
-            auto_compaction: self.read_auto_compaction()?,
+            auto_compaction: self.read_auto_compaction(notes)?,
             log_level: layer
                 .get_etcd("log-level", parse_level)?
                 .unwrap_or(Level::INFO),
@@ -99,7 +99,10 @@ impl Translation {
         given.min(REQUEST_BYTES_MAX)
     }
 
-    fn read_auto_compaction(&self) -> Result<Option<AutoCompaction>, ConfigError> {
+    fn read_auto_compaction(
+        &self,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<AutoCompaction>, ConfigError> {
         let counts_revisions = self
             .layer
             .get_etcd("auto-compaction-mode", |text| match text {
@@ -125,6 +128,13 @@ impl Translation {
                 },
             )
         })?;
+        if retention == Some(None) {
+            notes.push(
+                "with this auto-compaction-retention etcd never compacts; here old v3 versions are compacted as by default. \
+                 To keep them, set a period such as 8760h, or a count with auto-compaction-mode=revision"
+                    .to_owned(),
+            );
+        }
         Ok(retention.flatten())
     }
 }

@@ -18,6 +18,7 @@ pub(crate) fn read() -> Option<u64> {
 }
 
 /// Returns the largest quota for a member with this much memory, in bytes. A restart needs a quarter more than the store.
+/// That holds for v3 keys, which count with their overhead; those of v2 do not.
 pub(crate) fn largest_quota(memory: u64) -> u64 {
     memory.saturating_sub(BASE_BYTES) / 5 * 4
 }

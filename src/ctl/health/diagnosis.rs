@@ -60,7 +60,11 @@ const CHECKS: [(&str, Check, &str); 10] = [
     ),
     ("disk space", disk_space, "there is room on the disks"),
     ("quota", quota_used, "the store is below its quota"),
-    ("memory", memory, "the memory can hold the quota"),
+    (
+        "memory",
+        memory,
+        "there is free memory, enough for a quota of v3 keys",
+    ),
     (
         "round trips",
         round_trips,
@@ -384,19 +388,35 @@ fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
         "CORRUPT" => {
             "compare /hash of all members, and restart the one that differs with an empty data directory"
         }
-        "NOSPACE" if is_mostly_history(metrics) => {
-            "most of the store is old v3 versions; etcdctl alarm list has the command that compacts them"
-        }
-        "NOSPACE" => "make room on the disk, or delete keys; etcdctl alarm list has the reason",
+        "NOSPACE" => return Some(explain_no_space(metrics)),
         _ => "docs/monitoring.md describes it",
     };
     Some((Level::Problem, format!("alarm {name}"), advice))
 }
 
-/// Returns whether the store is near its quota, and mostly by old v3 versions.
-fn is_mostly_history(metrics: &Metrics) -> bool {
+/// Returns the cause of the alarm NOSPACE. That of the quota ends below nine tenths of it.
+fn explain_no_space(metrics: &Metrics) -> (Level, String, &'static str) {
+    let end = metrics.number_or_0("etcd_server_quota_backend_bytes") * 0.9;
+    let size = metrics.number_or_0("oxetcd_store_size_bytes");
     let history = metrics.number_or_0("oxetcd_v3_history_size_bytes");
-    quota_used(metrics).is_some() && history > metrics.number_or_0("oxetcd_store_size_bytes") / 2.0
+    let (cause, advice) = if end <= 0.0 || size < end {
+        ("its disk is full".to_owned(), "make room on the disk")
+    } else if size - history < end {
+        let revision = metrics.number_or_0("etcd_debugging_mvcc_current_revision");
+        let percent = history / size * 100.0;
+        (
+            format!(
+                "old v3 versions take {percent:.0} % of the store, and 'etcdctl v3 compact {revision:.0}' frees them"
+            ),
+            "run that command; the alarm then ends by itself",
+        )
+    } else {
+        (
+            "the keys fill the quota".to_owned(),
+            "delete keys and compact old v3 versions, or raise -quota-backend-bytes on all members",
+        )
+    };
+    (Level::Problem, format!("alarm NOSPACE: {cause}"), advice)
 }
 
 fn disk_latency(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
@@ -439,9 +459,23 @@ fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
 fn memory(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     let quota = metrics.number("etcd_server_quota_backend_bytes")? as u64;
     let memory = metrics.number("oxetcd_memory_limit_bytes")? as u64;
+    let used = metrics.number_or_0("process_resident_memory_bytes") as u64;
+    if used > memory / 10 * 8 {
+        let text = format!(
+            "it uses {} of {} of memory",
+            format_bytes(used),
+            format_bytes(memory)
+        );
+        let advice = "delete keys, or add memory to the host or cgroup: small v2 keys take many times their counted size";
+        return Some((Level::Warning, text, advice));
+    }
+    if quota == 0 {
+        let text = "no quota keeps the store within the memory".to_owned();
+        return Some((Level::Warning, text, "set -quota-backend-bytes"));
+    }
     let largest = largest_quota(memory);
     let text = format!(
-        "{} of memory can hold a quota of {largest} bytes, not of {quota}",
+        "{} of memory can hold a quota of at most {largest} bytes, not of {quota}",
         format_bytes(memory)
     );
     let advice = "lower -quota-backend-bytes, or add memory to the host or cgroup";

@@ -143,3 +143,41 @@ fn the_advice_for_an_expiring_certificate_is_a_restart() {
     let advice = format!("{:?}", finding.expect("a finding").advice);
     assert!(advice.contains("systemctl restart etcd"), "{advice}");
 }
+
+#[test]
+fn the_cause_of_no_space_is_named_with_its_remedy() {
+    for (size, history, cause, remedy) in [
+        (
+            100,
+            99,
+            "99 % of the store, and 'etcdctl v3 compact 23'",
+            "run",
+        ),
+        (
+            100,
+            11,
+            "11 % of the store, and 'etcdctl v3 compact 23'",
+            "run",
+        ),
+        (100, 5, "the keys fill the quota", "delete keys"),
+        (50, 45, "its disk is full", "make room"),
+    ] {
+        let page = format!(
+            "oxetcd_alarm{{alarm=\"NOSPACE\"}} 1\netcd_server_quota_backend_bytes 100\noxetcd_store_size_bytes {size}\n\
+             oxetcd_v3_history_size_bytes {history}\netcd_debugging_mvcc_current_revision 23\n"
+        );
+        let (_, text, advice) = alarms(&Metrics::parse(&page)).expect("a finding");
+        assert!(text.contains(cause) && advice.starts_with(remedy), "{text}");
+    }
+}
+
+#[test]
+fn memory_is_short_if_much_is_in_use_or_there_is_no_quota() {
+    for (quota, used, is_short) in [(1000, 700, false), (1000, 900, true), (0, 100, true)] {
+        let page = format!(
+            "etcd_server_quota_backend_bytes {quota}\noxetcd_memory_limit_bytes 1000000000\n\
+             process_resident_memory_bytes {used}000000\n"
+        );
+        assert_eq!(memory(&Metrics::parse(&page)).is_some(), is_short, "{page}");
+    }
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
-use super::failure::Status;
+use super::failure::{DEADLINE_EXCEEDED, Failure, Status};
 use super::json::Object;
 use super::print::field;
 use super::report::{Report, format_size};
@@ -81,7 +81,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     match verb {
         "save" => save(context, &file).map_err(|failure| match failure.status {
             0 => failure,
-            _ => Status::Interrupted.of(failure),
+            _ => Status::Interrupted.of(suggest_local(context, failure)),
         }),
         "restore" => Ok(restore(&file, matches)?),
         _ => read_status(&file)?.print(context.printer),
@@ -114,6 +114,19 @@ fn save(context: &Context, path: &Path) -> Outcome {
         "Snapshot saved at {}\n",
         path.display()
     ))?)
+}
+
+/// Names the way to a backup if the login may have failed for lack of a quorum.
+fn suggest_local(context: &Context, mut failure: Failure) -> Failure {
+    const HINT: &str = "\na login needs a quorum; without one, 'ETCDCTL_API=2 etcdctl snapshot save --local' saves what one member has";
+    let signs = ["leader", "timed out", DEADLINE_EXCEEDED];
+    if context.global.credentials.is_some()
+        && signs.iter().any(|sign| failure.reason.contains(sign))
+    {
+        failure.reason += HINT;
+        failure.own.message += HINT;
+    }
+    failure
 }
 
 fn invalid<E: Display>(path: &Path) -> impl Fn(E) -> Exit {

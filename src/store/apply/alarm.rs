@@ -13,16 +13,17 @@ impl Store {
         self.answer_without_change(Action::Update)
     }
 
-    /// Returns the reason of an alarm, with the remedy if old v3 versions are its cause.
+    /// Returns the reason of an alarm, with the command that frees old v3 versions if there are any.
     pub(crate) fn explain_alarm(&self, alarm: Alarm) -> String {
         let (total, keyspace) = (self.size().bytes, self.keyspace());
-        if alarm != Alarm::Quota || keyspace.past_bytes() <= total / 2 {
+        if alarm != Alarm::Quota || keyspace.past_bytes() == 0 {
             return alarm.reason().to_owned();
         }
+        // The quota is a setting of each member, and not known here.
         format!(
-            "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', or shorten auto-compaction-retention",
+            "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', and delete keys if that is not enough",
             alarm.reason(),
-            keyspace.past_bytes() as u64 * 100 / total as u64,
+            (keyspace.past_bytes() as u64 * 100 / total as u64).max(1),
             keyspace.revision()
         )
     }

@@ -8,12 +8,15 @@ use tonic::Status;
 use crate::limits::{Client, Resource, Share};
 
 /// The longest response that is not counted at all.
-pub(crate) const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+pub(crate) const UNCOUNTED_BYTES_MAX: usize = 2 << 10;
 
 /// The bytes of unary responses that one connection may have waiting for its client.
 const UNSENT_BYTES_MAX: u32 = 16 << 20;
 
-/// The length above which the response to a read counts against `-max-long-responses`.
+/// The part of them from which the connection is congested.
+const CONGESTED_BYTES: usize = 1 << 20;
+
+/// The length above which the response to a read or of a watch counts against `-max-long-responses`.
 const LONG_BYTES: usize = 64 << 10;
 
 /// The length for which it counts once. Unlike a listing of v2, it is in memory as a whole.
@@ -76,6 +79,23 @@ impl Room {
         }
         self.share = Some(Box::pin(client.wait_for_long_responses(shares)).await?);
         Ok(None)
+    }
+}
+
+/// Waits for the capacity that a response of a watch holds until it is sent. A short one needs none.
+pub(super) async fn wait_for_events(client: &Client, length: usize) -> Option<Share> {
+    if length <= LONG_BYTES {
+        return None;
+    }
+    let limit = client.limit(Resource::LongResponses);
+    let shares = length.div_ceil(SHARE_BYTES).min(limit).max(1);
+    Box::pin(client.wait_for_long_responses(shares)).await.ok()
+}
+
+impl UnsentBytes {
+    /// Returns whether many responses wait for the client.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.0.available_permits() + CONGESTED_BYTES < UNSENT_BYTES_MAX as usize
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use super::kv::to_message;
+use super::room::wait_for_events;
 use super::{Call, Messages};
 use crate::limits::{Resource, Share};
 use crate::proto::{
@@ -24,6 +25,9 @@ const NO_WATCH: WatchId = -1;
 /// The bytes of a range that count as one more watch, which bounds the memory of long keys.
 const BYTES_PER_WATCH: usize = 4096;
 
+/// The approximate bytes of a version in a response, besides its key and value.
+const VERSION_BYTES: usize = 24;
+
 /// The state of one call.
 struct Session {
     call: Call,
@@ -33,6 +37,8 @@ struct Session {
     open: BTreeMap<WatchId, (Share, bool)>,
     /// The remaining fragments of a response.
     fragments: VecDeque<WatchResponse>,
+    /// The capacity of the last response and its fragments, if they are long.
+    room: Option<Share>,
     progress: Interval,
 }
 
@@ -49,6 +55,7 @@ pub(super) async fn watch(
         requests: requests.fuse(),
         open: BTreeMap::new(),
         fragments: VecDeque::new(),
+        room: None,
         progress,
     };
     let responses = stream::unfold(session, async |mut session| {
@@ -64,10 +71,11 @@ impl Session {
             if let Some(fragment) = self.fragments.pop_front() {
                 return Ok(fragment);
             }
+            self.room = None;
             // The end of the requests does not end the watches.
             let request = tokio::select! {
                 Some(request) = self.requests.next() => request?.request_union,
-                next = self.watches.next() => return Ok(self.translate(next?)),
+                next = self.watches.next() => return Ok(self.translate(next?).await),
                 _ = self.progress.tick() => {
                     self.watches.notify_idle();
                     continue;
@@ -85,7 +93,7 @@ impl Session {
                     self.watches.request_progress();
                     // Before the next request, which would share its response.
                     if let Some(next) = self.watches.next().now_or_never() {
-                        return Ok(self.translate(next?));
+                        return Ok(self.translate(next?).await);
                     }
                 }
                 None => {}
@@ -116,9 +124,16 @@ impl Session {
         }
     }
 
-    fn translate(&mut self, (response, header): (v3::WatchResponse, Header)) -> WatchResponse {
+    async fn translate(
+        &mut self,
+        (response, header): (v3::WatchResponse, Header),
+    ) -> WatchResponse {
         match response {
-            v3::WatchResponse::Events(id, events) => self.with_events(id, header, &events),
+            v3::WatchResponse::Events(id, events) => {
+                // Until they are converted, the events only refer to the store's versions.
+                self.room = wait_for_events(&self.call.client, measure(&events)).await;
+                self.with_events(id, header, &events)
+            }
             v3::WatchResponse::Progress(id) => self.about(id.unwrap_or(NO_WATCH), header),
             v3::WatchResponse::Compacted(id, compact_revision) => WatchResponse {
                 compact_revision,
@@ -199,6 +214,16 @@ fn to_spec(request: WatchCreateRequest) -> Result<WatchSpec, Status> {
         prev_kv: request.prev_kv,
         progress_notify: request.progress_notify,
     })
+}
+
+/// Returns the approximate length of a response with these events.
+fn measure(events: &[WatchEvent]) -> usize {
+    let versions = events
+        .iter()
+        .flat_map(|event| event.previous.iter().chain([&event.kv]));
+    versions
+        .map(|version| version.key.len() + version.value.len() + VERSION_BYTES)
+        .sum()
 }
 
 fn to_event(event: &WatchEvent) -> Event {

@@ -70,6 +70,12 @@ impl Endpoint {
         }
     }
 
+    /// Returns whether connections of HTTP/2 are closed. Clients of gRPC then use another endpoint; they would not repeat a
+    /// write that has failed.
+    pub(super) fn refuses_http2(&self) -> bool {
+        matches!(self, Self::Standby(_, standby) if standby.find_v3_fault().is_some())
+    }
+
     /// Returns whether access control is enabled, so that passwords are verified.
     pub(super) fn has_users(&self) -> bool {
         match self {

@@ -28,6 +28,10 @@ pub struct StandbyPages {
     pub(crate) proxy: OnceLock<Arc<ProxyApi>>,
 }
 
+/// The extension of a request at the v3 address. There a standby is ready only if it also forwards v3 calls.
+#[derive(Clone)]
+pub(super) struct AtV3Address;
+
 impl StandbyPages {
     /// Creates the endpoints of the standby called `name` of `cluster`; `leader` is the leader, if that is known.
     pub fn new(
@@ -61,6 +65,13 @@ impl StandbyPages {
         let works = |proxy: &Arc<ProxyApi>| proxy.upstream.route.borrow().fault.is_none();
         self.proxy.get().is_some_and(works)
             && (source.certificate().is_none() || token::has_credentials(headers))
+    }
+
+    /// Returns why v3 calls fail here although the cluster has a leader, such as a certificate that cannot be verified.
+    pub(super) fn find_v3_fault(&self) -> Option<String> {
+        self.leader.borrow().as_ref()?;
+        let fault = self.proxy.get()?.upstream.route.borrow().fault.clone()?;
+        Some(format!("cannot forward v3 calls: {fault}"))
     }
 
     /// Returns the error text for gRPC while there is no proxy.
@@ -104,33 +115,36 @@ impl StandbyPages {
 
     /// Handles a request for a monitoring endpoint. A standby is ready if it can redirect clients.
     async fn monitor<B>(&self, endpoint: MonitoringRoute, request: &Request<B>) -> Reply {
-        let no_leader = self
-            .leader
-            .borrow()
-            .is_none()
-            .then_some("no leader is known");
+        let has_leader = self.leader.borrow().is_some();
+        let fault = if has_leader {
+            let address = request.extensions().get::<AtV3Address>();
+            address.and_then(|_| self.find_v3_fault())
+        } else {
+            Some("no leader is known".to_owned())
+        };
         match endpoint {
-            MonitoringRoute::Health => self.health(request.uri().query()),
+            MonitoringRoute::Health => self.health(fault, request.uri().query()),
             MonitoringRoute::Metrics
             | MonitoringRoute::Live
             | MonitoringRoute::LiveCheck
             | MonitoringRoute::Ready
             | MonitoringRoute::ReadyCheck(_) => {
-                let ready = Check::new("leader", no_leader);
+                let ready = Check::new("leader", fault);
                 monitoring::server(&self.policy, endpoint, request, ready).await
             }
         }
     }
 
-    /// Returns whether clients can be redirected.
-    fn health(&self, query: Option<&str>) -> Reply {
-        let healthy = self.leader.borrow().is_some() || health::is_serializable(query);
+    /// Returns the response to `/health`.
+    fn health(&self, fault: Option<String>, query: Option<&str>) -> Reply {
+        let fault = fault.filter(|_| !health::is_serializable(query));
         let mut out = BytesMut::with_capacity(128);
-        out.extend_from_slice(if healthy {
-            b"{\"health\":\"true\""
+        if let Some(reason) = &fault {
+            out.extend_from_slice(b"{\"health\":\"false\",\"reason\":");
+            json::string(&mut out, reason.as_bytes());
         } else {
-            b"{\"health\":\"false\",\"reason\":\"no leader is known\""
-        });
+            out.extend_from_slice(b"{\"health\":\"true\"");
+        }
         out.extend_from_slice(b",\"standby\":true,\"name\":");
         json::string(&mut out, self.name.as_bytes());
         out.extend_from_slice(b",\"version\":");
@@ -138,6 +152,6 @@ impl StandbyPages {
         out.extend_from_slice(b",\"clusterId\":");
         json::string(&mut out, self.cluster.to_short().as_bytes());
         out.extend_from_slice(b"}\n");
-        reply::health(healthy, out.freeze())
+        reply::health(fault.is_none(), out.freeze())
     }
 }

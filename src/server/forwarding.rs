@@ -63,8 +63,15 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
                 own.find(|files| can_be_client(files) && config.etcd3.plain_clients.is_empty());
             Connector::open(Trust::Only(ca), identity.cloned())
         }
-        (None, Some(ca)) => Connector::open(Trust::SystemAnd(vec![ca]), None),
-        (None, None) => Ok(Connector::default()),
+        (None, peer_ca) => {
+            // The members may have the same certificate, or one from a CA in its chain.
+            let own = config.client_tls.iter().map(|files| files.cert.clone());
+            let files: Vec<_> = own.chain(peer_ca).collect();
+            if files.is_empty() {
+                return Ok(Connector::default());
+            }
+            Connector::open_pinning(Trust::SystemAnd(files), None)
+        }
     }
 }
 

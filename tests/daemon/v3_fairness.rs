@@ -113,26 +113,33 @@ async fn a_watch_that_catches_up_has_the_current_revision_in_each_header() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_response_that_flow_control_blocks_ends_with_reset_and_a_watch_is_not() {
+async fn a_response_that_flow_control_blocks_ends_with_reset_unless_it_is_a_short_event() {
     let options = [FEW_RESPONSES, "-http-write-timeout=1"];
     let cluster = Cluster::start_with(1, &options);
     let proxy = proxy_of(&cluster, &options);
     let keys = Keys::at(cluster.members[0].client);
     let mut waiting = Vec::new();
+    let (mut long_watches, mut short_watches) = (Vec::new(), Vec::new());
     for host in [&cluster, &proxy] {
         let channel = Channel::connect_with_window(host.members[0].client, 1000).await;
-        waiting.push((channel.watch().await, channel));
+        for (key, watches) in [("a", &mut long_watches), ("b", &mut short_watches)] {
+            let create = json!({"create_request": {"key": encode(key)}});
+            let watch = channel.open("Watch/Watch", frame(create.to_string()), true);
+            let mut watch = watch.await.expect("a response");
+            assert_eq!(watch.next().await["created"], true);
+            watches.push(watch);
+        }
+        waiting.push(channel);
     }
+    keys.put("b", &"v".repeat(20_000));
     keys.put("a", &"v".repeat(200_000));
-    let snapshot = waiting[0]
-        .1
-        .open("Maintenance/Snapshot", frame("{}"), false);
+    let snapshot = waiting[0].open("Maintenance/Snapshot", frame("{}"), false);
     let mut stalled = vec![snapshot.await.expect("a response")];
-    let gateway = waiting[0].1.with("content-type", "application/json");
+    let gateway = waiting[0].with("content-type", "application/json");
     let plain = gateway.open("v3/kv/range", KEY.into(), false).await;
     stalled.push(plain.expect("a response"));
     // The second round gets its room only after the resets of the first, and the last reads after those of the second.
-    for (_, channel) in waiting.iter().rev().cycle().take(4) {
+    for channel in waiting.iter().rev().cycle().take(4) {
         for _ in 0..2 {
             let call = channel.open("KV/Range", frame(KEY), false).await;
             stalled.push(call.expect("a response"));
@@ -142,11 +149,11 @@ async fn a_response_that_flow_control_blocks_ends_with_reset_and_a_watch_is_not(
         let channel = Channel::connect(host.members[0].client).await;
         channel.call("KV/Range", KEY).await.expect("read");
     }
-    for call in stalled.drain(..6) {
+    for call in stalled.drain(..6).chain(long_watches) {
         assert!(call.ends_with_reset().await);
     }
-    for (watch, _) in &mut waiting {
-        assert_eq!(watch.next().await["events"][0]["kv"]["key"], "YQ==");
+    for watch in &mut short_watches {
+        assert_eq!(watch.next().await["events"][0]["kv"]["key"], "Yg==");
     }
 }
 

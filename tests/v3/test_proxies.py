@@ -72,6 +72,7 @@ def test_http2(start_cluster, processes):
     assert Curl(processes, member.client_url, "--cacert", cluster.ca)("/version").version == "HTTP/1.1"
     assert curl.call(PUT, to_frame(KEY))[0] == 0
     check_plain_requests(curl)
+    check_targets(curl)
     check_watches(curl)
     check_web_pages(curl)
     check_gzip(curl)
@@ -93,6 +94,17 @@ def check_plain_requests(curl):
         assert new.headers.keys() == old.headers.keys() - {"transfer-encoding"}, path
     # curl fails if a body follows.
     assert curl("/mod/dashboard/", "--head").headers["content-length"] == str(len(curl("/mod/dashboard/").body))
+
+
+def check_targets(curl):
+    """The targets that etcd 0.4 served. For some, curl is told to fall back to HTTP/1.1."""
+    for value in ['{"a":1}', "<ü>", "v" * 40_000]:
+        response = curl("/v2/keys/queue?value=" + value, "--globoff", "-XPOST")
+        assert json.loads(response.body)["node"]["value"] == value
+    assert len(json.loads(curl("/v2/keys/queue").body)["node"]["nodes"]) == 3
+    assert json.loads(curl("/v2/keys/<a>", "-XPUT", body=b"value=1").body)["node"]["key"] == "/<a>"
+    assert curl("/version", "-H", "Cookie: " + "c" * 30_000).status == 200
+    assert curl.call(RANGE, to_frame(KEY), "-H", "Cookie: " + "c" * 30_000)[0] == 8
 
 
 def check_watches(curl):
@@ -138,15 +150,15 @@ def check_gzip(curl):
         assert call(RANGE, to_frame(broken, True))[0] == 13
 
 
-def check_health_service(curl):
+def check_health_service(curl, name=""):
     assert curl.call(CHECK, to_frame({})) == (0, {"status": "SERVING"})
     assert curl.call(CHECK, to_frame({"service": "other"})) == (5, "unknown%20service")
     for service, status in [("", "SERVING"), ("other", "SERVICE_UNKNOWN")]:
         request = curl.processes.folder / "request"
         request.write_bytes(to_frame({"service": service}))
         options = ["-H", "content-type: application/grpc+json", "--data-binary", f"@{request}"]
-        watch = curl.start(status, "/grpc.health.v1.Health/Watch", *options)
-        curl.wait_for_output(status, f'{{"status":"{status}"}}')
+        watch = curl.start(name + status, "/grpc.health.v1.Health/Watch", *options)
+        curl.wait_for_output(name + status, f'{{"status":"{status}"}}')
         assert watch.poll() is None
         watch.terminate()
 
@@ -225,6 +237,41 @@ def test_certificates(programs, upstream35, processes):
         assert gateway("/v3/kv/range", "-u", ":".join(ROOT), body=body).status == 200
 
 
+def test_a_standby_without_a_ca_file(start_cluster, upstream35, processes):
+    cluster = start_cluster(size=2, has_tls=True, election_ms=1000, options=["-cluster-sync-interval", "3600"])
+    member, standby = cluster.leader(), cluster.follower()
+    trust = ["--cacert", cluster.ca]
+    ctl = Etcdctl(processes, upstream35 / "etcdctl", *trust, "--endpoints", standby.url)
+    curl = Curl(processes, standby.url, *trust)
+    assert Curl(processes, member.url, *trust)(f"/v2/cluster/machines/{standby.name}", "-XDELETE").status == 200
+    wait_for(lambda: "forwarding" in standby.read_log(), "it trusts its own certificate")
+    assert ctl("put", "a", "1") == "OK\n"
+    [status] = ctl.json("endpoint", "status")
+    assert status["Status"]["leader"] and not status["Status"]["header"].get("member_id")
+    assert "has no data to defragment" in ctl("defrag", status=1)
+
+    cert, key = processes.folder / "own.crt", processes.folder / "own.key"
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=standby",
+        "-keyout", key, "-out", cert, "-CA", cluster.ca, "-CAkey", cluster.folder / "ca.key",
+        "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE")
+    standby.kill()
+    standby.options = ["-cert-file", cert, "-key-file", key]
+    standby.start()
+    wait_for(lambda: "unknown CA" in standby.read_log(), "it cannot verify the member")
+    wait_for(lambda: b"cannot forward v3 calls" in curl("/health").body, "its v3 address is unhealthy")
+    assert [curl(path).status for path in ("/readyz", "/readyz/linearizable_read", "/livez", "/v2/keys/")] == [503, 503, 200, 307]
+    assert Curl(processes, standby.client_url, *trust)("/health").status == 200
+    both = Etcdctl(processes, upstream35 / "etcdctl", *trust, "--endpoints", f"{standby.url},{member.url}")
+    for _ in range(6):
+        assert both("put", "a", "2") == "OK\n"
+
+    cert.write_text(cert.read_text() + cluster.ca.read_text())
+    standby.kill()
+    standby.start()
+    wait_for(lambda: standby.read_log().count("forwarding") > 1, "it trusts the CA in its chain")
+    assert ctl("put", "a", "3") == "OK\n"
+
+
 def check_root_role(ctl, curl):
     assert ctl("role", "list") == ""
     assert "role name not found" in ctl("role", "delete", "root", status=1)
@@ -278,6 +325,11 @@ def test_outage(start_cluster, programs, upstream35, processes):
     assert "saved" in run(*ours, "--local", processes.folder / "local")
     assert refused.wait(TIMEOUT) != 0
     assert "--local" in processes.read_log("refused")
+
+    survivor.kill()
+    for url in (standby.url, worker):
+        wait_for(lambda url=url: Curl(processes, url)("/health").status == 503, f"{url} has no leader")
+        check_health_service(Curl(processes, url, "--http2-prior-knowledge"), url.rpartition(":")[2])
 
 
 def check_probes(member, *others):

@@ -14,6 +14,7 @@ use crate::http::http1::body;
 use crate::http::http1::events::Handover;
 use crate::http::ops::observed::Observed;
 use crate::http::reply::{self, Reply};
+use crate::http::standby::AtV3Address;
 use crate::http::v3::{self, Session};
 use crate::http::{Endpoint, ListenerOptions, Source};
 
@@ -77,6 +78,9 @@ impl Connection {
         request: &mut Request<Incoming>,
     ) -> Reply {
         let endpoint = &self.endpoint;
+        if self.options.has_v3_version && matches!(endpoint, Endpoint::Standby(..)) {
+            request.extensions_mut().insert(AtV3Address);
+        }
         let observed = Observed::new(request);
         let policy = endpoint.policy();
         let bytes_max = body::bytes_max(policy.limits.value_bytes);

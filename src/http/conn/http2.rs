@@ -23,12 +23,16 @@ use tracing::debug;
 
 use super::activity::{Activity, BodyLength, IdleEvent, RequestGuard};
 use super::authority::Received;
+use super::downgrade::Sent;
 use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt};
 use crate::http::v3::stall::{Stalls, TimedCall};
 
 /// The open calls of a connection. A client queues further ones.
 const STREAMS_MAX: u32 = 4096;
+
+/// The target and the headers of a request, as long as the headers of HTTP/1.
+const HEAD_BYTES_MAX: u32 = 128 << 10;
 
 /// The bytes that a client may send before a handler reads them. Only streams leave them unread, and those are counted.
 const STREAM_WINDOW: u32 = 128 << 10;
@@ -58,6 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
 struct Wire {
     stream: Box<dyn Io>,
     received: Received,
+    sent: Sent,
     unsent: BytesMut,
     activity: Arc<Activity>,
 }
@@ -87,6 +92,7 @@ pub(super) async fn serve(
     let wire = Shared::new(Wire {
         stream,
         received: Received::new(&early),
+        sent: Sent::default(),
         unsent: BytesMut::new(),
         activity: activity.clone(),
     });
@@ -107,6 +113,7 @@ pub(super) async fn serve(
     let mut connection = pin!(
         http2::Builder::new(calls.new.clone())
             .auto_date_header(false)
+            .max_header_list_size(HEAD_BYTES_MAX)
             .max_concurrent_streams(STREAMS_MAX)
             .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -252,7 +259,10 @@ impl AsyncWrite for Shared<Wire> {
             ready!(wire.poll_send(context))?;
         }
         let taken = bytes.len().min(WRITE_BYTES_MAX);
-        wire.unsent.extend_from_slice(&bytes[..taken]);
+        let Wire { sent, unsent, .. } = &mut *wire;
+        let start = unsent.len();
+        unsent.extend_from_slice(&bytes[..taken]);
+        sent.rewrite(&mut unsent[start..]);
         Poll::Ready(Ok(taken))
     }
 

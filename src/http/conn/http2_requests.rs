@@ -18,12 +18,12 @@ use tokio::sync::Semaphore;
 
 use super::activity::Activity;
 use super::connection::Connection;
-use crate::grpc::{UNCOUNTED_BYTES_MAX, hold};
+use crate::grpc::hold;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
-use crate::http::v3::stall::Stalls;
+use crate::http::v3::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 use crate::limits::{Client, Resource};
 
 type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
@@ -102,21 +102,25 @@ impl Requests {
         let held = Arc::new(held);
         reply.map(|body| {
             let length = body.size_hint().exact();
-            let is_short = length.is_some_and(|length| length <= UNCOUNTED_BYTES_MAX as u64);
-            let is_timed = !is_short && !body.is_watch();
+            let is_short = length.is_some_and(|length| length <= UNTIMED_BYTES_MAX as u64);
+            let untimed_bytes = if body.is_watch() { PIECE_BYTES } else { 0 };
             let body = body.map_frame(move |frame| frame.map_data(|data| hold(data, held.clone())));
-            self.limit_stalls(body.boxed_unsync(), is_timed)
+            if is_short {
+                body.boxed_unsync()
+            } else {
+                self.limit_stalls(body.boxed_unsync(), untimed_bytes)
+            }
         })
     }
 
-    /// Applies the write timeout to a body, if `is_timed`.
-    fn limit_stalls(&self, body: PlainBody, is_timed: bool) -> PlainBody {
+    /// Applies the write timeout to the chunks of a body that are longer than `untimed_bytes`.
+    fn limit_stalls(&self, body: PlainBody, untimed_bytes: usize) -> PlainBody {
         let limit = self.connection.endpoint.policy().limits.write;
-        if !is_timed || limit.is_zero() {
+        if limit.is_zero() {
             return body;
         }
         let chunks = body.into_data_stream().map(|Ok(chunk)| Ok(chunk));
-        let pieces = self.stalls.pace(Box::pin(chunks), limit);
+        let pieces = self.stalls.pace(Box::pin(chunks), untimed_bytes, limit);
         let frames = pieces.filter_map(|piece| future::ready(piece.ok().map(Frame::data)));
         StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
     }

@@ -6,6 +6,7 @@ mod authority;
 pub(super) mod balance;
 mod burst;
 mod connection;
+mod downgrade;
 mod http2;
 mod http2_requests;
 pub(super) mod interrupts;

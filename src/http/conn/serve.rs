@@ -152,7 +152,7 @@ async fn open_stream(
     let mut stop = endpoint.policy().stop.clone();
     let alpn = if !endpoint.is_client_port() && options.proxy.is_none() {
         Alpn::None
-    } else if options.has_v3_version {
+    } else if options.has_v3_version && !endpoint.refuses_http2() {
         Alpn::Http2First
     } else {
         Alpn::Http1First
@@ -253,6 +253,9 @@ pub(super) async fn serve_protocols<S>(
     let mut socket = Socket::new(stream, activity.clone(), endpoint.clone());
     let mut interrupts = interrupts(activity.clone(), limits, stop);
     if !wait_for_request(&mut socket, &mut interrupts).await {
+        return;
+    }
+    if socket.has_http2_preface() && endpoint.refuses_http2() {
         return;
     }
     let noted = activity.clone();

@@ -9,6 +9,7 @@ use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
 use hyper::http::request::Parts;
 use hyper::{Request, Uri};
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::ProxyApi;
@@ -21,7 +22,10 @@ use crate::http::Source;
 use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
-use crate::proto::{Member, MemberListResponse};
+use crate::proto::{
+    HealthCheckRequest, HealthCheckResponse, Member, MemberListResponse, ServingStatus,
+    StatusResponse,
+};
 use crate::store::mvcc::Error;
 
 /// The metadata that is forwarded.
@@ -54,6 +58,15 @@ impl ProxyApi {
             ));
         }
         let single = requests.single();
+        if method.path.starts_with("/grpc.health.") {
+            return check_health(method, format, &single);
+        }
+        if self.is_standby && method.path == "/etcdserverpb.Maintenance/Defragment" {
+            return Err(Status::failed_precondition(format!(
+                "{} is a standby and has no data to defragment: use a member",
+                self.name
+            )));
+        }
         if self.is_read_only && !method.is_read(format, &single)? {
             return Err(Status::permission_denied(
                 "this proxy is read-only (-proxy readonly)",
@@ -95,6 +108,11 @@ impl ProxyApi {
                         &self.own_url(source, &head.uri, &head.headers),
                     );
                 }
+                Ok(Ok(Payload::One(status)))
+                    if method.path == "/etcdserverpb.Maintenance/Status" && self.is_standby =>
+                {
+                    return remove_member_id(format, &status);
+                }
                 Ok(Ok(Payload::One(response))) => return to_frame(&response).map(Payload::One),
                 // The code with which a client may repeat the call at another endpoint.
                 Ok(Err(status))
@@ -122,6 +140,33 @@ impl ProxyApi {
         }
         Err(Status::unavailable(describe_failure(route.fault, &reasons)))
     }
+}
+
+/// Serves gRPC's health service. Like `/livez`, it is about this process and needs no member.
+fn check_health(method: Method, format: Format, request: &[u8]) -> Result<Payload, Status> {
+    let request: HealthCheckRequest = format.decode(request)?;
+    let is_unary = matches!(method.handler, Handler::Unary(_));
+    let status = match (request.service.is_empty(), is_unary) {
+        (true, _) => ServingStatus::Serving,
+        (false, true) => return Err(Status::not_found("unknown service")),
+        (false, false) => ServingStatus::ServiceUnknown,
+    } as i32;
+    let response = Payload::One(format.encode(&HealthCheckResponse { status })?.into());
+    if is_unary {
+        return Ok(response);
+    }
+    let unchanging = response.into_stream().chain(stream::pending());
+    Ok(Payload::Many(unchanging.boxed()))
+}
+
+/// Gives a standby's status the id 0, so that it is not shown as the member behind it, or as a second leader.
+fn remove_member_id(format: Format, status: &[u8]) -> Result<Payload, Status> {
+    let mut status: StatusResponse = format.decode(status)?;
+    // Without a leader, 0 is the leader's id.
+    if let Some(header) = status.header.as_mut().filter(|_| status.leader != 0) {
+        header.member_id = 0;
+    }
+    Ok(Payload::One(format.encode(&status)?.into()))
 }
 
 /// Names the proxy as the only client URL: clients replace their endpoints with the listed ones, and may not reach the members.
@@ -158,12 +203,17 @@ async fn exchange(
     // A malformed request resets the stream to the member, and is the reason that the client must see.
     let malformed = Arc::new(OnceLock::new());
     let noted = malformed.clone();
-    let frames = requests.into_stream().map(move |request| {
-        let frame = request.and_then(|request| to_frame(&request));
-        frame
-            .map(Frame::data)
-            .inspect_err(|status| drop(noted.set(status.clone())))
-    });
+    // The requests end with the responses: while hyper holds them, the client's stream cannot be reset.
+    let (responding, ended) = oneshot::channel::<()>();
+    let frames = requests
+        .into_stream()
+        .take_until(ended)
+        .map(move |request| {
+            let frame = request.and_then(|request| to_frame(&request));
+            frame
+                .map(Frame::data)
+                .inspect_err(|status| drop(noted.set(status.clone())))
+        });
     let mut request = Request::new(StreamBody::new(frames.boxed()));
     *request.method_mut() = hyper::Method::POST;
     let uri = Uri::try_from(format!("{}{}", channel.member.url(), method.path));
@@ -195,17 +245,17 @@ async fn exchange(
             .map_err(|status| SendError::Unknown(status.message().to_owned()))?;
         return Ok(Ok(Payload::One(response.unwrap_or_default())));
     }
-    let state = (reader, upstream.clone(), channel, malformed);
+    let state = (reader, upstream.clone(), channel, malformed, responding);
     let responses = stream::unfold(
         state,
-        |(mut reader, upstream, channel, malformed)| async move {
+        |(mut reader, upstream, channel, malformed, responding)| async move {
             let next = tokio::select! {
                 biased;
                 next = reader.next() => next?.and_then(|response| to_frame(&response)),
                 () = upstream.abandoned(&channel.member) => Err(Status::unavailable("the proxy has changed to another member")),
             };
             let next = next.map_err(|status| malformed.get().cloned().unwrap_or(status));
-            Some((next, (reader, upstream, channel, malformed)))
+            Some((next, (reader, upstream, channel, malformed, responding)))
         },
     );
     Ok(Ok(Payload::Many(responses.boxed())))

@@ -13,13 +13,16 @@ use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
 
 use super::reader::Reader;
-use super::stall::Stalls;
+use super::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 use super::{Payload, Session};
 use crate::grpc::{
     Format, Framing, Handler, Messages, Method, Splitter, UNCOUNTED_BYTES_MAX, decompress,
 };
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// The longest metadata of a call. Unlike a plain request, a call does not count as a connection.
+const METADATA_BYTES_MAX: usize = 16 << 10;
 
 /// The body of a response.
 pub(crate) enum GrpcBody {
@@ -79,6 +82,7 @@ async fn call(
     let unknown = || Status::unimplemented(format!("unknown method {path}"));
     let method = Method::from_grpc_path(path).ok_or_else(unknown)?;
     let requests = async {
+        check_metadata(head)?;
         let (framing, bytes_max) = (
             read_framing(&head.headers)?,
             session.request_bytes_max(format),
@@ -104,16 +108,35 @@ async fn call(
         Ok(Payload::One(request))
     };
     let responses = session.call(method, format, head, requests).await?;
-    // The other streams are watches and renewals, which hold little memory and have no write timeout.
-    let is_long = match &responses {
-        Payload::One(response) => response.len() > UNCOUNTED_BYTES_MAX,
-        Payload::Many(_) => method.path == "/etcdserverpb.Maintenance/Snapshot",
-    };
     let limit = session.policy().limits.write;
-    if !is_long || limit.is_zero() {
-        return Ok(responses);
+    let untimed_bytes = match &responses {
+        _ if limit.is_zero() => return Ok(responses),
+        Payload::One(response) if is_untimed(session, response) => return Ok(responses),
+        Payload::Many(_) if method.path != "/etcdserverpb.Maintenance/Snapshot" => PIECE_BYTES,
+        Payload::One(_) | Payload::Many(_) => 0,
+    };
+    let pieces = stalls.pace(responses.into_stream(), untimed_bytes, limit);
+    Ok(Payload::Many(pieces))
+}
+
+/// Returns whether a response is sent without the write timeout: it is short, and few others wait for the client.
+fn is_untimed(session: &Session, response: &Bytes) -> bool {
+    response.len() <= UNCOUNTED_BYTES_MAX
+        || response.len() <= UNTIMED_BYTES_MAX && !session.unsent.is_congested()
+}
+
+fn check_metadata(head: &Parts) -> Result<(), Status> {
+    // HTTP/2 counts 32 bytes more for each field.
+    let fields = head.headers.iter();
+    let fields = fields.map(|(name, value)| name.as_str().len() + value.len() + 32);
+    let authority = head.uri.authority().map(|host| host.as_str().len());
+    let target = authority.unwrap_or(0) + head.uri.query().map_or(0, str::len);
+    if target + fields.sum::<usize>() > METADATA_BYTES_MAX {
+        return Err(Status::resource_exhausted(
+            "the metadata of a call may have 16 KiB",
+        ));
     }
-    Ok(Payload::Many(stalls.pace(responses.into_stream(), limit)))
+    Ok(())
 }
 
 /// Returns the framing for the encoding that a call names. As in etcd, gzip is the only compression.

@@ -18,8 +18,11 @@ use tracing::debug;
 
 use crate::grpc::{Messages, hold};
 
-/// The length of a piece.
-const PIECE_BYTES: usize = 64 << 10;
+/// The length of a piece. A watch has no timeout while its responses fit into one.
+pub(in crate::http) const PIECE_BYTES: usize = 64 << 10;
+
+/// The longest single response without a timeout, which would slow down short calls.
+pub(in crate::http) const UNTIMED_BYTES_MAX: usize = 16 << 10;
 
 /// A future that completes if a piece is not sent in time.
 type Timer = BoxFuture<'static, ()>;
@@ -46,16 +49,17 @@ impl Stalls {
     }
 
     /// Passes responses on in pieces, each after the last one was sent, which may take `limit`. The pieces are copies: h2 may
-    /// keep one after a reset, and that must not keep the response in memory.
+    /// keep one after a reset, and that must not keep the response in memory. Those of up to `untimed_bytes` pass as they are.
     pub(in crate::http) fn pace(
         &self,
         responses: Messages<Bytes>,
+        untimed_bytes: usize,
         limit: Duration,
     ) -> Messages<Bytes> {
         let stalls = self.clone();
         let pieces = responses.flat_map(move |response| match response {
-            Ok(response) => stalls.split(response, limit),
-            Err(status) => stream::iter([Err(status)]).boxed(),
+            Ok(long) if long.len() > untimed_bytes => stalls.split(long, limit).left_stream(),
+            other => stream::iter([other]).right_stream(),
         });
         pieces.boxed()
     }

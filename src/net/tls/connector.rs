@@ -121,12 +121,17 @@ impl Connector {
     ///
     /// The error of the first file that cannot be used.
     pub(crate) fn pinning(ca: PathBuf, identity: Option<TlsFiles>) -> Result<Self, Error> {
+        Self::open_pinning(Trust::Only(ca), identity)
+    }
+
+    /// Opens a connector as [`Connector::open`] does, but the files of `trust` may also have the server's own certificate.
+    pub(crate) fn open_pinning(trust: Trust, identity: Option<TlsFiles>) -> Result<Self, Error> {
         let policy = TlsPolicy {
             pins_servers: true,
             ..TlsPolicy::default()
         };
         let connector = Self {
-            trust: Arc::new(Trust::Only(ca)),
+            trust: Arc::new(trust),
             identity: identity.map(Arc::new),
             policy: Arc::new(policy),
             ..Self::default()
@@ -286,10 +291,14 @@ pub(in crate::net) fn client_config(
         Trust::SystemAnd(paths) => {
             // Damaged certificates are skipped, as by other programs of the system.
             listed.extend(rustls_native_certs::load_native_certs().certs);
-            roots.add_parsable_certificates(listed.iter().cloned());
             for path in paths {
-                listed.extend(add_ca_certificates(&mut roots, path)?);
+                listed.extend(if policy.pins_servers {
+                    certificates(path)?
+                } else {
+                    add_ca_certificates(&mut roots, path)?
+                });
             }
+            roots.add_parsable_certificates(listed.iter().cloned());
         }
     }
     if roots.is_empty() {

@@ -58,6 +58,7 @@
 
 #[doc(hidden)]
 pub mod access;
+mod announce;
 mod backoff;
 #[doc(hidden)]
 pub mod backup;

@@ -42,6 +42,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         ],
         "the store is pure: the same log gives the same bytes on every member",
     ),
+    ("src/announce", IMPURE, "an announcer's decisions are pure"),
     ("src/access", IMPURE, "who may do what is plain data"),
     (
         "src/cluster",

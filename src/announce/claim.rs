@@ -1,0 +1,95 @@
+//! The decision about the key, which two announcers share during an overlapping restart.
+//!
+//! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
+
+/// The state of the key in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// It is missing, or has another value.
+    Different,
+    /// It is this announcer's write.
+    Own,
+    /// Another announcer wrote the same value, which expires in this many seconds.
+    Shared(u64),
+    /// It has the same value and no TTL, so that no announcer would ever remove it.
+    Permanent,
+}
+
+/// A request that makes the key follow the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Write,
+    Renew,
+    Remove,
+}
+
+/// An announcer's claim to its key.
+#[derive(Debug, Default)]
+pub(crate) struct Claim {
+    /// Whether the key was written since the service became healthy.
+    is_made: bool,
+    /// The highest TTL seen on another announcer's write, in seconds.
+    shared_ttl: u64,
+}
+
+impl Claim {
+    /// Returns whether the claim was made. The first write is due whatever the key's state, to take it from a predecessor.
+    pub(crate) fn is_made(&self) -> bool {
+        self.is_made
+    }
+
+    /// Records a write.
+    pub(crate) fn make(&mut self) {
+        (self.is_made, self.shared_ttl) = (true, 0);
+    }
+
+    /// Returns the action that keeps the key.
+    pub(crate) fn keep(&mut self, found: Found) -> Option<Action> {
+        match found {
+            Found::Own => Some(Action::Renew),
+            Found::Different | Found::Permanent => Some(Action::Write),
+            Found::Shared(ttl) => {
+                self.shared_ttl = self.shared_ttl.max(ttl);
+                // Its owner renews it after a third of the TTL, unless it has crashed.
+                (ttl <= self.shared_ttl / 2).then_some(Action::Write)
+            }
+        }
+    }
+
+    /// Ends the claim, and returns the action that withdraws the key.
+    pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
+        self.is_made = false;
+        matches!(found, Found::Own | Found::Permanent).then_some(Action::Remove)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_write_of_another_announcer_is_left_alone() {
+        for (found, kept, given_up) in [
+            (Found::Own, Some(Action::Renew), Some(Action::Remove)),
+            (Found::Permanent, Some(Action::Write), Some(Action::Remove)),
+            (Found::Different, Some(Action::Write), None),
+            (Found::Shared(30), None, None),
+        ] {
+            let mut claim = Claim::default();
+            claim.make();
+            assert_eq!((claim.keep(found), claim.give_up(found)), (kept, given_up));
+            assert!(!claim.is_made());
+        }
+    }
+
+    #[test]
+    fn a_key_that_is_no_longer_renewed_is_taken_back() {
+        let mut claim = Claim::default();
+        for ttl in [21, 30, 20, 27, 17] {
+            assert_eq!(claim.keep(Found::Shared(ttl)), None);
+        }
+        assert_eq!(claim.keep(Found::Shared(7)), Some(Action::Write));
+        claim.make();
+        assert_eq!(claim.keep(Found::Shared(7)), None);
+    }
+}

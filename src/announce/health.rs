@@ -1,0 +1,134 @@
+//! The health of a service, from the results of its checks.
+
+use std::fmt;
+use std::time::Duration;
+
+/// The time between the checks of a service that has not been healthy yet.
+const STARTING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reason why a check failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reason {
+    /// The way it ended, such as its exit status.
+    pub(crate) end: String,
+    /// The last lines of its stdout and stderr.
+    pub(crate) output: Vec<String>,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "check failed ({})", self.end)?;
+        if !self.output.is_empty() {
+            write!(f, ": {}", self.output.join("; "))?;
+        }
+        Ok(())
+    }
+}
+
+/// The health of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    /// No check has failed, and too few have passed.
+    Unknown,
+    Passing,
+    /// The reason is that of the last failed check.
+    Failing(Reason),
+}
+
+/// The numbers of consecutive results that change the health.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Thresholds {
+    pub(crate) failures: u64,
+    pub(crate) successes: u64,
+}
+
+/// The health of a service, and the results that speak against it.
+#[derive(Debug)]
+pub(crate) struct Tracker {
+    thresholds: Thresholds,
+    health: Health,
+    /// Consecutive failures while the service is passing, and successes while it is not.
+    streak: u64,
+    has_passed: bool,
+}
+
+impl Tracker {
+    pub(crate) fn new(thresholds: Thresholds) -> Self {
+        Self {
+            thresholds,
+            health: Health::Unknown,
+            streak: 0,
+            has_passed: false,
+        }
+    }
+
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Records the result of a check. Returns a line for the log if it counts towards a threshold that is not reached.
+    pub(crate) fn record(&mut self, result: Result<(), Reason>) -> Option<String> {
+        let Thresholds {
+            failures,
+            successes,
+        } = self.thresholds;
+        let is_passing = self.health == Health::Passing;
+        let streak = std::mem::take(&mut self.streak) + 1;
+        match result {
+            Ok(()) if !is_passing && streak < successes => {
+                self.streak = streak;
+                return Some(format!("success {streak} of {successes}: check passed"));
+            }
+            Err(reason) if is_passing && streak < failures => {
+                self.streak = streak;
+                return Some(format!("failure {streak} of {failures}: {reason}"));
+            }
+            Ok(()) => (self.health, self.has_passed) = (Health::Passing, true),
+            Err(reason) => self.health = Health::Failing(reason),
+        }
+        None
+    }
+
+    /// Returns the time until the next check. A service that is still starting is checked every second.
+    pub(crate) fn pause(&self, interval: Duration) -> Duration {
+        if self.has_passed {
+            interval
+        } else {
+            STARTING_INTERVAL
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the health after each result. `+` is a success or passing; a letter is a reason.
+    fn follow(failures: u64, successes: u64, results: &str) -> String {
+        let mut tracker = Tracker::new(Thresholds {
+            failures,
+            successes,
+        });
+        let mut seen = String::new();
+        for result in results.chars() {
+            let (end, output) = (result.to_string(), Vec::new());
+            tracker.record((result == '+').then_some(()).ok_or(Reason { end, output }));
+            seen.push_str(match tracker.health() {
+                Health::Unknown => "?",
+                Health::Passing => "+",
+                Health::Failing(reason) => &reason.end,
+            });
+            let pause = tracker.pause(Duration::MAX);
+            assert_eq!(pause == STARTING_INTERVAL, !seen.contains('+'));
+        }
+        seen
+    }
+
+    #[test]
+    fn only_consecutive_results_change_the_health() {
+        assert_eq!(follow(1, 1, "a+b+cd++"), "a+b+cd++");
+        assert_eq!(follow(3, 1, "a+bc+defg+h"), "a++++++fg++");
+        assert_eq!(follow(1, 3, "++a++b+++c+"), "??aaabbb+cc");
+        assert_eq!(follow(2, 2, "++ab+c++d+"), "?++bbcc+++");
+    }
+}

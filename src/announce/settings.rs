@@ -1,0 +1,103 @@
+//! The settings of an announcement. Each is an argument, a variable and a key of `coreos.announce`.
+
+use std::ops::RangeInclusive;
+
+use crate::user_file::strip_comment;
+
+/// The prefix of the variables.
+const PREFIX: &str = "ETCD_ANNOUNCE_";
+
+/// The valid times, in seconds.
+pub(crate) const SECONDS: RangeInclusive<u64> = 1..=366 * 24 * 60 * 60;
+
+/// The valid thresholds.
+pub(crate) const CHECKS: RangeInclusive<u64> = 1..=1000;
+
+/// The type of a setting's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Text,
+    Api,
+    /// A number in [`SECONDS`].
+    Seconds,
+    /// A number in [`CHECKS`].
+    Checks,
+}
+
+/// All settings, by the names of their arguments.
+pub(crate) const SETTINGS: [(&str, Kind); 9] = [
+    ("key", Kind::Text),
+    ("value", Kind::Text),
+    ("api", Kind::Api),
+    ("ttl", Kind::Seconds),
+    ("check", Kind::Text),
+    ("check-interval", Kind::Seconds),
+    ("check-timeout", Kind::Seconds),
+    ("check-failures", Kind::Checks),
+    ("check-successes", Kind::Checks),
+];
+
+/// Returns the variable of a setting.
+pub(crate) fn variable(name: &str) -> String {
+    let name = name.replace('-', "_").to_ascii_uppercase();
+    format!("{PREFIX}{name}")
+}
+
+/// Returns a warning if the value of a variable seems to end in a comment. systemd has no trailing comments: it reads
+/// `A=b # c` as `b # c`, and `A="b" # c` as `b# c`.
+pub(crate) fn warn_of_comment(name: &str, value: &str) -> Option<String> {
+    let content = strip_comment(value);
+    // The shell ignores a comment that is set apart.
+    let is_apart = content != value && name != variable("check");
+    let has_comment = (is_apart || content.contains("# ")) && !value.contains('\n');
+    has_comment.then(|| comment_warning(name))
+}
+
+/// Returns a warning if a line of a file of variables ends in a comment. A `#` within quotes is meant.
+pub(crate) fn warn_of_comment_in_line(line: &str) -> Option<String> {
+    let (name, value) = line.trim().split_once('=')?;
+    let name = Some(name.trim()).filter(|name| name.starts_with(PREFIX))?;
+    let text = value.trim_start();
+    let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
+        return warn_of_comment(name, value);
+    };
+    let (_, rest) = text.get(1..)?.rsplit_once(quote)?;
+    rest.contains('#').then(|| comment_warning(name))
+}
+
+fn comment_warning(name: &str) -> String {
+    format!(
+        "{name} includes the # and the text after it; if that is a comment, move it to a line of its own"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trailing_comment_is_found() {
+        for (name, value, has_comment) in [
+            ("value", "10.0.0.5:8080  # web", true),
+            ("value", "10.0.0.5:8080\t#web", true),
+            ("value", "10.0.0.5:8080# web", true),
+            ("key", "/services/a # web", true),
+            ("check", "curl -fs localhost# web", true),
+            ("check", "curl -fs localhost # web # 2", false),
+            ("value", "http://10.0.0.5/#top", false),
+            ("value", "# a file\nport=80\n", false),
+        ] {
+            let warning = warn_of_comment(&variable(name), value);
+            assert_eq!(warning.is_some(), has_comment, "{value}");
+        }
+        for (line, has_comment) in [
+            ("ETCD_ANNOUNCE_TTL = 10 # seconds", true),
+            ("ETCD_ANNOUNCE_VALUE=\"a\" #web", true),
+            ("ETCD_ANNOUNCE_VALUE='a # b'", false),
+            ("# ETCD_ANNOUNCE_VALUE=a # b", false),
+        ] {
+            let warning = warn_of_comment_in_line(line);
+            assert_eq!(warning.is_some(), has_comment, "{line}");
+        }
+    }
+}

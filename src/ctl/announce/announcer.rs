@@ -1,0 +1,186 @@
+//! The loop that makes the key follow the health of the service.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::SECOND;
+use super::keyspace::{Entry, Failure, Keyspace};
+use crate::announce::claim::{Action, Claim};
+use crate::announce::health::Health;
+use crate::ctl::session::Session;
+use crate::ctl::{Exit, GlobalOptions};
+use crate::host::{stderr, systemd};
+
+/// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// The input of an announcer.
+#[derive(Clone, PartialEq)]
+pub(super) enum State {
+    Running(Health),
+    Stopping,
+}
+
+/// The writer of the key.
+pub(super) struct Announcer<'a, K> {
+    global: &'a GlobalOptions,
+    entry: Entry<'a>,
+    /// None until a member has responded.
+    keyspace: Option<K>,
+    claim: Claim,
+    /// The watch for the removal of the announced key.
+    removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
+    /// The earliest time to react to a removal, so that a client that keeps removing the key causes no busy loop.
+    next_reaction: Instant,
+    status: String,
+    /// Whether `status` reports an outage of the cluster.
+    is_waiting: bool,
+}
+
+impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
+    pub(super) fn new(global: &'a GlobalOptions, entry: Entry<'a>) -> Self {
+        Self {
+            global,
+            entry,
+            keyspace: None,
+            claim: Claim::default(),
+            removal: None,
+            next_reaction: Instant::now(),
+            status: String::new(),
+            is_waiting: false,
+        }
+    }
+
+    /// Makes the key follow the health of the service, until it has been removed for a stop.
+    pub(super) async fn follow(mut self, mut changes: watch::Receiver<State>) -> Result<(), Exit> {
+        let Entry { key, ttl, .. } = self.entry;
+        loop {
+            let state = changes.borrow_and_update().clone();
+            let mut next = Instant::now() + ttl / 3;
+            let (is_wanted, status) = match &state {
+                State::Running(Health::Unknown) => {
+                    let _ = changes.changed().await;
+                    continue;
+                }
+                State::Running(Health::Passing) => (true, format!("announcing {key}")),
+                State::Running(Health::Failing(reason)) => {
+                    (false, format!("not announcing {key}: {reason}"))
+                }
+                State::Stopping if self.keyspace.is_none() => return Ok(()),
+                State::Stopping => (false, format!("withdrew {key}")),
+            };
+            match self.update(is_wanted).await {
+                Ok(()) => {
+                    self.report(status);
+                    if state == State::Stopping {
+                        return Ok(());
+                    }
+                    if let Some(keyspace) = &self.keyspace {
+                        // After a failure the known members stay in use.
+                        let _ = timeout(SECOND.min(ttl / 6), keyspace.client().sync_again()).await;
+                    }
+                }
+                Err(Failure::Refused(exit)) => return Err(exit),
+                Err(Failure::Unavailable(why)) => {
+                    // The reason differs from member to member; one line for each outage is enough.
+                    if !self.is_waiting {
+                        self.report(format!("waiting for the cluster: {why}"));
+                        self.is_waiting = true;
+                    }
+                    next = Instant::now() + RETRY_AFTER;
+                }
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(next) => {}
+                () = self.wait_for_removal() => {}
+            }
+        }
+    }
+
+    /// Waits until the key is removed. A watch that fails is started again after the next renewal.
+    async fn wait_for_removal(&mut self) {
+        if let Some(removal) = &mut self.removal {
+            let is_removed = removal.await;
+            self.removal = None;
+            if is_removed {
+                sleep_until(self.next_reaction).await;
+                self.next_reaction = Instant::now() + RETRY_AFTER;
+                return;
+            }
+        }
+        pending().await
+    }
+
+    fn report(&mut self, status: String) {
+        self.is_waiting = false;
+        if status != self.status {
+            stderr::line(&status);
+            systemd::status(&status);
+            self.status = status;
+        }
+    }
+
+    /// Announces or withdraws the key.
+    async fn update(&mut self, is_wanted: bool) -> Result<(), Failure> {
+        let mut keyspace = match self.keyspace.take() {
+            Some(keyspace) => keyspace,
+            None => K::open(&Session::new(self.global), self.entry)
+                .await
+                .map_err(|exit| Failure::Unavailable(exit.message))?,
+        };
+        let result = if is_wanted {
+            self.announce(&mut keyspace).await
+        } else {
+            self.withdraw(&mut keyspace).await
+        };
+        self.keyspace = Some(keyspace);
+        result
+    }
+
+    async fn announce(&mut self, keyspace: &mut K) -> Result<(), Failure> {
+        if !self.claim.is_made() || !self.keep(keyspace).await? {
+            if self.claim.is_made() {
+                let key = self.entry.key;
+                self.report(format!(
+                    "{key} has expired or was changed; writing it again"
+                ));
+                self.claim = Claim::default();
+            }
+            // The store may have been replaced, and with it the position of the watch.
+            self.removal = None;
+            keyspace.write().await?;
+            self.claim.make();
+        }
+        self.removal
+            .get_or_insert_with(|| Box::pin(keyspace.removal()));
+        Ok(())
+    }
+
+    /// Renews the key, or leaves it to another announcer. Returns false if it must be written.
+    async fn keep(&mut self, keyspace: &mut K) -> Result<bool, Failure> {
+        // The key may change between the read and the renewal.
+        for _ in 0..2 {
+            match self.claim.keep(keyspace.read().await?) {
+                None => return Ok(true),
+                Some(Action::Renew) if keyspace.renew().await? => return Ok(true),
+                Some(Action::Renew) => {}
+                Some(Action::Write | Action::Remove) => break,
+            }
+        }
+        Ok(false)
+    }
+
+    async fn withdraw(&mut self, keyspace: &mut K) -> Result<(), Failure> {
+        self.removal = None;
+        while self.claim.give_up(keyspace.read().await?) == Some(Action::Remove)
+            && !keyspace.remove().await?
+        {}
+        keyspace.release().await;
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! The requests that an announcer needs of an API.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::SECOND;
+use crate::announce::claim::Found;
+use crate::client::Client;
+use crate::ctl::Exit;
+use crate::ctl::session::Session;
+
+/// The longest time for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The key to announce.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) key: &'a str,
+    pub(super) value: &'a str,
+    pub(super) ttl: Duration,
+}
+
+/// The failure of a request.
+pub(super) enum Failure {
+    /// A retry may succeed.
+    Unavailable(String),
+    Refused(Exit),
+}
+
+impl Entry<'_> {
+    /// Awaits a request, and leaves a member that does not respond in time.
+    pub(super) async fn limit<T>(
+        &self,
+        client: &Client,
+        request: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let limit = (self.ttl / 6).clamp(SECOND, REQUEST_TIMEOUT);
+        timeout(limit, request).await.map_err(|_| {
+            client.prefer_next();
+            Failure::Unavailable("no response".to_owned())
+        })
+    }
+}
+
+/// The announced key in one of the two keyspaces.
+pub(super) trait Keyspace<'a>: Sized {
+    /// Fetches the list of members.
+    async fn open(session: &Session, entry: Entry<'a>) -> Result<Self, Exit>;
+
+    /// Reads the key linearizably.
+    async fn read(&mut self) -> Result<Found, Failure>;
+
+    /// Writes the key, and so becomes its owner.
+    async fn write(&mut self) -> Result<(), Failure>;
+
+    /// Renews the own write. Returns false if it is gone.
+    async fn renew(&mut self) -> Result<bool, Failure>;
+
+    /// Removes the key as it was last read. Returns false if it has changed since.
+    async fn remove(&mut self) -> Result<bool, Failure>;
+
+    /// Forgets the own write, which is gone.
+    async fn release(&mut self);
+
+    /// Returns a future that ends when the key is removed after the last read or write, with false if the watch fails.
+    fn removal(&self) -> impl Future<Output = bool> + 'a;
+
+    fn client(&self) -> &Arc<Client>;
+}

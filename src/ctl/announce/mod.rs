@@ -1,0 +1,212 @@
+//! `etcdctl announce`: a key that exists while this process runs and a health check passes.
+//!
+//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`. The decisions are in
+//! [`crate::announce`].
+
+mod announcer;
+mod check;
+mod keyspace;
+mod v2;
+mod v3;
+
+use std::future::pending;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::announcer::{Announcer, State};
+use self::check::Check;
+use self::keyspace::Entry;
+use super::lock::{Signals, parse_ttl};
+use super::{Exit, GlobalOptions, args, number, session};
+use crate::announce::health::{Health, Thresholds, Tracker};
+use crate::announce::settings::{self, CHECKS};
+use crate::hook::Api;
+use crate::host::{stderr, systemd};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The time for removing the key at the end; after it the key is left to expire.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Returns the command line.
+pub(super) fn command() -> Command {
+    let seconds = |name, help| args::option(name, "SECONDS", help).value_parser(parse_ttl);
+    let threshold = |name, help| {
+        args::option(name, "COUNT", help)
+            .value_parser(parse_threshold)
+            .default_value("1")
+    };
+    let arguments = [
+        args::key("Key to announce."),
+        Arg::new("value")
+            .value_name("VALUE")
+            .help("Value of the key, such as the address of the service."),
+        args::option(
+            "api",
+            "API",
+            "Keyspace of the key. CoreDNS and Traefik read v3.",
+        )
+        .value_parser(Api::NAMES)
+        .default_value("v2"),
+        seconds("ttl", "Time to live of the key, in seconds.").default_value("30"),
+        args::option(
+            "check",
+            "COMMAND",
+            "Shell command that exits with 0 while the service is healthy. Its last line is shown when it fails.",
+        ),
+        seconds(
+            "check-interval",
+            "Time between checks, in seconds (default: a third of the TTL, at least 1).",
+        ),
+        seconds(
+            "check-timeout",
+            "Timeout of a check, in seconds (default: the interval).",
+        ),
+        threshold(
+            "check-failures",
+            "Consecutive failed checks before the key is removed.",
+        ),
+        threshold(
+            "check-successes",
+            "Consecutive passed checks before the key is written.",
+        ),
+    ];
+    Command::new("announce")
+        .about("Register a service: keep its key alive while it is running and healthy.")
+        .after_help(
+            "Example: etcdctl announce /services/web/$(hostname) 10.0.0.5:80 --ttl 10 --check 'curl -fs localhost'\n\n\
+             The key is removed when the check fails or a signal ends this command, unless a later announcer has taken \
+             it over. It expires after a crash, and is written again after an outage of the cluster. Renewals do not \
+             trigger watches. The unit etcd-announce@NAME.service runs this command for NAME.service.",
+        )
+        .args(arguments.map(|argument| {
+            let variable = settings::variable(argument.get_id().as_str());
+            argument.env(variable)
+        }))
+}
+
+fn parse_threshold(text: &str) -> Result<u64, String> {
+    Some(number::parse(text)?)
+        .filter(|count| CHECKS.contains(count))
+        .ok_or_else(|| format!("expected {} to {}", CHECKS.start(), CHECKS.end()))
+}
+
+/// Announces a key until a signal arrives.
+pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let number = |name| matches.get_one::<u64>(name).copied();
+    let seconds = |name| number(name).map(Duration::from_secs);
+    let (key, ttl) = (args::read_key(matches)?, seconds("ttl").unwrap_or_default());
+    let value = args::text(matches, "value").ok_or_else(|| {
+        Exit::refused("Value required: give it as an argument, or set ETCD_ANNOUNCE_VALUE")
+    })?;
+    warn_of_comments(matches);
+    let entry = Entry { key, value, ttl };
+    let interval = seconds("check-interval").unwrap_or(SECOND.max(ttl / 3));
+    let command = args::text(matches, "check").filter(|command| !command.is_empty());
+    let check = command.map(|command| Check {
+        command,
+        timeout: seconds("check-timeout").unwrap_or(interval),
+    });
+    let thresholds = Thresholds {
+        failures: number("check-failures").unwrap_or(1),
+        successes: number("check-successes").unwrap_or(1),
+    };
+    let api = args::text(matches, "api").and_then(Api::from_name);
+    let runtime = session::runtime()?;
+    let result = runtime.block_on(async {
+        let mut signals = Signals::fatal()?;
+        systemd::ready("starting");
+        let (state, changes) = watch::channel(State::Running(Health::Unknown));
+        let control = async {
+            tokio::select! {
+                _ = signals.next() => {}
+                () = monitor(check, interval, thresholds, &state) => {}
+            }
+            // A request in flight is not cancelled: it could arrive after the removal.
+            state.send_replace(State::Stopping);
+            sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
+            stderr::line(format_args!(
+                "etcdctl: cannot remove {key}; it expires within {} s",
+                ttl.as_secs()
+            ));
+        };
+        let announcing = async {
+            match api.unwrap_or_default() {
+                Api::V2 => {
+                    Announcer::<v2::Key>::new(global, entry)
+                        .follow(changes)
+                        .await
+                }
+                Api::V3 => {
+                    Announcer::<v3::Key>::new(global, entry)
+                        .follow(changes)
+                        .await
+                }
+            }
+        };
+        tokio::select! {
+            result = announcing => result,
+            () = control => Ok(()),
+        }
+    });
+    runtime.shutdown_background();
+    result
+}
+
+/// Warns of the texts that may have taken a comment along from a file of variables.
+fn warn_of_comments(matches: &ArgMatches) {
+    for name in ["key", "value", "check"] {
+        if matches.value_source(name) == Some(ValueSource::EnvVariable)
+            && let Some(value) = args::text(matches, name)
+            && let Some(warning) = settings::warn_of_comment(&settings::variable(name), value)
+        {
+            stderr::line(format_args!("warning: {warning}"));
+        }
+    }
+}
+
+/// Publishes the health of the service. Never returns.
+async fn monitor(
+    check: Option<Check<'_>>,
+    interval: Duration,
+    thresholds: Thresholds,
+    state: &watch::Sender<State>,
+) {
+    let Some(check) = check else {
+        state.send_replace(State::Running(Health::Passing));
+        return pending().await;
+    };
+    let mut tracker = Tracker::new(thresholds);
+    loop {
+        if let Some(progress) = tracker.record(check.run().await) {
+            stderr::line(progress);
+        }
+        let current = State::Running(tracker.health().clone());
+        if *state.borrow() != current {
+            state.send_replace(current);
+        }
+        sleep(tracker.pause(interval)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_argument_is_a_setting_of_cloud_configs() {
+        let command = command();
+        let names: Vec<&str> = command
+            .get_arguments()
+            .map(|argument| argument.get_id().as_str())
+            .collect();
+        assert_eq!(names, settings::SETTINGS.map(|(name, _)| name));
+        let longest = *settings::SECONDS.end();
+        assert!(parse_ttl(&longest.to_string()).is_ok());
+        assert!(parse_ttl(&(longest + 1).to_string()).is_err());
+    }
+}

@@ -11,6 +11,7 @@ packages:
 
 coreos:
   etcd:
+    name: $hostname
     discovery: http://discovery.example.com:8087/7f3c0d9be4a24d0e8f5ad4c6fd5a1b90
     addr: $private_ipv4:4001
     peer-addr: $private_ipv4:7001

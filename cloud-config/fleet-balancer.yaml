@@ -19,8 +19,9 @@ write_files:
 
 coreos:
   etcd:
+    name: $hostname
     proxy: readonly
-    peers: 10.0.0.1:4001,10.0.0.2:4001,10.0.0.3:4001
+    peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
   exec-watch:
     - name: nginx
       key: /services/web

@@ -10,9 +10,10 @@ write_files:
 
 coreos:
   etcd:
+    name: $hostname
     addr: $private_ipv4:4001
     peer-addr: $private_ipv4:7001
-    peers: 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
+    peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
     cluster-size: 3
   units:
     - name: etcd.service

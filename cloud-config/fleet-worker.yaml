@@ -22,8 +22,16 @@ write_files:
 
 coreos:
   etcd:
+    name: $hostname
     proxy: "on"
-    peers: 10.0.0.1:4001,10.0.0.2:4001,10.0.0.3:4001
+    peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
+  announce:
+    # Sets /services/web/HOSTNAME while web.service runs and responds.
+    - unit: web.service
+      value: $private_ipv4:8080
+      ttl: 10
+      check: curl -fsS -o /dev/null http://$private_ipv4:8080/
+      check-failures: 2
   units:
     - name: etcd.service
       command: start
@@ -39,16 +47,6 @@ coreos:
         ExecStartPre=cp /etc/hostname /run/web/index.html
         ExecStart=python3 -m http.server --directory /run/web --bind $private_ipv4 8080
         Restart=on-failure
-    # Sets /services/web/HOSTNAME while web.service runs and responds.
-    - name: etcd-announce@web.service
-      enable: true
-      command: start
-      drop-ins:
-        - name: 10-announce.conf
-          content: |
-            [Service]
-            Environment=ETCD_ANNOUNCE_VALUE=$private_ipv4:8080 ETCD_ANNOUNCE_TTL=10
-            Environment="ETCD_ANNOUNCE_CHECK=curl -fsS -o /dev/null http://$private_ipv4:8080/"
     - name: job.service
       command: start
       content: |

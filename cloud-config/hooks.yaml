@@ -5,6 +5,7 @@
 
 coreos:
   etcd:
+    name: $hostname
     addr: $private_ipv4:4001
     peer-addr: $private_ipv4:7001
   exec-watch:

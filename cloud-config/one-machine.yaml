@@ -5,7 +5,7 @@
 coreos:
   etcd:
     # The default name is the machine id.
-    name: alone
+    name: $hostname
     addr: $private_ipv4:4001
     peer-addr: $private_ipv4:7001
   units:

@@ -11,7 +11,7 @@ write_files:
 hostname: etcd-a
 coreos:
   etcd:
-    name: etcd-a
+    name: $hostname
     addr: 10.0.0.11:4001
     peer-addr: 10.0.0.11:7001
   units:

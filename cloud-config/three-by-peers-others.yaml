@@ -1,6 +1,6 @@
 #cloud-config
 #
-# The second of three members with fixed addresses; change the name and the addresses for the third. It tries its
+# The second of three members with fixed addresses; change the host name and the addresses for the third. It tries its
 # peers for half a minute; then it exits, and systemd restarts it. All have the
 # same secret, without which no host joins.
 
@@ -12,10 +12,10 @@ write_files:
 hostname: etcd-b
 coreos:
   etcd:
-    name: etcd-b
+    name: $hostname
     addr: 10.0.0.12:4001
     peer-addr: 10.0.0.12:7001
-    peers: 10.0.0.11:7001,10.0.0.13:7001
+    peers: [10.0.0.11:7001, 10.0.0.13:7001]
     max-retry-attempts: 10
   units:
     - name: etcd.service

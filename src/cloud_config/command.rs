@@ -12,8 +12,9 @@ use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
 use super::document::Sections;
 use super::host_addresses;
-use super::paths::ENVIRONMENT;
-use super::prepare::{Context, Outcome, prepare};
+use super::merge::HostState;
+use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
+use super::prepare::{Context, Outcome, prepare_with};
 use super::report::Report;
 use super::sources::{Loaded, Source};
 use crate::config::{API_VERSION, argv, help};
@@ -245,7 +246,8 @@ impl Options {
             return fail(&error.to_string(), REJECTED);
         }
         let context = self.context(&host, &loaded, &mut report);
-        let outcome = prepare(bytes, &context, &mut report);
+        let announced = host.text(ANNOUNCE_RECORD).unwrap_or_default();
+        let outcome = prepare_with(bytes, &context, &announced, &mut report);
         if self.validate {
             return self.print(&loaded.name, &report);
         }
@@ -274,6 +276,10 @@ impl Options {
                 sections: self.sections.clone(),
                 ssh_user: self.ssh_user.clone(),
                 addresses: example_addresses(),
+                host: HostState {
+                    hostname: Some(String::from("example")),
+                    ..HostState::default()
+                },
                 metadata: loaded.metadata.clone(),
                 ..Context::default()
             };

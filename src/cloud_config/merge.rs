@@ -4,6 +4,10 @@ use super::accounts::Accounts;
 use super::document::{Document, Located, Variable};
 use super::hook_record::HostHooks;
 use super::report::Position;
+use super::substitute;
+
+/// The variable of the member's name.
+pub(super) const NAME: &str = "ETCD_NAME";
 
 /// The state of the host before the run.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +55,7 @@ impl Document {
         self.ssh_authorized_keys.extend(keys);
         let set = self.hostname.as_ref().map(|name| to_host_name(&name.value));
         let hostname = set.or_else(|| host.hostname.clone());
+        self.substitute_hostname(hostname.as_deref());
         self.set_default_member_name(host.machine_id.as_ref().or(hostname.as_ref()));
         Merged {
             document: self,
@@ -58,10 +63,22 @@ impl Document {
         }
     }
 
+    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`.
+    fn substitute_hostname(&mut self, hostname: Option<&str>) {
+        let name = self.etcd.values.get_mut(NAME).filter(|_| !self.is_etcd2);
+        let mut values = Vec::from_iter(name.map(|name| &mut name.value));
+        for item in self.announcements.iter_mut().flatten() {
+            values.extend(item.unit.as_mut().map(|unit| &mut unit.value));
+            values.extend(item.variables.values.values_mut().map(|one| &mut one.value));
+        }
+        for value in values {
+            *value = substitute::substitute_hostname(value, hostname);
+        }
+    }
+
     /// Names a member that the document does not name. The machine id is preferred because it does not change
     /// with the host name.
     fn set_default_member_name(&mut self, name: Option<&String>) {
-        const NAME: &str = "ETCD_NAME";
         let etcd = &mut self.etcd;
         let is_named = etcd
             .values

@@ -12,6 +12,12 @@ pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 /// The record of the hooks that earlier runs wrote.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
+/// The names of the services that earlier runs announced since the boot, one on each line.
+pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
+
+/// The directory of the files that `etcd-announce@.service` reads.
+pub(super) const ANNOUNCE_DIRECTORY: &str = "/etc/etcd/announce.d/";
+
 /// Exists while a run changes the host. If a run ends early, the next one finds it.
 pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 

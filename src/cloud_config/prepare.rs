@@ -7,7 +7,7 @@ use super::form::{self, Form};
 use super::merge::{HostState, Metadata};
 use super::node::Node;
 use super::paths::ENVIRONMENT;
-use super::plan::{self, File, Notify, Plan, Step};
+use super::plan::{self, Announcements, File, Notify, Plan, Step};
 use super::read;
 use super::report::Report;
 use super::substitute;
@@ -40,6 +40,16 @@ pub enum Outcome {
 
 /// Makes a plan of a document. `None`, with an error in the report, if the document is rejected.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
+    prepare_with(bytes, context, "", report)
+}
+
+/// Does the same as [`prepare`], on a host that has this text in its record of announced services.
+pub(super) fn prepare_with(
+    bytes: &[u8],
+    context: &Context,
+    announced: &str,
+    report: &mut Report,
+) -> Option<Outcome> {
     let document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
             let substituted = substitute::substitute(&text, &context.addresses);
@@ -50,8 +60,16 @@ pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<O
         Form::Empty => Document::default(),
     };
     let merged = document.merge(&context.metadata, &context.host);
+    let wanted = check::announcements(&merged.document, report);
     let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
-    let mut plan = plan::plan(&checked, &context.host.accounts);
+    let names = announced
+        .lines()
+        .filter(|name| check::is_service_name(name));
+    let earlier = &names.map(String::from).collect();
+    let announcements = wanted
+        .as_deref()
+        .map(|wanted| Announcements { wanted, earlier });
+    let mut plan = plan::plan_with(&checked, announcements.as_ref(), &context.host.accounts);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());

@@ -3,6 +3,8 @@
 //!
 //! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. A variable ends with its name,
 //! so `x$private_ipv4y` contains one; `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
+//!
+//! `$hostname` follows the same rules, but only in single values: documents have it in their scripts.
 
 use super::addresses::{Addresses, Kind};
 use crate::yaml::report::UNKNOWN;
@@ -41,6 +43,23 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
     }
     replaced.push_str(rest);
     replaced
+}
+
+/// The variable for the name of the host.
+pub(super) const HOSTNAME: &str = "$hostname";
+
+/// Returns a value with the host name in place of its variable.
+pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {
+    let unknown = unknown_hostname();
+    let escaped = format!("\\{HOSTNAME}");
+    let replace = |part: &str| part.replace(HOSTNAME, hostname.unwrap_or(&unknown));
+    let parts: Vec<String> = value.split(&escaped).map(replace).collect();
+    parts.join(HOSTNAME)
+}
+
+/// Returns the text that stands for a host name that is not known.
+pub(super) fn unknown_hostname() -> String {
+    format!("{UNKNOWN}hostname")
 }
 
 /// The first variable in a substituted text whose address is not known.

@@ -17,7 +17,7 @@ pub fn case(text: &str) -> Case {
 }
 
 /// Run a document on a host.
-fn run(host: &Host, text: &str, options: &[&str]) -> Output {
+pub fn run(host: &Host, text: &str, options: &[&str]) -> Output {
     let input = host.path("/tmp/input");
     fs::write(&input, text).expect("a file");
     let document = [String::from("--from-file"), input.display().to_string()];

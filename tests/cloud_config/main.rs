@@ -7,6 +7,7 @@
 #![allow(unreachable_pub, reason = "a test is a crate of its own")]
 
 mod addresses;
+mod announce;
 mod case;
 mod command_line;
 mod documents;
@@ -222,6 +223,8 @@ fn reports_name_the_recorded_lines() {
         let exact = !case.validate.contains(&0) && !case.name.starts_with("form-bad-yaml");
         // It reported a valid option of etcd 0.4 as unknown.
         let forgotten = case.name == "etcd-all-options-underscore";
+        // It dropped a list of peers, which is valid here.
+        let forgotten = forgotten || case.name == "etcd-list-value";
         let exact = exact && !forgotten;
         let missed = case
             .validate

@@ -5,8 +5,14 @@
 # has_status HOST UNIT TEXT: whether that is the status line of the unit.
 has_status() { [ "$(host_run "$1" systemctl show -P StatusText "$2")" = "$3" ]; }
 
+# apply_announcement ITEM: apply a document with this item of coreos.announce on h1, and print the log.
+apply_announcement() {
+  printf '#cloud-config\ncoreos:\n  announce: [%s]\n' "$1" >"$(host_disk h1)/root/announce.yaml"
+  host_run h1 etcd-cloudinit --from-file /root/announce.yaml 2>&1
+}
+
 case_announce_and_lock() {
-  local name key unit units
+  local name key pid unit units
   install_on_disk h1
   units=$(host_disk h1)/etc/systemd/system
   printf '[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=2\n' >"$units/web.service"
@@ -30,6 +36,23 @@ case_announce_and_lock() {
   host_run h1 systemctl kill -s KILL web
   within 20 host_run h1 "journalctl -u etcd-announce@web | grep -c withdrew | grep -qx 2"
   within 20 host_run h1 etcdctl get "$key"
+
+  # The same by a cloud-config: applied, applied again, changed, and without the item.
+  cp "$units/web.service" "$units/db.service"
+  apply_announcement "{unit: db.service, value: \$hostname:5432}"
+  within 20 host_run h1 "etcdctl get /services/db/$name | grep -qx $name:5432"
+  pid=$(print_property h1 etcd-announce@db MainPID)
+  is "" apply_announcement "{unit: db.service, value: \$hostname:5432}"
+  is "$pid" print_property h1 etcd-announce@db MainPID
+  apply_announcement '{unit: db.service, value: new, api: v3}'
+  within 20 host_run h1 "etcdctl v3 get /services/db/$name | grep -qx new"
+  is "" host_run h1 etcdctl ls /services/db
+  host_run h1 'systemctl stop db; systemctl start db'
+  within 20 has_status h1 etcd-announce@db "announcing /services/db/$name"
+  apply_announcement ''
+  within 20 host_run h1 "test -z \"\$(etcdctl v3 get /services/db/$name)\""
+  is disabled print_property h1 etcd-announce@db UnitFileState
+  is_active h1 db
 
   host_run h1 systemctl start first
   within 20 has_status h1 first "holding /locks/scheduler"

@@ -84,7 +84,11 @@ impl<'o> Host<'o> {
     pub fn state(&self) -> HostState {
         let line = |path: &str| {
             let text = self.text(path)?;
-            let line = text.lines().next().unwrap_or_default().trim();
+            // hostname(5) allows comments.
+            let line = text
+                .lines()
+                .map(str::trim)
+                .find(|line| !line.starts_with('#'))?;
             (!line.is_empty() && line != "uninitialized").then(|| String::from(line))
         };
         let kernel = || {

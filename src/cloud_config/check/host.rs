@@ -29,7 +29,7 @@ pub(super) fn hosts(merged: &Merged, report: &mut Report) -> Option<String> {
     match (manage.value.as_str(), &merged.hostname) {
         ("", _) => None,
         ("localhost", Some(name)) => Some(name.clone()),
-        // A document that is validated elsewhere does not know the name of its host.
+        // An image may have no host name yet.
         ("localhost", None) => None,
         (other, _) => {
             let message = format!("manage_etc_hosts is {}, expected localhost", quoted(other));

@@ -3,6 +3,7 @@
 //! A part that cannot be applied is an error, and then there is no [`Checked`]. One that coreos-cloudinit applied although
 //! it will probably not have the intended effect is a warning.
 
+mod announce;
 mod checked;
 mod conflicts;
 mod files;
@@ -13,6 +14,7 @@ mod units;
 mod users;
 mod variables;
 
+pub(super) use announce::{Announcement, announcements, is_service_name};
 pub use checked::Checked;
 pub use files::{File, MODE};
 pub use hooks::HookChanges;
@@ -45,6 +47,7 @@ pub fn check(
         units: units::check(&document.units, report),
         hooks: hooks::check(document, &host.hooks, report),
     };
+    announce::warn_of_comments(document, &checked, report);
     conflicts::check(document, &checked, report);
     (!report.has_errors()).then_some(checked)
 }

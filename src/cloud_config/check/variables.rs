@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::cloud_config::document::{Document, Unit, Variables};
+use crate::cloud_config::merge::NAME;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Report, quoted};
+use crate::cloud_config::substitute::{HOSTNAME, unknown_hostname};
 use crate::cluster::peer_address;
 use crate::config::invalid_variables::find_invalid_variables;
 use crate::host::systemd::sandbox;
@@ -85,6 +87,14 @@ fn check_etcd(document: &Document, report: &mut Report) {
         }
     }
     note_missing_proof(document, report);
+    for (name, variable) in &etcd.values {
+        if variable.value.contains(HOSTNAME) && (name != NAME || document.is_etcd2) {
+            let message = format!(
+                "{HOSTNAME} stays as it is written: it is replaced only in coreos.etcd.name and coreos.announce"
+            );
+            report.note(variable.position, message);
+        }
+    }
     // Other variables may be empty, which is the same as unset. This one overrides that of the unit.
     if let Some(directory) = etcd.values.get("ETCD_DATA_DIR")
         && !directory.value.trim().starts_with('/')
@@ -127,6 +137,12 @@ pub(super) fn checked(
 ) -> BTreeMap<String, String> {
     let mut values = BTreeMap::new();
     for (name, variable) in &variables.values {
+        if variable.value.contains(&unknown_hostname()) {
+            let message = format!(
+                "{HOSTNAME} is not known; set hostname in the document, or write /etc/hostname"
+            );
+            report.error(variable.position, message);
+        }
         match quote::find_unfit(name, &variable.value) {
             None => {
                 values.insert(name.clone(), variable.value.clone());

@@ -2,6 +2,7 @@
 //!
 //! A value of the wrong kind and an unknown key are ignored with a warning; the rest is used.
 
+mod announce;
 mod etcd2;
 mod files;
 mod hooks;
@@ -10,6 +11,7 @@ mod users;
 mod variables;
 
 pub use super::node::Located;
+pub(super) use announce::Announcement;
 pub use files::FileEntry;
 pub use hooks::{Hook, Setting};
 pub use units::{DropIn, Unit};
@@ -40,6 +42,8 @@ pub struct Document {
     pub(super) etcd2: Variables,
     /// Its findings, which do not matter if it is ignored.
     pub(super) etcd2_report: Report,
+    /// Whether `etcd` has the options of `coreos.etcd2`.
+    pub(super) is_etcd2: bool,
     /// `coreos.fleet`
     pub fleet: Variables,
     /// `coreos.flannel`
@@ -50,6 +54,8 @@ pub struct Document {
     pub units: Vec<Unit>,
     /// `coreos.exec-watch`; `None` if that section is not selected.
     pub hooks: Option<Vec<Hook>>,
+    /// `coreos.announce`; `None` if that section is not selected.
+    pub(super) announcements: Option<Vec<Announcement>>,
 }
 
 /// The sections at the top level of a document.
@@ -71,6 +77,7 @@ const CLOUD_INIT: &str = "ansible apt bootcmd ca_certs chef chpasswd disable_roo
 
 /// The sections below `coreos`.
 const COREOS: &[&str] = &[
+    "announce",
     "etcd",
     "etcd2",
     "exec_watch",
@@ -155,6 +162,7 @@ impl Sections {
 pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document {
     let mut document = Document {
         hooks: sections.has_coreos("exec_watch").then(Vec::new),
+        announcements: sections.has_coreos("announce").then(Vec::new),
         ..Document::default()
     };
     if node.value == Value::Null {
@@ -237,6 +245,13 @@ impl Document {
                 let hooks = items.iter().filter_map(|item| hooks::parse(item, report));
                 self.hooks.get_or_insert_default().extend(hooks);
             }
+            "announce" => {
+                let items = entry.value.items("coreos.announce", report);
+                let items = items
+                    .iter()
+                    .filter_map(|item| announce::parse(item, report));
+                self.announcements.get_or_insert_default().extend(items);
+            }
             name if UNSUPPORTED.contains(&name) => {
                 let message = format!("coreos.{name} is for CoreOS itself; ignored");
                 report.note(entry.position, message);
@@ -254,7 +269,7 @@ impl Document {
         let etcd2 = std::mem::take(&mut self.etcd2);
         let found = std::mem::take(&mut self.etcd2_report);
         if !self.etcd.is_set {
-            self.etcd = etcd2;
+            (self.etcd, self.is_etcd2) = (etcd2, true);
             report.append(found);
         } else if let Some(variable) = etcd2.values.values().next() {
             let message = "coreos.etcd2 is ignored because the document has coreos.etcd";

@@ -295,8 +295,6 @@ pub(super) fn value(
 ) -> Option<String> {
     let what = format!("{section}.{}", entry.name);
     if let (Kind::List, Value::List(_)) = (kind, &entry.value.value) {
-        let message = format!("{what} is a list, expected text; its items are joined with commas");
-        report.warning(entry.position, message);
         let items = entry.texts(&what, report).into_iter();
         return Some(items.map(|item| item.value).collect::<Vec<_>>().join(","));
     }

@@ -1,5 +1,6 @@
 //! Makes a plan of a checked document: the files to write and the commands to run; pure.
 
+mod announce;
 mod environment;
 mod files;
 mod hooks;
@@ -10,6 +11,7 @@ mod users;
 
 use std::collections::BTreeSet;
 
+pub(super) use announce::Announcements;
 pub use environment::merge_environment;
 pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
@@ -20,6 +22,15 @@ use super::paths::HOOK_RECORD;
 
 /// Makes a plan of a checked document.
 pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
+    plan_with(checked, None, accounts)
+}
+
+/// Makes a plan of a checked document and its announcements, unless those are to stay as they are.
+pub(super) fn plan_with(
+    checked: &Checked,
+    announcements: Option<&Announcements<'_>>,
+    accounts: &Accounts,
+) -> Plan {
     let mut plan = Plan::default();
     plan.steps
         .extend(checked.hostname.clone().map(Step::Hostname));
@@ -39,6 +50,9 @@ pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
     }
     if let Some(hooks) = &checked.hooks {
         plan.add_hooks(hooks);
+    }
+    if let Some(announcements) = announcements {
+        plan.add_announcements(announcements, &checked.units);
     }
     keep_last_writes(&mut plan);
     plan

@@ -1,0 +1,109 @@
+//! `coreos.announce`, and the files of `announce.d` in `write_files`.
+
+use std::collections::BTreeMap;
+
+use super::checked::Checked;
+use super::variables;
+use crate::announce::settings::{self, variable};
+use crate::cloud_config::document::{self, Document, Located};
+use crate::cloud_config::paths;
+use crate::cloud_config::report::{Report, quoted};
+
+/// Maximum length of the name of a service: that of its announcer's directory of drop-ins must be a file name.
+const NAME_BYTES_MAX: usize = 255 - "etcd-announce@.service.d".len();
+
+/// A service to announce.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    /// The name of the service, without `.service`.
+    pub(crate) name: String,
+    /// The variables of its announcer.
+    pub(crate) variables: BTreeMap<String, String>,
+}
+
+/// Checks the announcements; none if that section is not selected.
+pub(crate) fn announcements(document: &Document, report: &mut Report) -> Option<Vec<Announcement>> {
+    let (mut checked, mut lines) = (Vec::new(), BTreeMap::new());
+    for item in document.announcements.as_ref()? {
+        let variables = check_variables(item, report);
+        let Some(unit) = &item.unit else {
+            let message = "an item of coreos.announce needs unit, such as web.service";
+            report.error(item.position, message);
+            continue;
+        };
+        let Some(name) = check_name(unit, report) else {
+            continue;
+        };
+        if let Some(line) = lines.insert(name.clone(), unit.position.line) {
+            let message =
+                format!("{name}.service is announced on line {line} already; a unit has one key");
+            report.error(unit.position, message);
+        }
+        checked.push(Announcement { name, variables });
+    }
+    Some(checked)
+}
+
+fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeMap<String, String> {
+    let get = |name| item.variables.values.get(&variable(name));
+    if get("value").is_none() {
+        let message = "an item of coreos.announce needs value, such as \"$private_ipv4:8080\"";
+        report.error(item.position, message);
+    }
+    if let Some(key) = get("key").filter(|key| key.value.is_empty()) {
+        let message =
+            "key in coreos.announce has no text; remove it to use /services/NAME/HOSTNAME";
+        report.error(key.position, message);
+    }
+    if get("check").is_none() {
+        let of_check = settings::SETTINGS.iter().map(|(name, _)| *name);
+        for name in of_check.filter(|name| name.starts_with("check-")) {
+            if let Some(setting) = get(name) {
+                let message = format!("{name} has no effect without check");
+                report.warning(setting.position, message);
+            }
+        }
+    }
+    variables::checked(&item.variables, "coreos.announce", report)
+}
+
+/// Returns the name of a service without its suffix, which may be left out as with systemctl.
+fn check_name(unit: &Located<String>, report: &mut Report) -> Option<String> {
+    let text = unit.value.as_str();
+    let name = text.strip_suffix(".service");
+    let name = name.or(Some(text).filter(|text| !text.contains('.')));
+    if let Some(name) = name.filter(|name| is_service_name(name)) {
+        return Some(name.to_owned());
+    }
+    let message = format!(
+        "unit in coreos.announce is {}, expected a service such as web.service or web@1.service",
+        quoted(text)
+    );
+    report.reject(unit.position, message)
+}
+
+/// Returns whether a text is the name of one service, without `.service`.
+pub(crate) fn is_service_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.chars().all(is_allowed)
+        && !name.starts_with('@')
+        && !name.ends_with('@')
+}
+
+/// Warns of trailing comments in the files of `announce.d` that the document writes.
+pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &mut Report) {
+    let is_read = |path: &str| path.starts_with(paths::ANNOUNCE_DIRECTORY);
+    for file in checked.files.iter().filter(|file| is_read(&file.path)) {
+        let mut written = document
+            .write_files
+            .iter()
+            .filter_map(|one| one.path.as_ref());
+        let path = written.rfind(|path| paths::clean(&path.value) == file.path);
+        let position = path.map(|path| path.position).unwrap_or_default();
+        let text = String::from_utf8_lossy(&file.content);
+        for warning in text.lines().filter_map(settings::warn_of_comment_in_line) {
+            report.warning(position, format!("{}: {warning}", file.path));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `coreos.announce`
+
+use crate::announce::settings::{self, CHECKS, Kind, SECONDS, SETTINGS};
+use crate::cloud_config::node::{Entry, Located, Node, Value};
+use crate::cloud_config::report::{Position, Report, quoted, suggestion};
+use crate::cloud_config::scalar::parse_integer;
+use crate::hook::Api;
+
+use super::Variables;
+
+/// An item of `announce`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    /// Its first line.
+    pub(crate) position: Position,
+    /// The service to announce.
+    pub(crate) unit: Option<Located<String>>,
+    /// The variables of `etcdctl announce`.
+    pub(crate) variables: Variables,
+}
+
+/// Reads an item. Any invalid key or value is an error: without its check, a broken service would be announced.
+pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
+    const WHAT: &str = "an item of coreos.announce";
+    let position = node.position.without_column();
+    if !node.is_map() {
+        let message = format!("{WHAT} must be a mapping with unit and value");
+        return report.reject(position, message);
+    }
+    let mut item = Announcement {
+        position,
+        ..Announcement::default()
+    };
+    for entry in node.entries(WHAT, report) {
+        let name = entry.name.replace('_', "-");
+        if name == "unit" {
+            item.unit = value(&entry, Kind::Text, report).map(|value| Located {
+                value,
+                position: entry.position,
+            });
+        } else if let Some((_, kind)) = SETTINGS.iter().find(|(known, _)| *known == name) {
+            // An invalid value has been reported, and is not missing as well.
+            let value = value(&entry, *kind, report).or(Some(String::new()));
+            let variable = settings::variable(&name);
+            item.variables.set(&variable, value, entry.position);
+        } else {
+            let known = SETTINGS.map(|(name, _)| name);
+            let mut hint = suggestion(&name, known.into_iter().chain(["unit"]));
+            if hint.is_empty() {
+                hint = format!("; expected unit, {}", known.join(", "));
+            }
+            let message = format!("unknown key {} in {WHAT}{hint}", quoted(entry.written));
+            report.error(entry.position, message);
+        }
+    }
+    Some(item)
+}
+
+/// Returns a value as its variable has it.
+fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
+    let what = format!("{} in coreos.announce", entry.written);
+    let Value::Scalar { text, plain } = &entry.value.value else {
+        let message = match entry.value.value {
+            Value::Null => format!("{what} is empty; give it a value, or remove it"),
+            Value::Scalar { .. }
+            | Value::Bytes(_)
+            | Value::Invalid(_)
+            | Value::List(_)
+            | Value::Map(_) => format!("{what} must be text; put JSON or a command in quotes"),
+        };
+        return report.reject(entry.position, message);
+    };
+    let expected = match kind {
+        Kind::Text => return Some(text.clone()),
+        Kind::Api if Api::from_name(text).is_some() => return Some(text.clone()),
+        Kind::Api => Api::NAMES.join(" or "),
+        Kind::Seconds | Kind::Checks => {
+            let (range, unit) = if kind == Kind::Seconds {
+                (SECONDS, "seconds")
+            } else {
+                (CHECKS, "checks")
+            };
+            let number = parse_integer(text, *plain).and_then(|number| number.try_into().ok());
+            if let Some(number) = number.filter(|number: &u64| range.contains(number)) {
+                return Some(number.to_string());
+            }
+            let (least, most) = range.into_inner();
+            format!("a whole number of {unit} from {least} to {most}")
+        }
+    };
+    let message = format!("{what} is {}, expected {expected}", quoted(text));
+    report.reject(entry.position, message)
+}

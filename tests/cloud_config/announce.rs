@@ -1,0 +1,134 @@
+//! `coreos.announce` and `$hostname`.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use crate::case::Host;
+use crate::command_line::{case, run, stderr_of};
+use crate::{commands, systemd};
+
+const WEB: &str = r##"#cloud-config
+coreos:
+  announce:
+    - unit: web.service
+      key: /dns/$hostname
+      value: '{"host": "$hostname", "text": "100% \$hostname"}'
+      api: v3
+      ttl: 010
+      check: |
+        test "$HOME" # why not
+      check-interval: 2
+      check_timeout: "5"
+      check-failures: 3
+      check-successes: 2
+"##;
+
+fn drop_in(name: &str) -> String {
+    format!("/run/systemd/system/etcd-announce@{name}.service.d/20-cloudinit.conf")
+}
+
+/// Applies a document, and returns its commands without `systemctl`.
+fn apply(host: &Host, text: &str, options: &[&str]) -> Vec<String> {
+    let output = run(host, text, options);
+    assert!(output.status.success(), "{}", stderr_of(&output));
+    let commands = commands(&output);
+    commands.iter().map(|words| words[1..].join(" ")).collect()
+}
+
+#[test]
+fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
+    let host = Host::new(&case(""));
+    assert_eq!(
+        apply(&host, WEB, &[]),
+        [
+            "enable --force --no-reload --runtime etcd-announce@web.service",
+            "daemon-reload",
+            "start --no-block etcd-announce@web.service",
+        ]
+    );
+    let expected = [
+        ("KEY", "/dns/host1"),
+        ("VALUE", r#"{"host": "host1", "text": "100% $hostname"}"#),
+        ("API", "v3"),
+        ("TTL", "8"),
+        ("CHECK", "test \"$HOME\" # why not\n"),
+        ("CHECK_INTERVAL", "2"),
+        ("CHECK_TIMEOUT", "5"),
+        ("CHECK_FAILURES", "3"),
+        ("CHECK_SUCCESSES", "2"),
+    ];
+    let expected = expected.map(|(name, value)| (format!("ETCD_ANNOUNCE_{name}"), value.into()));
+    let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
+    assert_eq!(systemd::environment(&text), BTreeMap::from(expected));
+    let again = run(&host, WEB, &["--dry-run"]);
+    let printed = String::from_utf8_lossy(&again.stdout);
+    assert!(again.status.success() && printed.lines().all(|line| line.starts_with("run ")));
+}
+
+#[test]
+fn an_announcement_that_leaves_the_document_is_removed() {
+    let host = Host::new(&case(""));
+    apply(
+        &host,
+        &format!("{WEB}    - {{unit: db@1, value: x}}\n"),
+        &[],
+    );
+    let link = "/run/systemd/system/db@1.service.wants/etcd-announce@db@1.service";
+    fs::create_dir(host.path("/run/systemd/system/db@1.service.wants")).expect("a folder");
+    host.link(link, "/lib/systemd/system/etcd-announce@.service");
+    let exists = |path: &str| host.path(path).symlink_metadata().is_ok();
+    let stop = String::from("stop --no-block etcd-announce@db@1.service");
+
+    assert_eq!(apply(&host, WEB, &["--sections", "coreos.units"]), [""; 0]);
+    assert!(exists(&drop_in("db@1")));
+    assert!(apply(&host, WEB, &["--sections", "coreos.announce"]).contains(&stop));
+    assert!(!exists(&drop_in("db@1")) && !exists(link) && exists(&drop_in("web")));
+    assert!(!apply(&host, WEB, &[]).contains(&stop));
+    assert_eq!(
+        apply(&host, "#cloud-config\n", &[]),
+        ["daemon-reload", "stop --no-block etcd-announce@web.service"]
+    );
+    assert_eq!(apply(&host, "#cloud-config\n", &[]), [""; 0]);
+}
+
+#[test]
+fn the_units_of_the_document_decide_whether_an_announcer_starts() {
+    for (unit, starts) in [
+        ("{name: web.service, command: stop}", 0),
+        ("{name: web.service, mask: true}", 0),
+        ("{name: etcd-announce@web.service, mask: true}", 0),
+        ("{name: etcd-announce@web.service, command: stop}", 0),
+        ("{name: etcd-announce@web.service, command: start}", 1),
+        ("{name: etcd-announce@web.service, enable: true}", 1),
+    ] {
+        let text = format!("{WEB}  units: [{unit}]\n");
+        let commands = apply(&Host::new(&case("")), &text, &[]);
+        let found = commands.iter().filter(|line| line.starts_with("start "));
+        assert_eq!(found.count(), starts, "{unit}: {commands:?}");
+    }
+}
+
+#[test]
+fn the_host_name_is_replaced_in_the_member_name_and_not_in_scripts() {
+    let host = Host::new(&case(""));
+    let read = |path: &str| fs::read_to_string(host.path(path)).expect("a file");
+    let name = || {
+        let text = read("/run/systemd/system/etcd.service.d/20-cloudinit.conf");
+        systemd::environment(&text)["ETCD_NAME"].clone()
+    };
+    let text = "#cloud-config\nwrite_files: [{path: /script, content: echo $hostname \\$hostname}]\n\
+                coreos:\n  etcd: {name: $hostname}\n";
+    fs::write(host.path("/etc/hostname"), "# the name\nn7\n").expect("a file");
+    apply(&host, text, &[]);
+    assert_eq!(name(), "n7");
+    assert_eq!(read("/script"), "echo $hostname \\$hostname");
+    apply(&host, &format!("{text}hostname: chosen\n"), &[]);
+    assert_eq!(name(), "chosen");
+    apply(&host, &text.replace("etcd:", "etcd2:"), &[]);
+    assert_eq!(name(), "$hostname");
+
+    fs::remove_file(host.path("/etc/hostname")).expect("removed");
+    let output = run(&host, text, &[]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(stderr_of(&output).contains(":4: error: $hostname is not known"));
+}

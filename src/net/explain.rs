@@ -28,6 +28,12 @@ pub(crate) enum TlsError {
 
 const UNKNOWN_CA: &str = "it is signed by an unknown CA";
 
+/// The words for an expired certificate of the other side. They reach `doctor` as text, through a relaying member.
+pub(crate) const EXPIRED: &str = "certificate expired on";
+
+/// The words for a certificate of this side that the other has found outdated.
+pub(crate) const REJECTED_AS_EXPIRED: &str = "it has expired or is not valid yet";
+
 pub(super) const IS_CA: &str = "it is marked as a CA (CA:TRUE), which is accepted only for a self-signed certificate \
     that is itself in the CA file";
 
@@ -48,6 +54,9 @@ pub(super) fn with_remedy(problem: &str) -> String {
 
 /// Replaces the message of an I/O error that comes from the TLS library.
 pub(super) fn io_error(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return io::Error::new(error.kind(), "the other side closed the connection");
+    }
     let Some(inner) = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<Error>())
@@ -99,7 +108,7 @@ fn describe_certificate(error: &CertificateError) -> String {
             format!("{UNKNOWN_CA} with the name of a trusted one, or by an RSA key below 2048 bits")
         }
         E::ExpiredContext { not_after, .. } => {
-            format!("certificate expired on {}; renew it", date(not_after))
+            format!("{EXPIRED} {}; renew it", date(not_after))
         }
         E::NotValidYetContext { not_before, .. } => {
             format!(
@@ -155,7 +164,7 @@ fn classify_alert(alert: AlertDescription) -> TlsError {
     let reason = match alert {
         A::CertificateRequired => return TlsError::CertificateRequired,
         A::UnknownCA => "it must be signed by a CA in that side's CA file".to_owned(),
-        A::CertificateExpired => "it has expired or is not valid yet".to_owned(),
+        A::CertificateExpired => REJECTED_AS_EXPIRED.to_owned(),
         A::CertificateRevoked => "it is revoked".to_owned(),
         A::UnsupportedCertificate => describe_certificate(&CertificateError::InvalidPurpose),
         A::DecryptError => with_remedy(&format!(

@@ -37,3 +37,4 @@ pub(crate) use proxy::ProxyRule;
 pub use race::staggered_race;
 pub use stream::Stream;
 pub use thread::RuntimeThread;
+pub(crate) use validity::Expiry;

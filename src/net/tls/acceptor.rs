@@ -11,18 +11,18 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
+use tokio_rustls::rustls::{HandshakeKind, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{StartHandshake, TlsAcceptor, server};
 
 use super::files::{
-    add_ca_certificates, certificates, check_validity, identity, mismatch, to_issuers,
+    add_ca_certificates, certificates, check_validity, identity, mismatch, read_expiry, to_issuers,
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::guarded::Guarded;
 use crate::net::pinned::Pinned;
 use crate::net::restricted::{Restricted, read_revoked};
-use crate::net::{certificate, generated, validity};
+use crate::net::{explain, generated, validity};
 
 /// Performs the handshake of accepted connections.
 #[derive(Clone)]
@@ -185,7 +185,20 @@ impl Acceptor {
             Alpn::Http1First => current.http1_first,
             Alpn::Http2First => current.http2_first,
         };
-        with_timeout(acceptor.accept(stream)).await
+        let stream = with_timeout(acceptor.accept(stream)).await?;
+        // A resumed session may have outlasted its certificate. The guard would end it without a reason in the log.
+        let session = stream.get_ref().1;
+        if session.handshake_kind() == Some(HandshakeKind::Resumed)
+            && let Some(verifier) = current.clients
+            && let Some([own, others @ ..]) = session.peer_certificates()
+            && let Err(error) = verifier.verify_client_cert(own, others, UnixTime::now())
+        {
+            return Err(explain::io_error(io::Error::new(
+                io::ErrorKind::InvalidData,
+                error,
+            )));
+        }
+        Ok(stream)
     }
 
     /// Continue a handshake whose first message was read, within [`HANDSHAKE_TIMEOUT`](super::HANDSHAKE_TIMEOUT).
@@ -209,9 +222,13 @@ fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, E
     let (provider, versions) = protocols(policy);
     let ((mut config, clients), expiry) = match files {
         Some(files) => {
-            let expiry = certificates(&files.cert)?
-                .first()
-                .and_then(certificate::expiry);
+            // The peer port may have a second certificate, for the connections that its member opens.
+            let all = policy
+                .client_identity
+                .iter()
+                .chain([files])
+                .filter_map(read_expiry);
+            let expiry = all.map(|expiry| expiry.time.as_second()).min();
             (
                 server_config(files, policy, provider, versions)?,
                 expiry.unwrap_or(0),

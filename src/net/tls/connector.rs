@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::client::{Resumption, WebPkiServerVerifier};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -15,16 +15,16 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion
 use tokio_rustls::{TlsConnector, client};
 
 use super::files::{
-    add_ca_certificates, certificates, check_validity, identity, mismatch, to_issuers,
+    add_ca_certificates, certificates, check_validity, identity, mismatch, read_expiry, to_issuers,
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
-use crate::net::certificate;
 use crate::net::generated::{self, AnyCertificate};
 use crate::net::pinned::Pinned;
 use crate::net::restricted::Restricted;
 use crate::net::tls_failures::TlsFailures;
 use crate::net::version1::Version1;
+use crate::net::{Expiry, certificate};
 
 /// Performs the handshake of opened connections. The default one trusts the system's CA certificates.
 #[derive(Clone, Default)]
@@ -43,6 +43,8 @@ pub struct Connector {
 struct Connecting {
     connector: TlsConnector,
     servers: Arc<dyn ServerCertVerifier>,
+    /// The expiry of its own certificate.
+    expiry: Option<Arc<Expiry>>,
 }
 
 /// The CA certificates for verifying servers.
@@ -198,11 +200,27 @@ impl Connector {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let connector = match self.current() {
+            // In a resumed session a server can only close the connection. A full handshake tells both sides why.
+            Some(current) if self.has_expired() => {
+                let mut config = ClientConfig::clone(current.connector.config());
+                config.resumption = Resumption::disabled();
+                TlsConnector::from(Arc::new(config))
+            }
             Some(current) => current.connector,
             None => self.load().map_err(io::Error::other)?,
         };
         let name = certificate::server_name(host)?;
         with_timeout(connector.connect(name, stream)).await
+    }
+
+    /// Returns the expiry of the client certificate in use, if there is one.
+    pub(crate) fn expiry(&self) -> Option<Arc<Expiry>> {
+        self.current()?.expiry
+    }
+
+    /// Returns whether the client certificate in use has expired.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.expiry().is_some_and(|expiry| expiry.has_passed())
     }
 
     /// Offers HTTP/2 and nothing else, until a reload.
@@ -230,11 +248,14 @@ impl Connector {
         if self.current().is_none() {
             self.load()?;
         }
-        if let Some(Connecting { connector, servers }) = self.current() {
-            let mut config = ClientConfig::clone(connector.config());
+        if let Some(current) = self.current() {
+            let mut config = ClientConfig::clone(current.connector.config());
             change(&mut config);
             let connector = TlsConnector::from(Arc::new(config));
-            self.replace(Connecting { connector, servers });
+            self.replace(Connecting {
+                connector,
+                ..current
+            });
         }
         Ok(())
     }
@@ -269,7 +290,13 @@ fn connector(
         client_config(trust, own, policy, provider, versions)?
     };
     let connector = TlsConnector::from(Arc::new(config));
-    Ok(Connecting { connector, servers })
+    let own = policy.client_identity.as_ref().or(own);
+    let expiry = own.and_then(read_expiry).map(Arc::new);
+    Ok(Connecting {
+        connector,
+        servers,
+        expiry,
+    })
 }
 
 /// The settings of a client with the certificate of `own` if there is one, and what verifies its servers: `trust`.

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{self, InconsistentKeys, RootCertStore};
 
 use super::Error;
 use crate::config::{TlsFiles, TlsPolicy};
-use crate::net::{certificate, explain, pem, validity};
+use crate::net::{Expiry, certificate, explain, pem, validity};
 
 /// Check that the certificate is valid at this time.
 pub(super) fn check_validity(files: &TlsFiles) -> Result<(), Error> {
@@ -19,6 +19,11 @@ pub(super) fn check_validity(files: &TlsFiles) -> Result<(), Error> {
         Some(why) => Err(Error::Outdated(files.cert.clone(), why)),
         None => Ok(()),
     }
+}
+
+/// Reads when a certificate expires; none if it does not say.
+pub(super) fn read_expiry(files: &TlsFiles) -> Option<Expiry> {
+    Expiry::of(&files.cert, &certificates(&files.cert).ok()?)
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);

@@ -1,7 +1,9 @@
 //! A server as a daemon: signals, readiness, status, watchdog, and reloading the configuration.
 
+use std::fmt;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
@@ -23,10 +25,10 @@ use crate::server::{Condition, Server, Tls, other_etcd};
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time between two checks of the status; it is reported if it changed.
+/// Longest time between two checks of the status; it is reported if it changed. A new index alone waits that long.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time between two checks for a leader, with `-ready quorum`.
+/// Time between two checks of the leader and the members.
 const LEADER_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time between two checks whether a certificate expires soon.
@@ -139,15 +141,27 @@ enum Observed {
 }
 
 impl Observed {
-    fn status(&self) -> Status {
-        match self {
+    fn status(&self, tls: &Tls) -> Status {
+        let status = match self {
             Self::Server(condition) => describe(&condition.borrow()),
             Self::Proxy(route) => {
                 let route = route.borrow();
-                Status {
-                    text: proxy::describe(&route),
-                    has_leader: route.fault.is_none(),
-                }
+                Status::new(proxy::describe(&route), route.fault.is_none())
+            }
+        };
+        Status {
+            expired: tls.find_expired(),
+            ..status
+        }
+    }
+
+    /// Waits until the status differs from `known` in more than its progress.
+    async fn changed(&self, known: &Status, tls: &Tls) {
+        loop {
+            sleep(LEADER_INTERVAL).await;
+            let current = self.status(tls);
+            if current.role != known.role || current.expired != known.expired {
+                return;
             }
         }
     }
@@ -175,12 +189,12 @@ async fn supervise(
     reload: Reload<impl Fn() -> Result<Action, ConfigError>>,
 ) {
     if reload.current.ready == Ready::Quorum {
-        wait_for_leader(&condition).await;
+        wait_for_leader(&condition, &reload.tls).await;
     }
-    let mut reported = condition.status().text;
+    let mut reported = condition.status(&reload.tls);
     let mut expiry_checked = Instant::now();
     let mut certificates = reload.certificates.clone();
-    systemd::ready(&reported);
+    systemd::ready(&reported.to_string());
     let watchdog = systemd::watchdog();
     // Three keep-alives in each period, so that one may be late.
     let interval = watchdog.map_or(STATUS_INTERVAL, |period| STATUS_INTERVAL.min(period / 3));
@@ -202,33 +216,40 @@ async fn supervise(
                 reload.reload_files();
             }
         }
-        let current = condition.status().text;
+        let current = condition.status(&reload.tls);
         if current != reported {
-            systemd::status(&current);
+            if let Some(expired) = current.expired.filter(|_| reported.expired.is_none()) {
+                error!(
+                    "a certificate of this host expired on {expired}: renew it, and restart etcd"
+                );
+            }
+            systemd::status(&current.to_string());
             reported = current;
         }
         tokio::select! {
             true = hangups.next() => {
                 systemd::reloading();
                 reload.run();
-                systemd::ready(&reported);
+                systemd::ready(&reported.to_string());
             }
+            () = condition.changed(&reported, &reload.tls) => {}
             () = sleep(interval) => {}
         }
     }
 }
 
 /// Wait until there is a leader, and report the status meanwhile.
-async fn wait_for_leader(condition: &Observed) {
+async fn wait_for_leader(condition: &Observed, tls: &Tls) {
     let mut reported = String::new();
     loop {
-        let current = condition.status();
+        let current = condition.status(tls);
         if current.has_leader {
             return;
         }
-        if current.text != reported {
-            systemd::status(&format!("{}, waiting for a leader", current.text));
-            reported = current.text;
+        let text = format!("{current}, waiting for a leader");
+        if text != reported {
+            systemd::status(&text);
+            reported = text;
         }
         systemd::extend_start(START_EXTENSION);
         sleep(LEADER_INTERVAL).await;
@@ -266,42 +287,54 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
     }
 }
 
-/// The status of a server.
+/// The status of a server. It is displayed as one line.
+#[derive(PartialEq)]
 struct Status {
-    /// One line.
-    text: String,
+    /// Its role, its leader and the number of members.
+    role: String,
+    /// The rest of a member's line, which changes with every write.
+    progress: String,
+    /// When its certificate expired.
+    expired: Option<Timestamp>,
     /// Whether a leader is known.
     has_leader: bool,
 }
 
+impl Status {
+    fn new(role: String, has_leader: bool) -> Self {
+        Self {
+            role,
+            progress: String::new(),
+            expired: None,
+            has_leader,
+        }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `etcdctl recover` reads the role from the first word.
+        f.write_str(&self.role)?;
+        if let Some(expired) = self.expired {
+            write!(f, ", CERTIFICATE EXPIRED on {expired}")?;
+        }
+        f.write_str(&self.progress)
+    }
+}
+
 fn describe(condition: &Condition) -> Status {
     match condition {
-        Condition::Starting => Status {
-            text: String::from("starting"),
-            has_leader: false,
-        },
-        Condition::Member(handle) => {
-            let view = handle.applied();
-            Status {
-                text: describe_member(&view),
-                has_leader: view.raft_status.leader.is_some(),
-            }
-        }
+        Condition::Starting => Status::new(String::from("starting"), false),
+        Condition::Member(handle) => describe_member(&handle.applied()),
         Condition::Standby(leader) => match &*leader.borrow() {
-            Some(leader) => Status {
-                text: format!("standby, leader {}", leader.name),
-                has_leader: true,
-            },
-            None => Status {
-                text: String::from("standby, no known leader"),
-                has_leader: false,
-            },
+            Some(leader) => Status::new(format!("standby, leader {}", leader.name), true),
+            None => Status::new(String::from("standby, no known leader"), false),
         },
     }
 }
 
-/// The role of a member, its leader, and its indexes, on one line.
-fn describe_member(view: &AppliedState) -> String {
+/// Describes the role of a member, its leader, and its indexes.
+fn describe_member(view: &AppliedState) -> Status {
     let status = &view.raft_status;
     let members = view.configuration.voters.len();
     let leader = view
@@ -324,11 +357,14 @@ fn describe_member(view: &AppliedState) -> String {
     } else {
         ""
     };
-    format!(
-        "{role}, index {}, term {}{damage}",
-        view.store.index(),
-        status.term
-    )
+    Status {
+        progress: format!(
+            ", index {}, term {}{damage}",
+            view.store.index(),
+            status.term
+        ),
+        ..Status::new(role, status.leader.is_some())
+    }
 }
 
 /// The current configuration, and how to reload it.

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use jiff::Timestamp;
 use tracing::warn;
 
 use crate::bootstrap::TokenDirectory;
@@ -130,6 +131,18 @@ impl Tls {
             prepared.push(self.access.port.tls().prepare().map_err(invalid)?);
         }
         Ok(prepared)
+    }
+
+    /// Returns when the first of the certificates in use expired; none while all are valid.
+    pub(super) fn find_expired(&self) -> Option<Timestamp> {
+        let expiries = [&self.client, &self.peer]
+            .into_iter()
+            .flatten()
+            .map(Acceptor::expiry);
+        let first = expiries
+            .filter(|seconds| (1..Timestamp::now().as_second()).contains(seconds))
+            .min()?;
+        Timestamp::from_second(first).ok()
     }
 
     /// A warning for each certificate that has expired, or expires soon.

@@ -119,6 +119,8 @@ fn it_waits_for_a_leader_if_configured() {
     cluster.members[1].start();
     // Until the second member is a voter, the first one is a majority.
     manager.receive("STATUS=leader of 2", &cluster);
+    // With a later entry the log records that the second voter is committed; otherwise a restart may lead alone.
+    cluster.wait_for(0, |member| member.try_set("/a", "1"));
     cluster.members[0].kill();
     cluster.members[1].kill();
     // Drop the messages of the killed process.

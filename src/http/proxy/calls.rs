@@ -138,7 +138,11 @@ impl ProxyApi {
                 }
             }
         }
-        Err(Status::unavailable(describe_failure(route.fault, &reasons)))
+        Err(Status::unavailable(describe_failure(
+            upstream,
+            route.fault,
+            &reasons,
+        )))
     }
 }
 

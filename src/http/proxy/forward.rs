@@ -95,14 +95,18 @@ pub(super) async fn forward(upstream: &Arc<Upstream>, request: &Request<Full<Byt
             Err(error) => reasons.push((member, error)),
         }
     }
-    reply::not_forwarded(describe_failure(route.fault, &reasons))
+    reply::not_forwarded(describe_failure(upstream, route.fault, &reasons))
 }
 
 /// Returns the error text for a request that no member took.
-pub(super) fn describe_failure(fault: Option<String>, reasons: &[(Address, SendError)]) -> String {
+pub(super) fn describe_failure(
+    upstream: &Upstream,
+    fault: Option<String>,
+    reasons: &[(Address, SendError)],
+) -> String {
     let reasons = fault
         .filter(|_| reasons.is_empty())
-        .unwrap_or_else(|| list_reasons(reasons));
+        .unwrap_or_else(|| upstream.name_expiry(list_reasons(reasons)));
     format!("the proxy reaches no member ({reasons}); the request was not carried out")
 }
 

@@ -120,6 +120,17 @@ impl Upstream {
         Ok(connection)
     }
 
+    /// Puts the expiry of this host's certificate, if it has passed, before the reasons for a failure.
+    pub(crate) fn name_expiry(&self, reasons: String) -> String {
+        match self.tls.expiry().filter(|expiry| expiry.has_passed()) {
+            Some(expiry) => format!(
+                "{}: renew it, and restart etcd on the proxy's host; {reasons}",
+                expiry.describe()
+            ),
+            None => reasons,
+        }
+    }
+
     /// Opens a byte stream to a host.
     pub(super) async fn open(&self, address: &Address) -> io::Result<Stream> {
         Ok(timeout(self.time_limit, connect(address, &self.tls, self.options())).await??)
@@ -214,7 +225,5 @@ pub(super) fn describe(error: &hyper::Error) -> String {
         return "the response is not HTTP (if the port uses TLS, set the -peer-* TLS files)"
             .to_owned();
     }
-    std::error::Error::source(error)
-        .unwrap_or(error)
-        .to_string()
+    http::root_cause(error).to_string()
 }

@@ -130,7 +130,7 @@ impl Tracker {
                     new
                 }
                 Err(fault) => Route {
-                    fault: Some(fault.to_string()),
+                    fault: Some(self.upstream.name_expiry(fault.to_string())),
                     ..old.clone()
                 },
             };

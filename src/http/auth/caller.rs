@@ -96,12 +96,12 @@ pub(crate) async fn identify(
     // Some clients send the header without a value if they have no user.
     if let Some(credentials) = credentials.filter(|value| !value.is_empty()) {
         let credentials = parse_basic(credentials.as_bytes());
-        let (name, password) = credentials.ok_or(Unidentified::Denied(Denied::Credentials))?;
+        let (name, password) = credentials.ok_or(Unidentified::Denied(Denied::Password))?;
         let user = rules.users.get(&name);
         let address = source.network();
         let is_valid = passwords.verify(&name, user, password, address).await?;
         let caller = is_valid.then(|| to_caller(rules, name)).flatten();
-        return caller.ok_or(Unidentified::Denied(Denied::Credentials));
+        return caller.ok_or(Unidentified::Denied(Denied::Password));
     }
     if *source == (Source::Unix { uid: 0 }) && is_from_here(headers) {
         return Ok(Caller::Root);

@@ -15,10 +15,12 @@ const PATH_LENGTH_MAX: usize = 200;
 /// The refusal of a request because of its caller. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Denied {
-    /// Access control is enabled, and the caller's user or the role `guest` is not entitled to this, or the
-    /// password is wrong.
+    /// Access control is enabled, and the caller's user or the role `guest` is not entitled to this.
     #[error("Insufficient credentials")]
     Credentials,
+    /// The user name or the password is wrong. Clients of etcd 2 know only one text for both.
+    #[error("Insufficient credentials")]
+    Password,
     /// Access control is disabled, and the caller is not on the host of a member.
     #[error(
         "only a caller on the host of a member may do this: run etcdctl there, or enable access control \
@@ -34,13 +36,22 @@ pub(crate) enum Denied {
 }
 
 impl Denied {
+    /// Returns the value of `X-Etcd-Refusal`, which tells the two causes of a 401 apart.
+    pub(crate) fn kind(&self) -> Option<&'static str> {
+        match self {
+            Self::Credentials => Some("permission"),
+            Self::Password => Some("password"),
+            Self::Remote | Self::Host(_) | Self::Origin(_) => None,
+        }
+    }
+
     /// Logs the refusal, once per client and minute.
     pub(crate) fn log<B>(&self, source: &Source, request: &Request<B>) {
         static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
         if let Some(suppressed) = LOG_LIMIT.allow(source.network(), Instant::now()) {
             let (method, path) = (request.method(), request.uri().path());
             let path: String = path.chars().take(PATH_LENGTH_MAX).collect();
-            warn!(client = %source, %method, path, reason = %self, suppressed, "request refused");
+            warn!(client = %source, %method, path, reason = %self, refusal = self.kind(), suppressed, "request refused");
         }
     }
 }

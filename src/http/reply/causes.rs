@@ -1,7 +1,9 @@
 //! The statuses and texts of refusals that both forms of errors report.
 
 use hyper::StatusCode;
+use hyper::header::HeaderValue;
 
+use super::Reply;
 use crate::cluster::Refusal;
 use crate::http::auth::denied::Denied;
 use crate::membership::api;
@@ -34,9 +36,18 @@ pub(super) fn refusal_status(refusal: &Refusal) -> StatusCode {
 
 pub(super) fn denied_status(denied: &Denied) -> (StatusCode, Code) {
     match denied {
-        Denied::Credentials => (StatusCode::UNAUTHORIZED, Code::Unauthorized),
+        Denied::Credentials | Denied::Password => (StatusCode::UNAUTHORIZED, Code::Unauthorized),
         Denied::Remote | Denied::Host(_) | Denied::Origin(_) => {
             (StatusCode::FORBIDDEN, Code::Forbidden)
         }
     }
+}
+
+/// Adds the header that names the kind of a refusal to its response.
+pub(super) fn name_refusal(denied: &Denied, mut reply: Reply) -> Reply {
+    if let Some(kind) = denied.kind() {
+        let kind = HeaderValue::from_static(kind);
+        reply.headers_mut().insert("x-etcd-refusal", kind);
+    }
+    reply
 }

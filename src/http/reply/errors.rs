@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 
-use super::causes::{BUSY_PASSWORDS, denied_status, explain, refusal_status};
+use super::causes::{BUSY_PASSWORDS, denied_status, explain, name_refusal, refusal_status};
 use super::messages::refused_access;
 use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, whole};
 use crate::cluster::{Refusal, RefusalKind};
@@ -159,7 +159,7 @@ pub(in crate::http) fn refused_change(refusal: &Refusal, key: &str, index: u64) 
 pub(in crate::http) fn denied(denied: &Denied, index: u64) -> Reply {
     let (status, code) = denied_status(denied);
     let cause = denied.to_string();
-    failed(status, &store::Error { code, cause, index })
+    name_refusal(denied, failed(status, &store::Error { code, cause, index }))
 }
 
 /// Reports that too many passwords are waiting to be checked.

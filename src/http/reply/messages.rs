@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use hyper::StatusCode;
 
-use super::causes::{BUSY_PASSWORDS, denied_status, explain, refusal_status};
+use super::causes::{BUSY_PASSWORDS, denied_status, explain, name_refusal, refusal_status};
 use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, number, whole};
 use crate::access;
 use crate::cluster::{Refusal, RefusalKind};
@@ -47,7 +47,7 @@ pub(in crate::http) fn v2_disabled(index: u64) -> Reply {
 
 /// Refuses a request because of its caller.
 pub(in crate::http) fn denied_message(denied: &Denied) -> Reply {
-    message(denied_status(denied).0, denied)
+    name_refusal(denied, message(denied_status(denied).0, denied))
 }
 
 /// Returns the refusal of a change of users and roles.

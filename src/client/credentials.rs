@@ -41,6 +41,21 @@ impl Client {
         true
     }
 
+    /// Reads the credentials again after a refusal. Returns whether they have changed since `reloads` last saw them,
+    /// possibly for a concurrent request.
+    pub(super) fn has_new_credentials(&self, reloads: &mut watch::Receiver<()>) -> bool {
+        self.reload_credentials();
+        reloads.borrow_and_update().has_changed()
+    }
+
+    /// Reads the credentials again if the client certificate has expired.
+    pub(super) fn replace_expired_certificate(&self) {
+        let has_expired = lock(&self.transport.tls).has_expired();
+        if has_expired {
+            self.reload_credentials();
+        }
+    }
+
     /// Notifies of each change of the credentials. An open watch keeps the old ones.
     pub(crate) fn reloads(&self) -> watch::Receiver<()> {
         self.reloads.subscribe()

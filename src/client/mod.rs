@@ -14,6 +14,7 @@ pub(crate) mod error_code;
 mod failover;
 mod probe;
 mod redirect;
+mod refusal;
 mod request;
 mod response;
 mod sync;
@@ -36,6 +37,7 @@ pub(crate) use answer::{DEPTH_MAX, depth};
 pub use api_error::ApiError;
 pub(crate) use credentials::{Credentials, ReadCredentials};
 pub use error::{Cause, Error};
+pub(crate) use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request};
 pub(crate) use request::{clean_key, clean_key_with_slash};
 
@@ -95,6 +97,7 @@ pub struct Client {
     is_local: AtomicBool,
     /// Whether a redirect has led to a server that is not known to be a member.
     has_left_cluster: AtomicBool,
+    last_refusal: Mutex<Option<Refusal>>,
     credential_source: Mutex<Option<ReadCredentials>>,
     reloads: tokio::sync::watch::Sender<()>,
 }
@@ -115,6 +118,7 @@ impl Client {
             server_deduplicates: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
             has_left_cluster: AtomicBool::new(false),
+            last_refusal: Mutex::default(),
             credential_source: Mutex::default(),
             reloads: tokio::sync::watch::Sender::default(),
         }
@@ -266,7 +270,7 @@ impl Client {
     /// response came: it may have been executed. A response with any status is not an error here.
     pub async fn send(&self, request: &Request) -> Result<Answer, Error> {
         let request = self.add_key(request);
-        let mut result = self.send_to_any(&request).await;
+        let mut result = self.send_until_authorized(&request).await;
         for _ in 0..REPEATS_MAX {
             let is_lost = matches!(&result, Err(Error::NoResponse { cause, .. })
                 if !matches!(**cause, Cause::Timeout(_)));
@@ -274,7 +278,7 @@ impl Client {
                 break;
             }
             tokio::time::sleep(REPEAT_PAUSE).await;
-            match self.send_to_any(&request).await {
+            match self.send_until_authorized(&request).await {
                 // It may still have been executed before.
                 Err(Error::NoMember(_)) => {}
                 Ok(answer) if is_inconclusive(&answer) => {}
@@ -366,6 +370,7 @@ impl Client {
 
     /// Sends a request to one member, and follows its redirects.
     async fn send_to(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
+        self.replace_expired_certificate();
         self.check_same_rights(member).await?;
         let is_learned = self.is_learned(member);
         if is_learned && request.method != Method::GET {
@@ -385,6 +390,7 @@ impl Client {
                 .store(responder.is_socket(), Ordering::Relaxed);
         }
         self.note_cluster_id(&response);
+        self.note_refusal(&response);
         let answer = Answer::new(responder, response);
         self.server_deduplicates
             .store(answer.is_oxetcd, Ordering::Relaxed);

@@ -140,6 +140,20 @@ impl Request {
         request
     }
 
+    /// Returns the request with a slash after its key, for which the permissions below a directory suffice; none if it
+    /// has one, or is not about the content of a directory.
+    pub(super) fn for_directory(&self) -> Option<Self> {
+        let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
+        let has = |flag| query.split('&').any(|parameter| parameter == flag);
+        // Such a watch would be accepted, and never report a value of the key.
+        let watches_key = has("wait=true") && !has("recursive=true");
+        let is_key = path.starts_with("/v2/keys/") && !path.ends_with('/');
+        (is_key && !watches_key && self.method != Method::PUT).then(|| Self {
+            target: self.target.replacen(path, &format!("{path}/"), 1),
+            ..self.clone()
+        })
+    }
+
     /// Whether the request may be sent twice.
     pub(super) fn is_repeatable(&self) -> bool {
         // A watch resumes at its index, which only its caller knows.

@@ -48,7 +48,7 @@ pub(crate) struct GlobalOptions {
     pub(crate) tls: Connector,
     /// The name and the password of a user.
     pub(crate) credentials: Option<(String, String)>,
-    /// The files that `tls` and `credentials` came from; only for hooks, which read them again.
+    /// The files that `tls` and `credentials` came from; only for commands that read them again.
     pub(crate) credential_files: Option<CredentialFiles>,
 }
 
@@ -308,13 +308,14 @@ impl GlobalOptions {
         let verb = matches.subcommand_name().unwrap_or_default();
         let uses_cluster = uses_cluster(matches);
         let is_endless = is_endless(matches);
+        let follows_files = follows_credential_files(matches);
         let matches = innermost(matches);
         let mut config = ClientConfig::from_flags(matches, uses_cluster, mode, is_etcd_command)?;
         let mut credential_files = None;
         if uses_cluster {
             let flags = config.clone();
             config = config.or_file()?;
-            if matches!(verb, "hook" | "exec-watch") {
+            if follows_files {
                 credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
         }
@@ -367,6 +368,16 @@ fn is_endless(matches: &ArgMatches) -> bool {
         Some(("watch" | "lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
         _ => false,
+    }
+}
+
+/// Returns whether a command runs as a service, and so outlasts a password or a certificate.
+fn follows_credential_files(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("v3", inner)) => follows_credential_files(inner),
+        Some(("lease", inner)) => inner.subcommand_name() == Some("keep-alive"),
+        Some((verb, _)) => matches!(verb, "hook" | "exec-watch" | "announce" | "lock" | "elect"),
+        None => false,
     }
 }
 

@@ -8,9 +8,15 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
 use super::{Exit, GlobalOptions, Output};
-use crate::client::{Answer, Body, Cause, Client, Error, Event, Request, Step};
+use crate::client::{
+    Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, Step,
+};
 use crate::cluster::Address;
 use crate::host::stderr;
+use crate::net::tls::Connector;
+
+/// The text of each response with status 401.
+const REFUSED: &str = "Insufficient credentials";
 
 /// A session with the cluster.
 pub(crate) struct Session {
@@ -31,7 +37,10 @@ where
     W: AsyncFnOnce(&Session) -> Result<(), Exit>,
 {
     block_on(global.total_timeout, async {
-        work(&Session::open(global).await?).await
+        let session = Session::open(global).await?;
+        work(&session)
+            .await
+            .map_err(|exit| session.explain_refusal(exit))
     })
 }
 
@@ -47,7 +56,9 @@ where
     block_on(global.total_timeout, async {
         let session = Session::new(global);
         session.sync_v3().await?;
-        work(&session).await
+        work(&session)
+            .await
+            .map_err(|exit| session.explain_refusal(exit))
     })
 }
 
@@ -96,8 +107,10 @@ impl Session {
 
     /// Creates a session without sending a request.
     pub(crate) fn new(global: &GlobalOptions) -> Self {
+        let client = client(global, global.members.clone());
+        follow_credential_files(global, &client);
         Self {
-            client: Arc::new(client(global, global.members.clone())),
+            client: Arc::new(client),
             output: global.output,
             global: global.clone(),
         }
@@ -144,6 +157,25 @@ impl Session {
             stderr::line(format_args!("Cluster-Peers: {}", urls(&members, " ")));
         }
         Ok(())
+    }
+
+    /// Adds the cause to the error for a 401, whose own text is the same for a wrong password and a missing permission.
+    pub(crate) fn explain_refusal(&self, mut exit: Exit) -> Exit {
+        if self.has_user() && exit.message.contains(REFUSED) {
+            exit.message += match self.client.last_refusal() {
+                Some(Refusal::Password) => "\nhint: the user name or the password is wrong",
+                Some(Refusal::Permission) => {
+                    "\nhint: the password is right, but no role of the user permits this"
+                }
+                None => "",
+            };
+        }
+        exit
+    }
+
+    /// Returns the TLS settings of the command.
+    pub(crate) fn tls(&self) -> &Connector {
+        &self.global.tls
     }
 
     /// Returns whether the operator gave a user.
@@ -244,6 +276,33 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
         client = client.with_observer(print_step);
     }
     client
+}
+
+/// Lets the client of a long-running command read its credentials again.
+fn follow_credential_files(global: &GlobalOptions, client: &Client) {
+    let Some(mut files) = global.credential_files.clone() else {
+        return;
+    };
+    let mut current = Credentials {
+        user: global.credentials.clone(),
+        tls: global.tls.clone(),
+    };
+    let needs_h2 = global.is_etcd_command && global.members.iter().any(|member| member.tls);
+    client.set_credential_source(Box::new(move || {
+        let report = |exit: Exit| {
+            let reason = exit.reason();
+            stderr::line(format_args!(
+                "etcdctl: warning: credentials not reloaded: {reason}"
+            ));
+        };
+        current = files.read(&current).map_err(report).ok()??;
+        if needs_h2 {
+            // Connecting reports the same error.
+            let _ = current.tls.offer_h2();
+        }
+        stderr::line("etcdctl: credentials reloaded");
+        Some(current.clone())
+    }));
 }
 
 fn urls(members: &[Address], between: &str) -> String {

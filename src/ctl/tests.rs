@@ -187,6 +187,8 @@ fn flags_are_read_at_any_position() {
         ("get x", Some(Duration::from_secs(2)), false),
         ("watch x", None, false),
         ("status --watch", None, false),
+        ("announce x 1", None, true),
+        ("lock x -- true", None, true),
         ("hook check", Some(Duration::from_secs(2)), true),
     ] {
         let global = read(&format!("etcdctl --total-timeout 2 -C a {words}"));

@@ -118,6 +118,7 @@ impl Client {
         call: &C,
         limit: Option<Duration>,
     ) -> Result<(Responder, C::Response), Failed> {
+        self.replace_expired_certificate();
         let login = &self.transport.login;
         let mut needs_login = login.is_due();
         loop {

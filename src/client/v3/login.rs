@@ -75,12 +75,23 @@ impl Client {
         logged_in.map_err(|failed| failed.at(&member))
     }
 
-    /// Gets a new token from a member.
+    /// Gets a new token from a member. After a refusal it tries new credentials, if there are any.
     pub(super) async fn log_in(
         &self,
         member: &Address,
         limit: Option<Duration>,
     ) -> Result<(), Failed> {
+        let mut reloads = self.reloads();
+        loop {
+            match self.authenticate(member, limit).await {
+                Err(Failed::Refused(error))
+                    if error.is_unauthorized() && self.has_new_credentials(&mut reloads) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn authenticate(&self, member: &Address, limit: Option<Duration>) -> Result<(), Failed> {
         let login = &self.transport.login;
         let Some(credentials) = lock(&login.credentials).clone() else {
             return Ok(());

@@ -102,12 +102,12 @@ impl Follow {
             since,
         } = &self.subject;
         let request = Request::stream(key, *recursive, *since);
-        self.client.observe(&status.member, &request);
-        let opening = self.client.transport.open(&status.member, &request);
-        let response = match timeout(HEARTBEAT_TIMEOUT, opening).await {
-            Ok(response) => response.map_err(lost)?,
-            Err(_) => return Err(End::Lost(Cause::Timeout(HEARTBEAT_TIMEOUT))),
-        };
+        let mut response = open(&self.client, &status.member, &request).await?;
+        if response.status() == 401
+            && let Some(request) = request.for_directory()
+        {
+            response = open(&self.client, &status.member, &request).await?;
+        }
         if !response.status().is_success() {
             return Err(read_refusal(&status, response).await);
         }
@@ -194,6 +194,19 @@ impl Follow {
 
     fn since(&self) -> u64 {
         self.subject.since.unwrap_or(0)
+    }
+}
+
+/// Requests a stream, and returns the head of the response.
+async fn open(
+    client: &Client,
+    member: &Address,
+    request: &Request,
+) -> Result<hyper::Response<Incoming>, End> {
+    client.observe(member, request);
+    match timeout(HEARTBEAT_TIMEOUT, client.transport.open(member, request)).await {
+        Ok(response) => response.map_err(lost),
+        Err(_) => Err(End::Lost(Cause::Timeout(HEARTBEAT_TIMEOUT))),
     }
 }
 

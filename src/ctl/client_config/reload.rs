@@ -1,4 +1,4 @@
-//! Reading the user, the password and the certificates again while hooks run.
+//! Reading the user, the password and the certificates again while a hook, an announcer or a lock runs.
 
 use std::path::Path;
 

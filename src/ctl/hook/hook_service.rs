@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::task::LocalSet;
 
-use crate::client::{Client, Credentials};
+use crate::client::Client;
 use crate::cluster::Address;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
@@ -61,7 +61,6 @@ async fn connect(
 ) -> Result<Option<Arc<Client>>, Exit> {
     let connecting = async {
         let session = Session::new(global);
-        follow_credential_files(global, &session.client);
         if !uses_v2 {
             // etcd may not serve the v2 list of members. A v3 watch fetches it from a member of this project.
             if global.sync && !global.members.iter().all(Address::is_socket) {
@@ -83,29 +82,6 @@ async fn connect(
         client = connecting => client.map(Some),
         () = shutdown.requested() => Ok(None),
     }
-}
-
-/// Lets the client read its credentials again.
-fn follow_credential_files(global: &GlobalOptions, client: &Client) {
-    let Some(mut files) = global.credential_files.clone() else {
-        return;
-    };
-    let mut current = Credentials {
-        user: global.credentials.clone(),
-        tls: global.tls.clone(),
-    };
-    client.set_credential_source(Box::new(move || {
-        let report = |exit: Exit| {
-            let reason = exit.reason();
-            print_line(
-                None,
-                &format!("warning: credentials not reloaded: {reason}"),
-            );
-        };
-        current = files.read(&current).map_err(report).ok()??;
-        print_line(None, "credentials reloaded");
-        Some(current.clone())
-    }));
 }
 
 /// Print a line for people to stderr.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
-use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND};
+use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND, is_temporary};
 use crate::client::{self, Client, Delete, Error, Get, Node, Put};
 use crate::config::hostname;
 use crate::ctl::Exit;
@@ -190,28 +190,40 @@ impl<'c> QueueNode<'c> {
         let request = put.request(&self.key);
         // Time for the command to end.
         let last = self.deadline - (self.ttl / 4).min(KILL_AFTER);
+        let mut failure = None;
         while now() < last {
             let started = now();
             let limit = (self.ttl / 6).min(last.saturating_sub(started));
-            if let Some(Ok(response)) = timeout(limit, self.client.send(&request)).await {
-                match response.event() {
-                    Ok(_) => {
-                        self.deadline = started + self.ttl;
-                        self.renew_at = started + self.ttl / 3;
-                        // It goes on with the members it knows.
-                        let _ = timeout(self.ttl / 6, self.client.sync_again()).await;
-                        return Ok(());
-                    }
-                    Err(Error::Api(error)) if GONE.contains(&error.error_code) => {
-                        return Err(self.lost("its node was removed or has expired"));
-                    }
-                    Err(_) => {}
+            let sent = timeout(limit, self.client.send(&request)).await;
+            match sent.map(|sent| sent.and_then(|response| response.event())) {
+                Some(Ok(_)) => {
+                    self.deadline = started + self.ttl;
+                    self.renew_at = started + self.ttl / 3;
+                    // It goes on with the members it knows.
+                    let _ = timeout(self.ttl / 6, self.client.sync_again()).await;
+                    return Ok(());
                 }
+                Some(Err(Error::Api(error))) if GONE.contains(&error.error_code) => {
+                    return Err(self.lost("its node was removed or has expired"));
+                }
+                // A refusal says more than a member that is down.
+                Some(Err(error))
+                    if is_refusal(&error) || !failure.as_ref().is_some_and(is_refusal) =>
+                {
+                    failure = Some(error);
+                }
+                Some(Err(_)) | None => {}
             }
             self.client.prefer_next();
             sleep(RETRY_AFTER.min(self.ttl / 10)).await;
         }
-        Err(self.lost("the cluster did not confirm its renewal"))
+        Err(self.lost(&match failure {
+            Some(error) if is_refusal(&error) => {
+                format!("the cluster refused its renewal: {error}")
+            }
+            Some(error) => format!("the cluster did not confirm its renewal: {error}"),
+            None => String::from("the cluster did not confirm its renewal"),
+        }))
     }
 
     fn lost(&self, why: &str) -> Exit {
@@ -228,7 +240,9 @@ impl<'c> QueueNode<'c> {
         let removing = async {
             loop {
                 match timeout(RELEASE_TIMEOUT / 4, self.client.send(&request)).await {
-                    Some(Ok(response)) if response.status < 500 => return,
+                    Some(Ok(response)) if response.status < 500 => {
+                        return !matches!(response.status, 401 | 403);
+                    }
                     _ => {
                         self.client.prefer_next();
                         sleep(RETRY_AFTER).await;
@@ -236,7 +250,7 @@ impl<'c> QueueNode<'c> {
                 }
             }
         };
-        if timeout(RELEASE_TIMEOUT, removing).await.is_none() {
+        if timeout(RELEASE_TIMEOUT, removing).await != Some(true) {
             let left = self.deadline.saturating_sub(now());
             stderr::line(format_args!(
                 "etcdctl: cannot release the lock {}; it expires within {} s",
@@ -245,6 +259,11 @@ impl<'c> QueueNode<'c> {
             ));
         }
     }
+}
+
+/// Returns whether the API has refused a request for another reason than an outage.
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Api(error) if !is_temporary(error.error_code))
 }
 
 /// Returns the last node before the one with this index; `None` if that is the first.

@@ -39,6 +39,11 @@ async fn add_reasons(mut message: String, error: &Error, tls: &Connector) -> Exi
         Error::NoMember(tried) => tried.as_slice(),
         Error::NoResponse { .. } | Error::Api(_) | Error::InvalidResponse { .. } => &[],
     };
+    if tried.iter().any(|(member, _)| member.tls)
+        && let Some(expiry) = tls.expiry().filter(|expiry| expiry.has_passed())
+    {
+        message.push_str(&format!("\n{}; renew it", expiry.describe()));
+    }
     let mut is_certificate = !tried.is_empty();
     for (member, cause) in tried {
         let reason = find_reason(member, cause, tls).await;

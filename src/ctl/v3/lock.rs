@@ -152,13 +152,23 @@ fn expired() -> Failure {
 async fn renew(client: &Client, id: i64, ttl: i64) {
     let ttl = Duration::from_secs(ttl.unsigned_abs());
     let (mut deadline, mut pause) = (Instant::now() + ttl, ttl / 3);
+    let mut is_refused = false;
     loop {
         sleep(pause).await;
         let sent = Instant::now();
         let renewal = client.keep_alive(id, (ttl / 3).min(RENEWAL_TIMEOUT_MAX));
         match timeout_at(deadline, renewal).await {
-            Ok(Ok(renewed)) if renewed.ttl > 0 => (deadline, pause) = (sent + ttl, ttl / 3),
-            Ok(Err(_)) if sent < deadline => pause = RETRY_AFTER,
+            Ok(Ok(renewed)) if renewed.ttl > 0 => {
+                (deadline, pause, is_refused) = (sent + ttl, ttl / 3, false)
+            }
+            Ok(Err(error)) if sent < deadline => {
+                if !error.is_transient() && !std::mem::replace(&mut is_refused, true) {
+                    stderr::line(format_args!(
+                        "warning: the cluster refused to renew the lease: {error}"
+                    ));
+                }
+                pause = RETRY_AFTER;
+            }
             Ok(_) | Err(_) => return,
         }
     }

@@ -41,6 +41,7 @@ const COMMANDS: &[&str] = &[
     "hook new proxy --dir DIR",
     "secret new",
     "tls init DIR/tls --hosts n1=127.0.0.1",
+    "tls renew DIR/tls",
 ];
 
 fn run(cluster: &Cluster, line: &str) -> Output {

@@ -3,6 +3,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,6 +13,8 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
 };
 use ring::rand::{SecureRandom, SystemRandom};
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::pem::parse_x509_pem;
 
 use crate::host::atomic_file::{self, Attributes, PRIVATE};
 use crate::net::tls::{Connector, Trust};
@@ -48,6 +51,8 @@ pub(crate) enum Outcome {
     Renewed,
     /// It existed.
     Kept,
+    /// A renewal has left it out.
+    Skipped,
 }
 
 /// A failure to create a certificate.
@@ -67,12 +72,20 @@ pub(crate) enum Error {
         "{0} was not created by etcdctl tls init with the key beside it: use another directory"
     )]
     OtherAuthority(PathBuf),
+    /// A certificate is not one that the CA has issued for its directory.
+    #[error("{0} was not issued by this CA for the name of its directory")]
+    Foreign(PathBuf),
     /// The library rejects a name.
     #[error("no certificate for {0}: {1}")]
     Certificate(String, rcgen::Error),
 }
 
 impl Subject {
+    /// Returns whether it is a client, which has no addresses.
+    pub(crate) fn is_client(&self) -> bool {
+        self.hosts.is_empty()
+    }
+
     /// Parse the host of a member: `HOST` or `NAME=HOST`.
     ///
     /// # Errors
@@ -173,6 +186,38 @@ impl Authority {
         is_trusted.then_some(()).ok_or_else(other)
     }
 
+    /// Returns the names of the directories that have a certificate, sorted.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::File`].
+    pub(crate) fn list_holders(&self) -> Result<Vec<String>, Error> {
+        let entries =
+            fs::read_dir(&self.directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = entries.map_err(|error| Error::File(self.directory.clone(), error))?;
+        // A directory that cannot be searched may have one.
+        let is_holder =
+            |path: PathBuf| path.is_dir() && path.join(CERTIFICATE).try_exists().unwrap_or(true);
+        let holders = entries.iter().filter(|entry| is_holder(entry.path()));
+        let mut names: Vec<String> = holders
+            .map(|entry| entry.file_name().to_string_lossy().into_owned())
+            .collect();
+        names.sort();
+        Ok(names)
+    }
+
+    /// Reads the subject of the certificate in the directory `name`, which may have expired.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::File`], [`Error::Foreign`].
+    pub(crate) fn read_subject(&self, name: &str) -> Result<Subject, Error> {
+        let path = self.directory.join(name).join(CERTIFICATE);
+        let (own, ca) = (read(&path)?, read(&self.directory.join("ca.crt"))?);
+        let subject = parse_subject(&own, &ca).filter(|subject| subject.name == name);
+        subject.ok_or(Error::Foreign(path))
+    }
+
     /// Create the certificate of a subject, and its key if there is none. An existing certificate is kept, unless
     /// `is_renewal`.
     ///
@@ -201,7 +246,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if !subject.hosts.is_empty() {
+        if !subject.is_client() {
             let server = ExtendedKeyUsagePurpose::ServerAuth;
             params.extended_key_usages.push(server);
         }
@@ -221,6 +266,44 @@ impl Authority {
         renamed.map_err(|error| Error::File(certificate, error))?;
         Ok(Outcome::Renewed)
     }
+}
+
+/// Returns the subject of a certificate that names the key of `ca` as its issuer's. Both are PEM.
+fn parse_subject(certificate: &str, ca: &str) -> Option<Subject> {
+    let [own, ca] = [certificate, ca].map(|text| parse_x509_pem(text.as_bytes()).ok());
+    let ((_, own), (_, ca)) = (own?, ca?);
+    let (own, ca) = (own.parse_x509().ok()?, ca.parse_x509().ok()?);
+    let is_issued = own.iter_extensions().any(|of_own| {
+        ca.iter_extensions().any(|of_ca| {
+            matches!((of_own.parsed_extension(), of_ca.parsed_extension()),
+                (ParsedExtension::AuthorityKeyIdentifier(issuer), ParsedExtension::SubjectKeyIdentifier(key))
+                if issuer.key_identifier.as_ref() == Some(key))
+        })
+    });
+    let name = own
+        .subject()
+        .iter_common_name()
+        .next()?
+        .as_str()
+        .ok()?
+        .to_owned();
+    let names = own.subject_alternative_name().ok()?;
+    let hosts = names.iter().flat_map(|names| &names.value.general_names);
+    let hosts = hosts.map(to_host).collect::<Option<_>>()?;
+    is_issued.then_some(Subject { name, hosts })
+}
+
+/// Returns the DNS name or the address in a subject alternative name.
+fn to_host(name: &GeneralName<'_>) -> Option<String> {
+    if let GeneralName::DNSName(name) = name {
+        return Some((*name).to_owned());
+    }
+    let GeneralName::IPAddress(bytes) = *name else {
+        return None;
+    };
+    let address = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    let address = address.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+    Some(address.ok()?.to_string())
 }
 
 fn new_params(name: &str, hosts: Vec<String>, days: u16) -> Result<CertificateParams, Error> {
@@ -283,8 +366,6 @@ fn create_file(path: &Path, text: &str) -> Result<(), Error> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use x509_parser::pem::parse_x509_pem;
-
     use super::*;
     use crate::config::TlsFiles;
     use crate::net::tls::Acceptor;
@@ -344,6 +425,35 @@ mod tests {
         let subject = Subject::parse("n1").expect("a host");
         let error = authority.issue(&subject, 30, true).expect_err("no key");
         assert!(matches!(error, Error::NoKey(..)), "{error}");
+    }
+
+    #[test]
+    fn the_subject_is_read_back_from_a_certificate_of_this_ca() {
+        let scratch = tempfile::tempdir().expect("a directory");
+        let [own, other] = ["own", "other"].map(|name| scratch.path().join(name));
+        let (authority, _) = Authority::open(&own).expect("a CA");
+        let hosts = ["n1=10.0.0.1", "fd00::1", "n3=db.example"].map(Subject::parse);
+        for subject in hosts
+            .into_iter()
+            .chain([Subject::parse_client("system:node")])
+        {
+            let subject = subject.expect("valid");
+            authority.issue(&subject, 30, false).expect("issued");
+            assert_eq!(authority.read_subject(&subject.name).ok(), Some(subject));
+        }
+        issue(&other, "n4", false);
+        fs::rename(other.join("n4"), own.join("n4")).expect("moved");
+        fs::rename(own.join("n1"), own.join("n2")).expect("moved");
+        for name in ["n2", "n4"] {
+            assert!(
+                matches!(authority.read_subject(name), Err(Error::Foreign(_))),
+                "{name}"
+            );
+        }
+        assert_eq!(
+            authority.list_holders().expect("listed"),
+            ["fd00::1", "n2", "n3", "n4", "system:node"]
+        );
     }
 
     #[test]

@@ -1,14 +1,16 @@
-//! `etcdctl tls init`.
+//! `etcdctl tls init` and `tls renew`.
 
 use std::path::{Path, PathBuf};
 
 use clap::builder::ValueParser;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::json;
 
 use super::browser;
-use super::certificates::{Authority, Outcome, Subject};
-use crate::ctl::{Exit, GlobalOptions};
+use super::certificates::{Authority, Error, Outcome, Subject};
+use crate::ctl::{Exit, GlobalOptions, Output};
+use crate::host::stderr;
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -21,6 +23,17 @@ members. Keep ca.key off the hosts of the members: its holder can impersonate an
 
 For the console, add --browser. In the browser, import ca.crt as an authority and the etcd.p12 of a client as your \
 certificate; its password is in etcd.p12.password.";
+
+const RENEW_EXAMPLE: &str = "\
+Example: etcdctl tls renew ./tls
+
+Each certificate keeps its key, names and addresses; the old one is kept as NAME.old.crt. Copy NAME/etcd.cert to \
+/etc/credstore/etcd.cert on a member, or to /etc/credstore/etcd.peer-cert on a worker, and restart etcd there.
+
+The exit status is 1 if a certificate was skipped, such as one of another CA.";
+
+/// The files that a command has dealt with.
+type Files = Vec<(PathBuf, Outcome)>;
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -35,17 +48,13 @@ pub(crate) fn command() -> Command {
                 .override_usage("etcdctl tls init DIR --hosts [NAME=]HOST,...")
                 .after_help(EXAMPLE)
                 .args([
-                    Arg::new("directory")
-                        .value_name("DIR")
-                        .value_parser(clap::value_parser!(PathBuf))
-                        .required(true)
-                        .help("Directory for the files; it is created if it does not exist."),
+                    directory("Directory for the files; it is created if it does not exist."),
                     Arg::new("hosts")
                         .long("hosts")
                         .value_name("[NAME=]HOST,...")
                         .value_delimiter(',')
                         .value_parser(ValueParser::new(names))
-                        .required(true)
+                        .required_unless_present_all(["renew", "clients"])
                         .help("Hosts of the members, by address or DNS name, each optionally with a name."),
                     Arg::new("clients")
                         .long("clients")
@@ -54,12 +63,7 @@ pub(crate) fn command() -> Command {
                         .value_parser(ValueParser::new(|text: &str| Subject::parse_client(text)))
                         .default_value("client")
                         .help("Common names of the client certificates."),
-                    Arg::new("days")
-                        .long("days")
-                        .value_name("DAYS")
-                        .value_parser(clap::value_parser!(u16).range(1..=3650))
-                        .default_value("365")
-                        .help("Validity of new certificates, in days. The CA is valid for ten years."),
+                    days(),
                     Arg::new("browser")
                         .long("browser")
                         .action(ArgAction::SetTrue)
@@ -69,31 +73,84 @@ pub(crate) fn command() -> Command {
                         .action(ArgAction::SetTrue)
                         .help(
                             "Reissue the certificates of these hosts and clients with the same keys; the old \
-                             ones are kept as NAME.old.crt.",
+                             ones are kept as NAME.old.crt. tls renew reissues all.",
                         ),
                 ]),
         )
+        .subcommand(
+            Command::new("renew")
+                .about("Renew the certificates of all members and clients in a directory.")
+                .after_help(RENEW_EXAMPLE)
+                .args([directory("Directory that tls init has created."), days()]),
+        )
 }
 
-/// Create the certificates.
+fn directory(help: &'static str) -> Arg {
+    Arg::new("directory")
+        .value_name("DIR")
+        .value_parser(clap::value_parser!(PathBuf))
+        .required(true)
+        .help(help)
+}
+
+fn days() -> Arg {
+    Arg::new("days")
+        .long("days")
+        .value_name("DAYS")
+        .value_parser(clap::value_parser!(u16).range(1..=3650))
+        .default_value("365")
+        .help("Validity of new certificates, in days. The CA is valid for ten years.")
+}
+
+/// Creates or renews the certificates.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((_, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("tls: expected init"));
+    let Some((verb, matches)) = matches.subcommand() else {
+        return Err(Exit::usage("tls: expected init or renew"));
     };
     let directory = matches.get_one::<PathBuf>("directory");
     let directory = directory.map_or(Path::new("."), PathBuf::as_path);
     let days = matches.get_one::<u16>("days").copied().unwrap_or(365);
-    let is_renewal = matches.get_flag("renew");
-    let list = |name: &str| matches.get_many::<Subject>(name).unwrap_or_default();
-    let fail = |error: super::certificates::Error| Exit::usage(error.to_string());
-
-    let (authority, outcome) = Authority::open(directory).map_err(fail)?;
-    let mut files = vec![(directory.join("ca.crt"), outcome)];
-    for subject in list("hosts").chain(list("clients")) {
-        let outcome = authority.issue(subject, days, is_renewal).map_err(fail)?;
-        files.push((directory.join(&subject.name), outcome));
+    if verb == "renew" {
+        return renew(global, directory, days);
     }
-    for client in list("clients") {
+    let files = init(matches, directory, days)?;
+    print(global, &files)?;
+    let has_skipped = files
+        .iter()
+        .any(|(_, outcome)| *outcome == Outcome::Skipped);
+    if has_skipped && global.output != Output::Json {
+        stderr::line(format_args!(
+            "warning: the skipped certificates expire as before; to renew all: etcdctl tls renew {}",
+            directory.display()
+        ));
+    }
+    Ok(())
+}
+
+fn init(matches: &ArgMatches, directory: &Path, days: u16) -> Result<Files, Exit> {
+    let is_renewal = matches.get_flag("renew");
+    let (authority, outcome) = Authority::open(directory).map_err(to_exit)?;
+    let mut others = if is_renewal {
+        authority.list_holders().map_err(to_exit)?
+    } else {
+        Vec::new()
+    };
+    let list = |name: &str| matches.get_many::<Subject>(name).unwrap_or_default();
+    // A renewal does not add the default client to those that exist.
+    let may_add =
+        others.is_empty() || matches.value_source("clients") != Some(ValueSource::DefaultValue);
+    let clients = list("clients").filter(|client| may_add || others.contains(&client.name));
+    let subjects: Vec<&Subject> = list("hosts").chain(clients).collect();
+
+    let mut files = vec![(directory.join("ca.crt"), outcome)];
+    for subject in &subjects {
+        let outcome = authority
+            .issue(subject, days, is_renewal)
+            .map_err(to_exit)?;
+        files.push((directory.join(&subject.name), outcome));
+        others.retain(|name| *name != subject.name);
+    }
+    for client in subjects.iter().filter(|subject| subject.is_client()) {
         let directory = directory.join(&client.name);
         let bundle = browser::path(&directory);
         let outcome = match (bundle.exists(), matches.get_flag("browser")) {
@@ -107,6 +164,56 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         files.push((bundle, outcome));
     }
+    files.extend(
+        others
+            .iter()
+            .map(|name| (directory.join(name), Outcome::Skipped)),
+    );
+    Ok(files)
+}
+
+/// Renews every certificate that it can, and then fails with the reasons for the others.
+fn renew(global: &GlobalOptions, directory: &Path, days: u16) -> Result<(), Exit> {
+    let ca = directory.join("ca.crt");
+    if let Err(error) = ca.metadata() {
+        let ca = ca.display();
+        return Err(Exit::usage(format!(
+            "{ca}: {error}; name the directory of etcdctl tls init"
+        )));
+    }
+    let (authority, _) = Authority::open(directory).map_err(to_exit)?;
+    let (mut files, mut reasons) = (vec![(ca, Outcome::Kept)], Vec::new());
+    let mut note = |path, result: Result<Outcome, Exit>| {
+        let result = result.map_err(|exit| reasons.push(exit.reason().to_owned()));
+        files.push((path, result.unwrap_or(Outcome::Skipped)));
+    };
+    for name in authority.list_holders().map_err(to_exit)? {
+        let holder = directory.join(&name);
+        let subject = authority.read_subject(&name);
+        let issued = subject.and_then(|subject| authority.issue(&subject, days, true));
+        let bundle =
+            Some(browser::path(&holder)).filter(|bundle| issued.is_ok() && bundle.exists());
+        note(holder.clone(), issued.map_err(to_exit));
+        if let Some(bundle) = bundle {
+            note(
+                bundle,
+                browser::export(&holder, &name).map(|()| Outcome::Renewed),
+            );
+        }
+    }
+    print(global, &files)?;
+    if reasons.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::usage(format!("not renewed: {}", reasons.join("; "))))
+    }
+}
+
+fn to_exit(error: Error) -> Exit {
+    Exit::usage(error.to_string())
+}
+
+fn print(global: &GlobalOptions, files: &Files) -> Result<(), Exit> {
     let lines = files
         .iter()
         .map(|(path, outcome)| format!("{} {}\n", describe(outcome), path.display()));
@@ -123,5 +230,6 @@ fn describe(outcome: &Outcome) -> &'static str {
         Outcome::Created => "created",
         Outcome::Renewed => "renewed",
         Outcome::Kept => "kept",
+        Outcome::Skipped => "skipped",
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::AdmissionPolicy;
 use super::client::ask_leader;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;
@@ -32,6 +33,8 @@ pub struct Administration {
     settings: Arc<Mutex<()>>,
     /// Whether this member is configured with etcd 3's options.
     pub(super) is_etcd3: bool,
+    /// Whether this member accepts a proof for joining that also counts with access control.
+    accepts_proof: bool,
 }
 
 /// The member that carries out a request.
@@ -48,12 +51,28 @@ impl Administration {
             local: Arc::new(local),
             settings: Arc::default(),
             is_etcd3: false,
+            accepts_proof: true,
         }
     }
 
     /// Sets whether this member is configured with etcd 3's options.
     pub(crate) fn with_etcd3(self, is_etcd3: bool) -> Self {
         Self { is_etcd3, ..self }
+    }
+
+    /// Sets the policy by which this member admits hosts.
+    pub(crate) fn with_policy(self, policy: &AdmissionPolicy) -> Self {
+        Self {
+            accepts_proof: policy.is_open || policy.has_proofs(),
+            ..self
+        }
+    }
+
+    /// Returns whether access control leaves a new host no way to join through this member.
+    pub(crate) fn is_joining_blocked(&self) -> bool {
+        let store = &self.handle.applied().store;
+        // A cluster of etcd 3 admits the hosts of `member add`.
+        store.access().enabled && !store.is_etcd3() && !self.accepts_proof
     }
 
     /// Removes the member called `name`; returns once that is applied here. `is_forwarded` says that another member

@@ -144,6 +144,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_v3_watch_streams", Gauge, Count, &[], "Number of v3 watch streams at this member."),
     row("oxetcd_v3_watches", Gauge, Count, &[], "Number of watches in these streams."),
     row("oxetcd_guest_may_write", Gauge, Count, &[], "Whether access control is enabled and clients without a user may write keys of the v2 tree."),
+    row("oxetcd_joining_blocked", Gauge, Count, &[], "Whether access control is enabled and this member has no secret or other proof by which a new host could join."),
 
     row("etcd_network_peer_round_trip_time_seconds", Histogram, Seconds, &["To"], "Time from a heartbeat to its answer, by follower."),
     row("etcd_network_peer_sent_bytes_total", Counter, Bytes, &["To"], "Bytes of messages sent, by peer."),

@@ -123,8 +123,9 @@ impl Member {
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
-        let administration =
-            Administration::new(handle.clone(), local.clone()).with_etcd3(config.is_etcd3);
+        let administration = Administration::new(handle.clone(), local.clone())
+            .with_etcd3(config.is_etcd3)
+            .with_policy(&policy);
         let answers = Answers::new(
             local.clone(),
             membership.clone(),

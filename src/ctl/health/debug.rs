@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::doctor::{examine, format_findings};
+use super::expiry;
 use super::survey::Survey;
 use crate::config::VERSION;
 use crate::ctl::hook::STATE_DIRECTORY;
@@ -85,10 +86,9 @@ async fn collect(session: &Session) -> Result<String, Exit> {
         let _ = write!(text, "\n==> {title} <==\n{}\n", content.trim_end());
     };
     let survey = Survey::take(session).await?;
-    add(
-        "etcdctl doctor",
-        &format_findings(&examine(&survey, Path::new(STATE_DIRECTORY))),
-    );
+    let own = expiry::check_own(session).await;
+    let findings = examine(session, &survey, own, Path::new(STATE_DIRECTORY)).await;
+    add("etcdctl doctor", &format_findings(&findings));
     for answered in &survey.members {
         let member = &answered.member;
         for page in PAGES {

@@ -2,47 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::expiry;
+use super::finding::{Finding, Level, finding};
 use super::metrics::Metrics;
 use super::survey::{Answered, Report, Route};
 use crate::cluster::ClusterVersion;
 use crate::ctl::terminal::table::format_bytes;
 use crate::host::memory_limit::largest_quota;
 use crate::plural::counted;
-
-/// The severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
-    /// Nothing is wrong.
-    Good,
-    /// It will, or may, become a problem.
-    Warning,
-    /// It needs an operator now.
-    Problem,
-}
-
-impl Level {
-    /// Its name in the output.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Good => "ok",
-            Self::Warning => "warning",
-            Self::Problem => "problem",
-        }
-    }
-}
-
-/// The result of a check.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    /// The severity.
-    pub(crate) level: Level,
-    /// The name of the check.
-    pub(crate) check: &'static str,
-    /// The observation.
-    pub(crate) text: String,
-    /// The remedy; empty if none is needed.
-    pub(crate) advice: String,
-}
 
 /// A member that answered: its name, and its answer.
 type Member<'a> = (&'a str, &'a Report);
@@ -51,7 +18,7 @@ type Member<'a> = (&'a str, &'a Report);
 type Check = fn(&Metrics) -> Option<(Level, String, &'static str)>;
 
 /// The checks of each member, with what is said if nothing is wrong with any of them.
-const CHECKS: [(&str, Check, &str); 10] = [
+const CHECKS: [(&str, Check, &str); 9] = [
     ("alarms", alarms, "no alarm is active"),
     (
         "disk latency",
@@ -71,11 +38,6 @@ const CHECKS: [(&str, Check, &str); 10] = [
         "followers answer fast enough for the election timeout",
     ),
     (
-        "certificates",
-        certificates,
-        "no certificate expires within 30 days",
-    ),
-    (
         "descriptors",
         descriptors,
         "there are enough file descriptors",
@@ -84,13 +46,19 @@ const CHECKS: [(&str, Check, &str); 10] = [
     ("limits", limits, "no client was refused because of a limit"),
 ];
 
-/// Check everything that the members report.
-pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
+/// Checks everything that the members report. `own` are the findings about this host's certificates, and `has_quorum`
+/// tells whether the leader has confirmed its quorum.
+pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: bool) -> Vec<Finding> {
     let members: Vec<Member<'_>> = answered
         .iter()
         .filter_map(|one| Some((one.member.name.as_str(), one.answer.as_ref().ok()?)))
         .collect();
-    let mut findings = vec![unreachable(answered), quorum(answered, &members)];
+    // An expiry comes first, since it causes other findings.
+    let mut findings = own;
+    findings.extend(answered.iter().filter_map(expiry::check_member));
+    let has_expiry = !findings.is_empty() || answered.iter().any(expiry::is_cause);
+    findings.push(unreachable(answered, has_quorum));
+    findings.push(quorum(answered, &members, has_quorum));
     findings.extend(missing_voters(&members));
     findings.push(leaders(&members));
     findings.push(lag(&members));
@@ -98,6 +66,15 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings.push(versions(&members));
     findings.push(cluster_version(&members));
     findings.extend(guest_writes(&members));
+    findings.extend(joining(&members));
+    if !has_expiry {
+        findings.push(finding(
+            Level::Good,
+            expiry::CHECK,
+            "no certificate expires within 30 days",
+            "",
+        ));
+    }
     for (name, _) in members
         .iter()
         .filter(|(_, report)| report.route == Route::Summary)
@@ -122,22 +99,7 @@ pub(crate) fn diagnose(answered: &[Answered]) -> Vec<Finding> {
     findings
 }
 
-/// Creates a finding.
-pub(super) fn finding(
-    level: Level,
-    check: &'static str,
-    text: impl Into<String>,
-    advice: impl Into<String>,
-) -> Finding {
-    Finding {
-        level,
-        check,
-        text: text.into(),
-        advice: advice.into(),
-    }
-}
-
-fn unreachable(answered: &[Answered]) -> Finding {
+fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
     let silent = answered.iter().filter_map(|one| {
         let error = one.answer.as_ref().err()?;
         Some(format!("{}: {error}", one.member.name))
@@ -146,17 +108,19 @@ fn unreachable(answered: &[Answered]) -> Finding {
     if silent.is_empty() {
         finding(Level::Good, "members", "all members answer", "")
     } else {
-        finding(
-            Level::Problem,
-            "members",
-            silent.join("; "),
-            "start its etcd, or remove it for good: etcdctl member remove NAME",
-        )
+        let advice = if answered.iter().any(expiry::is_cause) {
+            "renew the expired certificates, and remove no member: it may be running"
+        } else if has_quorum && silent.len() * 2 >= answered.len() {
+            "some of them are running: check the connection from here, and remove no member before that"
+        } else {
+            "start its etcd, or remove it for good: etcdctl member remove NAME"
+        };
+        finding(Level::Problem, "members", silent.join("; "), advice)
     }
 }
 
 /// Checks how many members the cluster can lose.
-fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
+fn quorum(answered: &[Answered], members: &[Member<'_>], has_quorum: bool) -> Finding {
     let check = "quorum";
     let is_learner =
         |(_, report): &&Member<'_>| report.metrics.number_or_0("etcd_server_is_learner") > 0.0;
@@ -176,12 +140,28 @@ fn quorum(answered: &[Answered], members: &[Member<'_>]) -> Finding {
         "{living} of {} {verb} up",
         counted(voters, "member", "members")
     );
+    let is_expired = answered.iter().any(expiry::is_cause);
+    if has_quorum && (living < needed || is_expired) {
+        let text = format!(
+            "the leader has a quorum, but only {living} of {voters} members can be checked from here"
+        );
+        let advice = if is_expired {
+            "open links outlast an expiry, but no new one can be made: copy the new certificates to all members, and restart them together"
+        } else {
+            "run doctor on the host of a member"
+        };
+        return finding(Level::Warning, check, text, advice);
+    }
     if living < needed {
         let text = format!(
             "{up}, and {} needed for writes",
             counted(needed, "is", "are")
         );
-        let advice = "start the others; docs/troubleshooting.md describes a lost quorum";
+        let advice = if is_expired {
+            "the quorum returns once the members run with renewed certificates"
+        } else {
+            "start the others; docs/troubleshooting.md describes a lost quorum"
+        };
         return finding(Level::Problem, check, text, advice);
     }
     let margin = living - needed;
@@ -375,6 +355,22 @@ fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
     })
 }
 
+/// Warns of members that admit no host, since access control has ended the proofs by address.
+fn joining(members: &[Member<'_>]) -> Option<Finding> {
+    let blocked = members
+        .iter()
+        .filter(|(_, report)| report.metrics.number_or_0("oxetcd_joining_blocked") > 0.0);
+    let names: Vec<&str> = blocked.map(|(name, _)| *name).collect();
+    (!names.is_empty()).then(|| {
+        finding(
+            Level::Warning,
+            "joining",
+            format!("{}: access control is on without a secret, so no host can join, not even as a replacement", names.join(", ")),
+            "put one secret of etcdctl secret new in /etc/credstore/etcd.peer-secret on all members, and restart one at a time",
+        )
+    })
+}
+
 fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     if metrics.number_or_0("oxetcd_wal_vanished") > 0.0 {
         let text = "its data directory has vanished, and it stops".to_owned();
@@ -497,33 +493,6 @@ fn round_trips(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     );
     let advice = "set -peer-election-timeout to ten times that at least, on all members";
     (mean * 10.0 > timeout).then_some((Level::Warning, text, advice))
-}
-
-fn certificates(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
-    const DAY: f64 = 86_400.0;
-    let now = metrics.number_or_0("oxetcd_clock_timestamp_seconds");
-    let expiry = metrics.all("oxetcd_certificate_expiry_timestamp_seconds");
-    let first = expiry.min_by(|one, other| one.number.total_cmp(&other.number))?;
-    let days = (first.number - now) / DAY;
-    let port = first.label("port");
-    let advice = "renew it, then on one member at a time: systemctl restart etcd";
-    match days {
-        ..0.0 => {
-            let text = format!("the certificate of the {port} port has expired");
-            Some((Level::Problem, text, advice))
-        }
-        ..30.0 => {
-            let left = counted(days.round(), "day", "days");
-            let text = format!("the certificate of the {port} port expires in {left}");
-            let level = if days < 7.0 {
-                Level::Problem
-            } else {
-                Level::Warning
-            };
-            Some((level, text, advice))
-        }
-        _ => None,
-    }
 }
 
 fn descriptors(metrics: &Metrics) -> Option<(Level, String, &'static str)> {

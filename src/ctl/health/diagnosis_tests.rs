@@ -17,6 +17,11 @@ fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
     }
 }
 
+/// Diagnoses members without findings of this host, and without a confirmed quorum.
+fn diagnose(answered: &[Answered]) -> Vec<Finding> {
+    super::diagnose(answered, Vec::new(), false)
+}
+
 const GOOD: &str = "oxetcd_leader_info{leader=\"n1\"} 1\noxetcd_build_info{version=\"1\"} 1\n";
 
 fn found(answered: &[Answered], level: Level) -> Vec<&'static str> {
@@ -97,6 +102,7 @@ fn each_check_finds_what_it_is_for() {
             Level::Warning,
             "descriptors",
         ),
+        ("oxetcd_joining_blocked 1", Level::Warning, "joining"),
         ("oxetcd_wal_vanished 1", Level::Problem, "alarms"),
         ("oxetcd_watches_lagged_total 2", Level::Warning, "watches"),
         (
@@ -180,4 +186,40 @@ fn memory_is_short_if_much_is_in_use_or_there_is_no_quota() {
         );
         assert_eq!(memory(&Metrics::parse(&page)).is_some(), is_short, "{page}");
     }
+}
+
+#[test]
+fn an_expiry_comes_first_and_is_no_reason_to_remove_or_recover() {
+    let expired = "invalid peer certificate: certificate expired on 2026-01-01T00:00:00Z; renew it";
+    let all = [
+        answered("n1", Ok(GOOD)),
+        answered("n2", Err(expired)),
+        answered("n3", Err(expired)),
+    ];
+    for (has_quorum, level) in [(true, Level::Warning), (false, Level::Problem)] {
+        let findings = super::diagnose(&all, Vec::new(), has_quorum);
+        assert_eq!(
+            findings[0].text,
+            "n2: its certificate has expired, on 2026-01-01T00:00:00Z"
+        );
+        assert_eq!((findings[3].check, findings[3].level), ("quorum", level));
+        let text = format!("{findings:?}");
+        for wrong in ["member remove", "lost quorum", "no certificate expires"] {
+            assert!(!text.contains(wrong), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_confirmed_quorum_is_not_lost_for_members_that_are_out_of_reach() {
+    let all = [
+        answered("n1", Ok(GOOD)),
+        answered("n2", Err("timeout")),
+        answered("n3", Err("timeout")),
+    ];
+    let text = format!("{:?}", super::diagnose(&all, Vec::new(), true));
+    assert!(
+        text.contains("the leader has a quorum") && !text.contains("member remove"),
+        "{text}"
+    );
 }

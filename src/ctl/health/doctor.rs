@@ -5,17 +5,20 @@ use std::path::Path;
 use clap::{ArgMatches, Command};
 use serde::Serialize;
 
-use super::diagnosis::{Finding, Level, diagnose, finding};
-use super::host;
-use super::survey::{SPLIT_ADVICE, Survey};
+use super::diagnosis::diagnose;
+use super::finding::{Finding, Level, finding};
+use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
+use super::{expiry, host};
+use crate::ctl::cluster::members;
 use crate::ctl::hook::STATE_DIRECTORY;
+use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("doctor")
-        .about("Diagnose the cluster and this host's hooks and backups, and suggest fixes.")
+        .about("Diagnose the cluster and this host's certificates, hooks and backups, and suggest fixes.")
         .after_help(
             "Example: etcdctl doctor\n\
              \n\
@@ -40,16 +43,23 @@ struct FindingJson<'a> {
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         let hooks = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
-        let findings = examine(&Survey::take(session).await?, Path::new(hooks));
-        let text = match session.output {
-            Output::Json => {
-                let all: Vec<_> = findings.iter().map(to_json).collect();
-                // Strings always have a JSON form.
-                format!("{}\n", serde_json::to_string(&all).unwrap_or_default())
+        let members = match members::list(session).await {
+            Ok(members) => members,
+            Err(exit) => {
+                // An expiry may be the cause.
+                let own = expiry::check_own(session).await;
+                if own.iter().any(|found| found.level == Level::Problem) {
+                    print(session.output, &own)?;
+                }
+                return Err(exit);
             }
-            Output::Simple | Output::Extended => format_findings(&findings),
         };
-        output::print(&text)?;
+        let (survey, own) = tokio::join!(
+            Survey::take_of(session, members),
+            expiry::check_own(session)
+        );
+        let findings = examine(session, &survey, own, Path::new(hooks)).await;
+        print(session.output, &findings)?;
         Exit::unless_healthy(
             findings
                 .iter()
@@ -58,14 +68,33 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     })
 }
 
-/// Checks the cluster, and this host with the state directory of its hooks.
-pub(super) fn examine(survey: &Survey, hooks: &Path) -> Vec<Finding> {
+/// Checks the cluster, and this host with the findings about its certificates and the state directory of its hooks.
+pub(super) async fn examine(
+    session: &Session,
+    survey: &Survey,
+    own: Vec<Finding>,
+    hooks: &Path,
+) -> Vec<Finding> {
+    let is_incomplete = survey.members.iter().any(|one| one.answer.is_err());
+    let has_quorum = is_incomplete && confirm_quorum(session).await;
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
-        .chain(diagnose(&survey.members))
+        .chain(diagnose(&survey.members, own, has_quorum))
         .chain(host::diagnose(hooks))
         .collect()
+}
+
+fn print(format: Output, findings: &[Finding]) -> Result<(), Exit> {
+    let text = match format {
+        Output::Json => {
+            let all: Vec<_> = findings.iter().map(to_json).collect();
+            // Strings always have a JSON form.
+            format!("{}\n", serde_json::to_string(&all).unwrap_or_default())
+        }
+        Output::Simple | Output::Extended => format_findings(findings),
+    };
+    Ok(output::print(&text)?)
 }
 
 fn to_json(finding: &Finding) -> FindingJson<'_> {

@@ -1,11 +1,12 @@
 //! The checks of `doctor` on this host: its hooks and its scheduled backups.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::backups::BackupStatus;
-use super::diagnosis::{Finding, Level, finding};
-use crate::hook::status::{self, Condition};
+use super::finding::{Finding, Level, finding};
+use crate::hook::status::{self, Condition, HookStatus};
 
 /// Checks the hooks with this state directory, and the backups. What the host does not use has no finding.
 pub(super) fn diagnose(state: &Path) -> impl Iterator<Item = Finding> {
@@ -14,7 +15,11 @@ pub(super) fn diagnose(state: &Path) -> impl Iterator<Item = Finding> {
         .into_iter()
         .filter_map(|(check, result)| match result {
             Ok(found) => found.map(|(level, text, advice)| {
-                let advice = if level == Level::Good { "" } else { advice };
+                let advice = if level == Level::Good {
+                    String::new()
+                } else {
+                    advice
+                };
                 finding(level, check, format!("this host: {text}"), advice)
             }),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -25,20 +30,42 @@ pub(super) fn diagnose(state: &Path) -> impl Iterator<Item = Finding> {
         })
 }
 
-type Checked = io::Result<Option<(Level, String, &'static str)>>;
+type Checked = io::Result<Option<(Level, String, String)>>;
 
 fn hooks(state: &Path) -> Checked {
     let hooks = status::read_all(state)?;
-    let levels = hooks.values().map(|hook| match hook.condition() {
-        Condition::Waiting | Condition::Failing | Condition::Stopped => Level::Problem,
-        Condition::NotRunning | Condition::Partial => Level::Warning,
-        Condition::Running | Condition::UpToDate if hook.elsewhere.is_some() => Level::Warning,
-        Condition::Running | Condition::UpToDate => Level::Good,
-    });
-    let advice = "see etcdctl hook status; endpoints, certificates and user of the hooks are set in /etc/etcd/client.conf";
-    Ok(levels
-        .max()
-        .map(|level| (level, status::summarize(&hooks, status::now()), advice)))
+    let rated: Vec<_> = hooks.values().map(rate).collect();
+    let level = rated.iter().map(|(level, _)| *level).max();
+    let remedies: BTreeSet<&str> = rated.into_iter().filter_map(|(_, remedy)| remedy).collect();
+    let advice = Vec::from_iter(["see etcdctl hook status"].into_iter().chain(remedies)).join("; ");
+    Ok(level.map(|level| (level, status::summarize(&hooks, status::now()), advice)))
+}
+
+/// Returns the severity of a hook's condition, and the remedy if its status does not name one.
+fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
+    let (level, remedy) = match hook.condition() {
+        Condition::Waiting => (
+            Level::Problem,
+            "endpoints, certificates and user of the hooks are set in /etc/etcd/client.conf",
+        ),
+        Condition::Failing | Condition::Stopped => (
+            Level::Problem,
+            "the output of a failing hook is in journalctl -u etcd-hooks",
+        ),
+        Condition::NotRunning => (
+            Level::Warning,
+            "start the hooks with systemctl start etcd-hooks",
+        ),
+        Condition::Partial => (
+            Level::Warning,
+            "let their user read all their keys with etcdctl role grant",
+        ),
+        Condition::Running | Condition::UpToDate if hook.elsewhere.is_some() => {
+            return (Level::Warning, None);
+        }
+        Condition::Running | Condition::UpToDate => return (Level::Good, None),
+    };
+    (level, Some(remedy))
 }
 
 fn backups() -> Checked {
@@ -46,6 +73,6 @@ fn backups() -> Checked {
     Ok(BackupStatus::read()?.map(|status| {
         let is_bad = status.failure.is_some() || status.is_overdue;
         let level = if is_bad { Level::Problem } else { Level::Good };
-        (level, status.to_string(), advice)
+        (level, status.to_string(), advice.to_owned())
     }))
 }

@@ -5,6 +5,8 @@ pub(super) mod cluster_health;
 pub(super) mod debug;
 pub(super) mod diagnosis;
 pub(super) mod doctor;
+mod expiry;
+mod finding;
 pub(super) mod host;
 pub(super) mod metrics;
 pub(super) mod status;

@@ -140,6 +140,14 @@ pub(crate) fn refuse_split(conflicts: &[String]) -> Result<(), Exit> {
     )))
 }
 
+/// Returns whether the leader confirms its quorum now, which it may while few members can be reached from here.
+pub(super) async fn confirm_quorum(session: &Session) -> bool {
+    // Anyone may read it, and a member responds only after a linearizable read.
+    let request = Request::page("/v2/auth/enable");
+    let response = tokio::time::timeout(TIMEOUT, session.client.peek(&request)).await;
+    matches!(response, Ok(Ok(response)) if response.is_oxetcd && response.is_success())
+}
+
 /// Describes each given endpoint that belongs to another cluster than the session's last response.
 pub(crate) async fn foreign_endpoints(session: &Session) -> Vec<String> {
     let endpoints = session.endpoints();

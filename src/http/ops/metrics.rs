@@ -27,6 +27,8 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     let driver = api.service.applied().metrics.clone();
     let has_vanished = matches!(driver.probe_log().await, Some(Err(_)));
     sample.set("oxetcd_wal_vanished", has_vanished.into());
+    let is_blocked = api.administration.is_joining_blocked();
+    sample.set("oxetcd_joining_blocked", is_blocked.into());
     let (streams, watches) = api.service.count_streams();
     sample.set("oxetcd_v3_watch_streams", streams as u64);
     sample.set("oxetcd_v3_watches", watches as u64);

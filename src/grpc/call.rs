@@ -26,6 +26,7 @@ pub(crate) struct Call {
     /// The client's address; none at the unix socket.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) client: Client,
+    /// The capacity that its responses share with those of other calls.
     pub(crate) unsent: UnsentBytes,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::framing::{PREFIX_BYTES, hold, set_prefix, to_prefix};
-use super::{Call, Messages, Room, UNCOUNTED_BYTES_MAX};
+use super::{Call, Capacity, Messages, UNCOUNTED_BYTES_MAX};
 
 /// The longest response that a client thread encodes itself: its other connections wait meanwhile.
 const ENCODED_HERE_MAX: usize = 256 << 10;
@@ -89,12 +89,12 @@ impl Format {
     }
 
     /// Encodes the response of a unary call, within the limits on the memory that unsent responses take. Returns `None` if
-    /// the call has to be run again, as [`Room::admit`] does.
+    /// the call has to be run again, as [`Capacity::admit`] does.
     pub(super) async fn encode_unary<T>(
         self,
         call: &Call,
         response: T,
-        room: &mut Room,
+        capacity: &mut Capacity,
         is_read: impl FnOnce() -> bool,
     ) -> Result<Option<Bytes>, Status>
     where
@@ -104,12 +104,12 @@ impl Format {
         if length <= UNCOUNTED_BYTES_MAX {
             return Ok(Some(self.encode(&response)?.into()));
         }
-        let admitted = room.admit(&call.client, &call.unsent, (response, length), is_read);
+        let admitted = capacity.admit(&call.client, &call.unsent, (response, length), is_read);
         let Some(response) = admitted.await? else {
             return Ok(None);
         };
-        let room = std::mem::take(room);
-        let encode = move || Ok(Some(hold(self.encode(&response)?, room)));
+        let capacity = std::mem::take(capacity);
+        let encode = move || Ok(Some(hold(self.encode(&response)?, capacity)));
         if length <= ENCODED_HERE_MAX {
             return encode();
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
-use super::{Call, Format, Messages, Room, txn_size};
+use super::{Call, Capacity, Format, Messages, txn_size};
 use crate::proto::{AlarmAction, AlarmRequest, OpRequest, TxnRequest};
 use crate::service::v3::TokenUse;
 use crate::store::mvcc::total_ops_max;
@@ -57,11 +57,11 @@ macro_rules! unary {
         Handler::Unary(|method, call, format, request| {
             Box::pin(async move {
                 $($check(&call, format, &request)?;)?
-                let mut room = Room::default();
+                let mut capacity = Capacity::default();
                 loop {
                     let response = super::$($name)::+(&call, format.decode(request.clone())?).await?;
                     let is_read = || method.is_read(format, &request).unwrap_or(false);
-                    if let Some(frame) = format.encode_unary(&call, response, &mut room, is_read).await? {
+                    if let Some(frame) = format.encode_unary(&call, response, &mut capacity, is_read).await? {
                         return Ok(frame);
                     }
                 }

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, Fuse};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
+use super::capacity::LONG_BYTES;
 use super::kv::to_message;
-use super::room::wait_for_events;
 use super::{Call, Messages};
 use crate::limits::{Resource, Share};
 use crate::proto::{
@@ -37,8 +38,10 @@ struct Session {
     open: BTreeMap<WatchId, (Share, bool)>,
     /// The remaining fragments of a response.
     fragments: VecDeque<WatchResponse>,
+    /// The events of a long response that waits for capacity. Until they are converted, they only refer to the store's versions.
+    waiting: Option<(WatchId, Header, Vec<WatchEvent>)>,
     /// The capacity of the last response and its fragments, if they are long.
-    room: Option<Share>,
+    permit: Option<OwnedSemaphorePermit>,
     progress: Interval,
 }
 
@@ -55,7 +58,8 @@ pub(super) async fn watch(
         requests: requests.fuse(),
         open: BTreeMap::new(),
         fragments: VecDeque::new(),
-        room: None,
+        waiting: None,
+        permit: None,
         progress,
     };
     let responses = stream::unfold(session, async |mut session| {
@@ -71,11 +75,22 @@ impl Session {
             if let Some(fragment) = self.fragments.pop_front() {
                 return Ok(fragment);
             }
-            self.room = None;
+            self.permit = None;
+            let waiting_bytes = self.waiting.as_ref().map(|(.., events)| measure(events));
             // The end of the requests does not end the watches.
             let request = tokio::select! {
                 Some(request) = self.requests.next() => request?.request_union,
-                next = self.watches.next() => return Ok(self.translate(next?).await),
+                next = self.watches.next(), if waiting_bytes.is_none() => match self.translate(next?) {
+                    Some(response) => return Ok(response),
+                    None => continue,
+                },
+                permit = self.call.unsent.acquire(waiting_bytes.unwrap_or(0)), if waiting_bytes.is_some() => {
+                    self.permit = permit;
+                    match self.waiting.take() {
+                        Some((id, header, events)) => return Ok(self.with_events(id, header, &events)),
+                        None => continue,
+                    }
+                }
                 _ = self.progress.tick() => {
                     self.watches.notify_idle();
                     continue;
@@ -86,14 +101,18 @@ impl Session {
                 Some(RequestUnion::CancelRequest(request)) => {
                     let (id, header) = (request.watch_id, self.call.service.header());
                     if self.watches.cancel(id) {
+                        self.waiting.take_if(|(of, ..)| *of == id);
                         return Ok(self.ended(id, header));
                     }
                 }
                 Some(RequestUnion::ProgressRequest(_)) => {
                     self.watches.request_progress();
-                    // Before the next request, which would share its response.
-                    if let Some(next) = self.watches.next().now_or_never() {
-                        return Ok(self.translate(next?).await);
+                    // Before the next request, which would share its response, but never before waiting events.
+                    if self.waiting.is_none()
+                        && let Some(next) = self.watches.next().now_or_never()
+                        && let Some(response) = self.translate(next?)
+                    {
+                        return Ok(response);
                     }
                 }
                 None => {}
@@ -124,16 +143,17 @@ impl Session {
         }
     }
 
-    async fn translate(
+    /// Returns the message for a response; none if it is long, and has to wait for capacity.
+    fn translate(
         &mut self,
         (response, header): (v3::WatchResponse, Header),
-    ) -> WatchResponse {
-        match response {
-            v3::WatchResponse::Events(id, events) => {
-                // Until they are converted, the events only refer to the store's versions.
-                self.room = wait_for_events(&self.call.client, measure(&events)).await;
-                self.with_events(id, header, &events)
+    ) -> Option<WatchResponse> {
+        Some(match response {
+            v3::WatchResponse::Events(id, events) if measure(&events) > LONG_BYTES => {
+                self.waiting = Some((id, header, events));
+                return None;
             }
+            v3::WatchResponse::Events(id, events) => self.with_events(id, header, &events),
             v3::WatchResponse::Progress(id) => self.about(id.unwrap_or(NO_WATCH), header),
             v3::WatchResponse::Compacted(id, compact_revision) => WatchResponse {
                 compact_revision,
@@ -143,7 +163,7 @@ impl Session {
                 cancel_reason: to_reason(&error.into()),
                 ..self.ended(id, header)
             },
-        }
+        })
     }
 
     /// Returns a response with events, or its first fragment.

@@ -80,7 +80,7 @@ pub struct Limits {
     /// connection is closed. Does not apply to watches.
     pub read: Duration,
     /// Timeout for writing to a client that does not read; zero for none. When it expires, the connection is
-    /// closed. A watch has [`STREAM_STALL_MAX`] instead.
+    /// closed. A v2 watch has [`STREAM_STALL_MAX`] instead.
     pub write: Duration,
     /// Maximum length of a value, in bytes; a longer one gets status 413.
     pub value_bytes: usize,

@@ -10,8 +10,8 @@ use tonic::Code;
 use crate::cluster::{Cluster, Member};
 use crate::etcdctl::lock_down;
 use crate::grpc::{Call, Channel, frame};
-use crate::v3_keys::{Keys, encode};
-use crate::v3_transport::{KEY, proxy_of};
+use crate::v3_keys::{Keys, encode, open};
+use crate::v3_transport::{KEY, proxy_of, wait_for_metric};
 
 /// Two long responses for each address.
 const FEW_RESPONSES: &str = "-max-long-responses=4";
@@ -138,7 +138,7 @@ async fn a_response_that_flow_control_blocks_ends_with_reset_unless_it_is_a_shor
     let gateway = waiting[0].with("content-type", "application/json");
     let plain = gateway.open("v3/kv/range", KEY.into(), false).await;
     stalled.push(plain.expect("a response"));
-    // The second round gets its room only after the resets of the first, and the last reads after those of the second.
+    // The second round gets its capacity only after the resets of the first, and the last reads after those of the second.
     for channel in waiting.iter().rev().cycle().take(4) {
         for _ in 0..2 {
             let call = channel.open("KV/Range", frame(KEY), false).await;
@@ -157,8 +157,90 @@ async fn a_response_that_flow_control_blocks_ends_with_reset_unless_it_is_a_shor
     }
 }
 
+/// Starts a watch of the whole history of a key.
+async fn watch_history(channel: &Channel, key: &str) -> Call {
+    let create = json!({"create_request": {"key": encode(key), "start_revision": 1}});
+    let watch = channel.open("Watch/Watch", frame(create.to_string()), true);
+    let mut watch = watch.await.expect("a stream");
+    assert_eq!(watch.next().await["created"], true);
+    watch
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_burst_of_long_reads_waits_for_room_until_its_deadline() {
+async fn stalled_watches_delay_only_the_long_events_of_their_own_client() {
+    let cluster = Cluster::start_with(1, &[FEW_RESPONSES]);
+    let proxy = proxy_of(&cluster, &[FEW_RESPONSES]);
+    let member = &cluster.members[0];
+    let keys = Keys::at(member.client);
+    let value = "v".repeat(900_000);
+    // A proxy takes the first event of `w`, and leaves the second with the member.
+    for key in ["w", "w", "a"] {
+        keys.put(key, &value);
+    }
+    for key in ["/one", "/two", "/three"] {
+        member.set(key, &value[..60_000]);
+    }
+    let direct = Channel::connect_with_window(member.client, 1000).await;
+    let proxied = Channel::connect_with_window(proxy.members[0].client, 1000).await;
+    let mut stalled = Vec::new();
+    // More than a connection's capacity.
+    for _ in 0..22 {
+        stalled.push(watch_history(&direct, "w").await);
+        stalled.push(watch_history(&proxied, "w").await);
+    }
+    for _ in 0..3 {
+        let channel = Channel::connect_with_window(member.client, 1000).await;
+        stalled.push(watch_history(&channel, "w").await);
+    }
+
+    for host in [&cluster, &proxy] {
+        let channel = Channel::connect(host.members[0].client).await;
+        channel.call("KV/Range", KEY).await.expect("read");
+        let response = watch_history(&channel, "a").await.next().await;
+        assert!(response["events"][0]["kv"]["value"] == encode(&value));
+        let listing = host.members[0].get("/v2/keys/").expect("a response");
+        assert_eq!(listing.status, 200);
+    }
+
+    // Their own connection still reads, and a stream that waits still handles requests.
+    let range = direct.open("KV/Range", frame(KEY), false).await;
+    drop(range.expect("a response"));
+    let [mut cancelled, mut waiting] = [
+        watch_history(&direct, "a").await,
+        watch_history(&direct, "a").await,
+    ];
+    waiting.send(frame(r#"{"progress_request":{}}"#));
+    cancelled.send(frame(r#"{"cancel_request":{}}"#));
+    assert_eq!(cancelled.next().await["canceled"], true);
+    drop(stalled);
+    assert_eq!(waiting.next().await["events"][0]["kv"]["key"], "YQ==");
+    cancelled.send(frame(r#"{"progress_request":{}}"#));
+    for watch in [&mut waiting, &mut cancelled] {
+        assert_eq!(watch.next().await["watch_id"], "-1");
+    }
+}
+
+#[test]
+fn an_unread_watch_over_http1_ends_at_the_write_timeout() {
+    let cluster = Cluster::start_with(1, &["-http-write-timeout=1"]);
+    let address = cluster.members[0].client;
+    // Its events are more than the buffers of the sockets take.
+    let create = json!({"create_request": {"key": encode("a"), "prev_kv": true}});
+    let _unread = open(address, "watch", &create);
+    let _quiet = open(
+        address,
+        "watch",
+        &json!({"create_request": {"key": "Yg=="}}),
+    );
+    wait_for_metric(&cluster, "oxetcd_v3_watch_streams 2");
+    for _ in 0..10 {
+        Keys::at(address).put("a", &"v".repeat(900_000));
+    }
+    wait_for_metric(&cluster, "oxetcd_v3_watch_streams 1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_long_reads_waits_for_capacity_until_its_deadline() {
     let cluster = Cluster::start_with(1, &[FEW_RESPONSES]);
     let proxy = proxy_of(&cluster, &[FEW_RESPONSES]);
     let keys = Keys::at(cluster.members[0].client);

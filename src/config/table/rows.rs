@@ -63,7 +63,7 @@ ETCD_OPTIONS = [
         "Timeout for reading a request, in seconds (0 = none). Does not apply to watches."),
     HttpWriteTimeout = value(&["http-write-timeout"], &["ETCD_HTTP_WRITE_TIMEOUT"], "SECONDS", Some("300"), Client,
         "Timeout for writing to a client that does not read its response, in seconds (0 = none). Applies to \
-         a watch only during a response above 64 KiB."),
+         a v3 watch over HTTP/1, and to any watch over HTTP/2 during a response above 64 KiB."),
     MaxConnections = value(&["max-connections"], &["ETCD_MAX_CONNECTIONS"], "COUNT", Some("16384"), Client,
         "Maximum number of client connections; lower if the limit on open files does not allow that many."),
     MaxConnectionsPerAddress = value(&["max-connections-per-address"], &["ETCD_MAX_CONNECTIONS_PER_ADDRESS"], "COUNT", None, Client,

@@ -90,6 +90,8 @@ const HEAD: u8 = 1;
 const REQUEST: u8 = 2;
 /// Sending the events of a watch.
 const WATCH: u8 = 3;
+/// Sending a v3 stream of the gateway: a watch to which the write timeout applies.
+const STREAM: u8 = 4;
 
 /// Held while a request is handled; dropped when the response is sent.
 pub(crate) struct RequestGuard {
@@ -175,14 +177,8 @@ impl Activity {
             !limit.is_zero() && u128::from(now.saturating_sub(since)) >= limit.as_millis()
         };
         if let Some(since) = self.blocked.load(Ordering::Relaxed).checked_sub(1)
-            && expired(
-                since,
-                if phase == WATCH {
-                    STREAM_STALL_MAX
-                } else {
-                    limits.write
-                },
-            )
+            && (self.is_watch() && expired(since, STREAM_STALL_MAX)
+                || phase != WATCH && expired(since, limits.write))
         {
             return true;
         }
@@ -242,7 +238,7 @@ impl Activity {
 
     /// Returns whether the response is a watch.
     pub(crate) fn is_watch(&self) -> bool {
-        self.phase.load(Ordering::Relaxed) == WATCH
+        matches!(self.phase.load(Ordering::Relaxed), WATCH | STREAM)
     }
 
     /// Notes that the next head is given to hyper, and how many bytes were received behind it.
@@ -378,6 +374,11 @@ impl RequestGuard {
     /// Notes that the response is a watch, to which other timeouts apply.
     pub(crate) fn set_watch(&self) {
         self.activity.enter(WATCH);
+    }
+
+    /// Notes that the response is a v3 stream: a watch that keeps the write timeout, since it may hold a long response.
+    pub(crate) fn set_stream(&self) {
+        self.activity.enter(STREAM);
     }
 }
 

@@ -116,9 +116,6 @@ impl Requests {
     /// Applies the write timeout to the chunks of a body that are longer than `untimed_bytes`.
     fn limit_stalls(&self, body: PlainBody, untimed_bytes: usize) -> PlainBody {
         let limit = self.connection.endpoint.policy().limits.write;
-        if limit.is_zero() {
-            return body;
-        }
         let chunks = body.into_data_stream().map(|Ok(chunk)| Ok(chunk));
         let pieces = self.stalls.pace(Box::pin(chunks), untimed_bytes, limit);
         let frames = pieces.filter_map(|piece| future::ready(piece.ok().map(Frame::data)));

@@ -128,7 +128,7 @@ async fn read(
     };
     if method.is_long_lived() {
         // From now on the call ends when its client disconnects.
-        guard.set_watch();
+        guard.set_stream();
     }
     Ok(requests)
 }

@@ -108,13 +108,12 @@ async fn call(
         Ok(Payload::One(request))
     };
     let responses = session.call(method, format, head, requests).await?;
-    let limit = session.policy().limits.write;
     let untimed_bytes = match &responses {
-        _ if limit.is_zero() => return Ok(responses),
         Payload::One(response) if is_untimed(session, response) => return Ok(responses),
         Payload::Many(_) if method.path != "/etcdserverpb.Maintenance/Snapshot" => PIECE_BYTES,
         Payload::One(_) | Payload::Many(_) => 0,
     };
+    let limit = session.policy().limits.write;
     let pieces = stalls.pace(responses.into_stream(), untimed_bytes, limit);
     Ok(Payload::Many(pieces))
 }

@@ -9,7 +9,7 @@ mod slow;
 pub(super) mod stall;
 mod statuses;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use super::reply::{self, Reply};
 use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
 use crate::access::Caller;
 use crate::config::V3Limits;
-use crate::grpc::{Call, Format, Handler, Messages, Method, Room, Started, UnsentBytes, hold};
+use crate::grpc::{Call, Capacity, Format, Handler, Messages, Method, Started, UnsentBytes, hold};
 use crate::limits::{Client, Resource, Share};
 use deadline::Deadline;
 use slow::Timed;
@@ -43,6 +43,8 @@ pub(super) struct Session {
     source: Source,
     client: Client,
     unsent: UnsentBytes,
+    /// The capacity of its watches. It is their own, so that a stalled one delays no read or write.
+    unsent_events: OnceLock<UnsentBytes>,
 }
 
 enum Backend {
@@ -124,6 +126,7 @@ impl Session {
             source: source.clone(),
             client: client.clone(),
             unsent: UnsentBytes::default(),
+            unsent_events: OnceLock::new(),
         })
     }
 
@@ -242,7 +245,7 @@ impl Session {
         head: &Parts,
         mut requests: Payload,
     ) -> Result<Payload, Status> {
-        let (request, mut room) = (requests.single(), Room::default());
+        let (request, mut capacity) = (requests.single(), Capacity::default());
         loop {
             let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
             let response = match forwarded.await? {
@@ -251,9 +254,9 @@ impl Session {
             };
             let is_read = || method.is_read(format, &request).unwrap_or(false);
             let length = response.len();
-            let admitted = room.admit(&self.client, &self.unsent, (response, length), is_read);
+            let admitted = capacity.admit(&self.client, &self.unsent, (response, length), is_read);
             if let Some(response) = admitted.await? {
-                return Ok(Payload::One(hold(response, room)));
+                return Ok(Payload::One(hold(response, capacity)));
             }
             requests = Payload::One(request.clone());
         }
@@ -301,7 +304,16 @@ impl Session {
                 Source::Unix { .. } | Source::Internal => None,
             },
             client: self.client.clone(),
-            unsent: self.unsent.clone(),
+            unsent: match method.handler {
+                Handler::Unary(_) | Handler::ServerStream(_) => self.unsent.clone(),
+                // A proxy's connection carries the watches of many clients, and one that stalls must not delay the others.
+                Handler::Bidirectional(_) if caller::is_proxied(&head.headers) => {
+                    UnsentBytes::default()
+                }
+                Handler::Bidirectional(_) => {
+                    self.unsent_events.get_or_init(UnsentBytes::default).clone()
+                }
+            },
         };
         Ok(match method.handler {
             Handler::Unary(run) => {

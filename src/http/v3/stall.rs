@@ -48,8 +48,9 @@ impl Stalls {
         }
     }
 
-    /// Passes responses on in pieces, each after the last one was sent, which may take `limit`. The pieces are copies: h2 may
-    /// keep one after a reset, and that must not keep the response in memory. Those of up to `untimed_bytes` pass as they are.
+    /// Passes responses on in pieces, each after the last one was sent, which may take `limit` (zero: any time). The pieces are
+    /// copies: h2 may keep one after a reset, and that must not keep the response in memory. Responses of up to `untimed_bytes`
+    /// pass as they are.
     pub(in crate::http) fn pace(
         &self,
         responses: Messages<Bytes>,
@@ -75,7 +76,7 @@ impl Stalls {
             let ((for_body, sent), (for_timer, timed)) =
                 (oneshot::channel(), oneshot::channel::<()>());
             let timer = async move {
-                if timeout(limit, timed).await.is_ok() {
+                if limit.is_zero() || timeout(limit, timed).await.is_ok() {
                     pending::<()>().await;
                 }
             };

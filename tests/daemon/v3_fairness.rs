@@ -157,6 +157,17 @@ async fn a_response_that_flow_control_blocks_ends_with_reset_unless_it_is_a_shor
     }
 }
 
+/// Starts a watch of the whole history of `w`, and takes no event. It uses protobuf, since a debug build is slow at JSON.
+async fn stall_watch(channel: &Channel) -> Call {
+    let channel = channel.with("content-type", "application/grpc");
+    let watch = channel.open("Watch/Watch", frame(b"\x0a\x05\x0a\x01w\x18\x01"), true);
+    let mut watch = watch.await.expect("a stream");
+    let created = watch.next_bytes().await.expect("a message");
+    // `created` is its last field.
+    assert!(created.ends_with(b"\x18\x01"), "{created:?}");
+    watch
+}
+
 /// Starts a watch of the whole history of a key.
 async fn watch_history(channel: &Channel, key: &str) -> Call {
     let create = json!({"create_request": {"key": encode(key), "start_revision": 1}});
@@ -185,12 +196,12 @@ async fn stalled_watches_delay_only_the_long_events_of_their_own_client() {
     let mut stalled = Vec::new();
     // More than a connection's capacity.
     for _ in 0..22 {
-        stalled.push(watch_history(&direct, "w").await);
-        stalled.push(watch_history(&proxied, "w").await);
+        stalled.push(stall_watch(&direct).await);
+        stalled.push(stall_watch(&proxied).await);
     }
     for _ in 0..3 {
         let channel = Channel::connect_with_window(member.client, 1000).await;
-        stalled.push(watch_history(&channel, "w").await);
+        stalled.push(stall_watch(&channel).await);
     }
 
     for host in [&cluster, &proxy] {

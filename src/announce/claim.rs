@@ -5,7 +5,8 @@
 /// The state of the key in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// It is missing, or has another value.
+    Missing,
+    /// It has another value.
     Different,
     /// It is this announcer's write.
     Own,
@@ -47,7 +48,7 @@ impl Claim {
     pub(crate) fn keep(&mut self, found: Found) -> Option<Action> {
         match found {
             Found::Own => Some(Action::Renew),
-            Found::Different | Found::Permanent => Some(Action::Write),
+            Found::Missing | Found::Different | Found::Permanent => Some(Action::Write),
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
                 // Its owner renews it after a third of the TTL, unless it has crashed.
@@ -60,6 +61,23 @@ impl Claim {
     pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
         self.is_made = false;
         matches!(found, Found::Own | Found::Permanent).then_some(Action::Remove)
+    }
+
+    /// Describes the key that stays after the claim has ended; none if it is gone.
+    pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
+        let highest = std::mem::take(&mut self.shared_ttl);
+        match found {
+            Found::Missing | Found::Own | Found::Permanent => None,
+            Found::Different => Some(format!("left {key} as it is: it has another value")),
+            Found::Shared(ttl) => {
+                // A countdown would add a line to the log at each read.
+                self.shared_ttl = highest.max(ttl);
+                Some(format!(
+                    "left {key} to another announcer; it expires within {} s unless that one renews it",
+                    self.shared_ttl
+                ))
+            }
+        }
     }
 }
 

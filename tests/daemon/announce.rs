@@ -76,6 +76,7 @@ fn the_key_follows_the_check() {
         .expect("set");
     announcer.stop(0);
     assert!(index(&cluster).is_some());
+    announcer.wait_until_said("left /web/a as it is: it has another value");
 }
 
 #[test]
@@ -169,6 +170,40 @@ fn an_overlapping_restart_leaves_no_gap() {
         wait(|| !last_write(&cluster, api).is_null(), || new.said());
         new.stop(0);
         assert!(last_write(&cluster, api).is_null());
+    }
+}
+
+#[test]
+fn a_key_that_stays_is_not_reported_as_withdrawn() {
+    const LEFT: &str = "left /web/a to another announcer; it expires within ";
+    let cluster = Cluster::start(1);
+    for api in ["--api=v2", "--api=v3"] {
+        let start = |name, check, line| {
+            let announcer = start(
+                &cluster,
+                &format!("{name}{api}"),
+                &[api, "--ttl=600", check],
+            );
+            announcer.wait_until_said(line);
+            announcer
+        };
+        let mut first = start("first", "--check=true", "announcing /web/a");
+        let mut crashed = start("crashed", "--check=true", "announcing /web/a");
+        crashed.signal("-KILL");
+        crashed.end();
+        let written = last_write(&cluster, api);
+        first.stop(0);
+        let said = first.said();
+        assert!(said.contains(LEFT) && !said.contains("withdrew"), "{said}");
+
+        let mut failing = start("failing", "--check=false", LEFT);
+        failing.wait_until_said(&format!("check failed (exit status: 1); {LEFT}"));
+        failing.stop(0);
+        assert!(!written.is_null() && last_write(&cluster, api) == written);
+
+        let mut last = start("last", "--check=true", "announcing /web/a");
+        last.stop(0);
+        last.wait_until_said("withdrew /web/a");
     }
 }
 

@@ -74,8 +74,12 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                 State::Stopping => (false, format!("withdrew {key}")),
             };
             match self.update(is_wanted).await {
-                Ok(()) => {
-                    self.report(status);
+                Ok(left) => {
+                    self.report(match left {
+                        None => status,
+                        Some(left) if state == State::Stopping => left,
+                        Some(left) => format!("{status}; {left}"),
+                    });
                     if state == State::Stopping {
                         return Ok(());
                     }
@@ -125,8 +129,8 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         }
     }
 
-    /// Announces or withdraws the key.
-    async fn update(&mut self, is_wanted: bool) -> Result<(), Failure> {
+    /// Announces or withdraws the key. Returns a description of it if it stays although it is not wanted.
+    async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, Failure> {
         let mut keyspace = match self.keyspace.take() {
             Some(keyspace) => keyspace,
             None => K::open(&Session::new(self.global), self.entry)
@@ -134,7 +138,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                 .map_err(|exit| Failure::Unavailable(exit.message))?,
         };
         let result = if is_wanted {
-            self.announce(&mut keyspace).await
+            self.announce(&mut keyspace).await.map(|()| None)
         } else {
             self.withdraw(&mut keyspace).await
         };
@@ -175,12 +179,13 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         Ok(false)
     }
 
-    async fn withdraw(&mut self, keyspace: &mut K) -> Result<(), Failure> {
+    async fn withdraw(&mut self, keyspace: &mut K) -> Result<Option<String>, Failure> {
         self.removal = None;
-        while self.claim.give_up(keyspace.read().await?) == Some(Action::Remove)
-            && !keyspace.remove().await?
-        {}
+        let mut found = keyspace.read().await?;
+        while self.claim.give_up(found) == Some(Action::Remove) && !keyspace.remove().await? {
+            found = keyspace.read().await?;
+        }
         keyspace.release().await;
-        Ok(())
+        Ok(self.claim.describe_left(self.entry.key, found))
     }
 }

@@ -100,7 +100,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             return Ok(Found::Own);
         }
         if !response.is_success() {
-            return Ok(Found::Different);
+            return Ok(Found::Missing);
         }
         let node = self.note(&response)?;
         if node.dir || node.value.unwrap_or_default() != self.entry.value {

@@ -78,9 +78,12 @@ impl<'a> Keyspace<'a> for Key<'a> {
         };
         let mut response = self.call(&range).await?;
         self.note(response.header.as_ref());
-        let Some(found) = response.kvs.pop().filter(|kv| kv.value == self.entry.value) else {
-            return Ok(Found::Different);
+        let Some(found) = response.kvs.pop() else {
+            return Ok(Found::Missing);
         };
+        if found.value != self.entry.value {
+            return Ok(Found::Different);
+        }
         self.mod_revision = found.mod_revision;
         Ok(match found.lease {
             0 => Found::Permanent,

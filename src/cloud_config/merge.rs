@@ -55,7 +55,7 @@ impl Document {
         self.ssh_authorized_keys.extend(keys);
         let set = self.hostname.as_ref().map(|name| to_host_name(&name.value));
         let hostname = set.or_else(|| host.hostname.clone());
-        self.substitute_hostname(hostname.as_deref());
+        self.substitute_hostname(hostname.as_deref().filter(|name| !is_localhost(name)));
         self.set_default_member_name(host.machine_id.as_ref().or(hostname.as_ref()));
         Merged {
             document: self,
@@ -92,6 +92,12 @@ impl Document {
             etcd.values.insert(String::from(NAME), variable);
         }
     }
+}
+
+/// Returns whether a host name is one that all unnamed hosts share, such as `localhost.localdomain`.
+fn is_localhost(name: &str) -> bool {
+    let first = name.split('.').next().unwrap_or_default();
+    first.eq_ignore_ascii_case("localhost") || name == "(none)"
 }
 
 /// A valid host name from a text, simplified as by hostnamectl(1): white space becomes `-`, other characters

@@ -4,7 +4,8 @@
 //! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. A variable ends with its name,
 //! so `x$private_ipv4y` contains one; `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
 //!
-//! `$hostname` follows the same rules, but only in single values: documents have it in their scripts.
+//! `$hostname` is replaced only in single values, and not as the start of a longer name such as `$hostname_f`: documents
+//! have both in their scripts.
 
 use super::addresses::{Addresses, Kind};
 use crate::yaml::report::UNKNOWN;
@@ -51,10 +52,36 @@ pub(super) const HOSTNAME: &str = "$hostname";
 /// Returns a value with the host name in place of its variable.
 pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {
     let unknown = unknown_hostname();
-    let escaped = format!("\\{HOSTNAME}");
-    let replace = |part: &str| part.replace(HOSTNAME, hostname.unwrap_or(&unknown));
-    let parts: Vec<String> = value.split(&escaped).map(replace).collect();
-    parts.join(HOSTNAME)
+    let mut parts = value.split(HOSTNAME);
+    let mut replaced = String::from(parts.next().unwrap_or_default());
+    for after in parts {
+        if after.starts_with(is_name_character) {
+            replaced.push_str(HOSTNAME);
+        } else if replaced.ends_with('\\') {
+            replaced.pop();
+            replaced.push_str(HOSTNAME);
+        } else {
+            replaced.push_str(hostname.unwrap_or(&unknown));
+        }
+        replaced.push_str(after);
+    }
+    replaced
+}
+
+/// Returns whether the name of a shell variable can have a character.
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// Returns the first `$NAME` in a substituted value that is no variable. A variable that is still there was escaped.
+pub(super) fn find_misspelled(value: &str) -> Option<&str> {
+    value.match_indices('$').find_map(|(at, _)| {
+        let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;
+        let written = &value[at..=at + name.len()];
+        let is_variable =
+            written == HOSTNAME || Kind::ALL.into_iter().any(|kind| kind.name() == name);
+        (name.starts_with(|c: char| !c.is_ascii_digit()) && !is_variable).then_some(written)
+    })
 }
 
 /// Returns the text that stands for a host name that is not known.

@@ -118,7 +118,7 @@ fn the_host_name_is_replaced_in_the_member_name_and_not_in_scripts() {
     };
     let text = "#cloud-config\nwrite_files: [{path: /script, content: echo $hostname \\$hostname}]\n\
                 coreos:\n  etcd: {name: $hostname}\n";
-    fs::write(host.path("/etc/hostname"), "# the name\nn7\n").expect("a file");
+    fs::write(host.path("/etc/hostname"), "# the name\n\nn7\n").expect("a file");
     apply(&host, text, &[]);
     assert_eq!(name(), "n7");
     assert_eq!(read("/script"), "echo $hostname \\$hostname");
@@ -127,8 +127,61 @@ fn the_host_name_is_replaced_in_the_member_name_and_not_in_scripts() {
     apply(&host, &text.replace("etcd:", "etcd2:"), &[]);
     assert_eq!(name(), "$hostname");
 
+    for shared in ["localhost", "LocalHost.localdomain"] {
+        fs::write(host.path("/etc/hostname"), shared).expect("a file");
+        let output = run(&host, text, &[]);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(stderr_of(&output).contains("is localhost; set a unique hostname"));
+        apply(&host, &text.replace("name: $hostname", "name: n1"), &[]);
+    }
+
     fs::remove_file(host.path("/etc/hostname")).expect("removed");
     let output = run(&host, text, &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr_of(&output).contains(":4: error: $hostname is not known"));
+}
+
+#[test]
+fn a_longer_name_is_not_the_host_name() {
+    let host = Host::new(&case(""));
+    let check = r"echo $hostname_f $hostnames \$hostname2 $hostname$hostname-a \$hostname";
+    let text = format!(
+        "#cloud-config\ncoreos:\n  etcd: {{name: $hostname_1}}\n  announce: [{{unit: web, value: x, check: '{check}'}}]\n"
+    );
+    let said = stderr_of(&run(&host, &text, &[])).to_string();
+    assert!(said.contains(":3: warning: \"$hostname_1\" in"), "{said}");
+    assert!(!said.contains(":4:"), "{said}");
+    let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
+    assert_eq!(
+        systemd::environment(&text)["ETCD_ANNOUNCE_CHECK"],
+        r"echo $hostname_f $hostnames \$hostname2 host1host1-a $hostname"
+    );
+}
+
+#[test]
+fn a_misspelled_placeholder_in_a_key_or_value_gets_a_warning() {
+    let host = Host::new(&case(""));
+    for (written, found) in [
+        ("/s/${hostname}", Some("${hostname}")),
+        ("/s/%H", Some("%H")),
+        ("${private_ipv4}:80", Some("${private_ipv4}")),
+        ("$HOSTNAME:80", Some("$HOSTNAME")),
+        ("$hostname_web", Some("$hostname_web")),
+        (r"$hostname \$hostname \$private_ipv4", None),
+        (r#"{"a": {"b": "/%C3%bc 100% $5 $ü $"}}"#, None),
+    ] {
+        let text = format!(
+            "#cloud-config\ncoreos:\n  announce:\n    - unit: web\n      key: '{written}'\n      value: '{written}'\n"
+        );
+        let output = run(&host, &text, &[]);
+        let said = stderr_of(&output);
+        assert!(output.status.success(), "{said}");
+        for (line, name) in [(5, "key"), (6, "value")] {
+            let is_right = match found {
+                Some(found) => said.contains(&format!(":{line}: warning: \"{found}\" in {name} ")),
+                None => !said.contains("warning"),
+            };
+            assert!(is_right, "{written}: {said}");
+        }
+    }
 }

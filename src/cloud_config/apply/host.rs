@@ -84,12 +84,12 @@ impl<'o> Host<'o> {
     pub fn state(&self) -> HostState {
         let line = |path: &str| {
             let text = self.text(path)?;
-            // hostname(5) allows comments.
+            // hostname(5) allows comments and blank lines.
             let line = text
                 .lines()
                 .map(str::trim)
-                .find(|line| !line.starts_with('#'))?;
-            (!line.is_empty() && line != "uninitialized").then(|| String::from(line))
+                .find(|line| !line.is_empty() && !line.starts_with('#'))?;
+            (line != "uninitialized").then(|| String::from(line))
         };
         let kernel = || {
             if self.is_running {

@@ -8,6 +8,8 @@ use crate::announce::settings::{self, variable};
 use crate::cloud_config::document::{self, Document, Located};
 use crate::cloud_config::paths;
 use crate::cloud_config::report::{Report, quoted};
+use crate::cloud_config::substitute::find_misspelled;
+use crate::config::placeholder;
 
 /// Maximum length of the name of a service: that of its announcer's directory of drop-ins must be a file name.
 const NAME_BYTES_MAX: usize = 255 - "etcd-announce@.service.d".len();
@@ -55,6 +57,18 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
             "key in coreos.announce has no text; remove it to use /services/NAME/HOSTNAME";
         report.error(key.position, message);
     }
+    for name in ["key", "value"] {
+        if let Some(setting) = get(name)
+            && let Some(found) = find_placeholder(&setting.value)
+        {
+            let message = format!(
+                "{} in {name} of coreos.announce stays as it is written; only $hostname, $private_ipv4, $public_ipv4, \
+                 $private_ipv6 and $public_ipv6 are replaced",
+                quoted(found)
+            );
+            report.warning(setting.position, message);
+        }
+    }
     if get("check").is_none() {
         let of_check = settings::SETTINGS.iter().map(|(name, _)| *name);
         for name in of_check.filter(|name| name.starts_with("check-")) {
@@ -65,6 +79,24 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
         }
     }
     variables::checked(&item.variables, "coreos.announce", report)
+}
+
+/// Returns a placeholder of a template, of a shell or of systemd.
+fn find_placeholder(text: &str) -> Option<&str> {
+    placeholder::find(text)
+        .or_else(|| find_misspelled(text))
+        .or_else(|| find_specifier(text))
+}
+
+/// Returns a specifier of systemd such as `%H`. The `%C3` of a URL is none.
+fn find_specifier(text: &str) -> Option<&str> {
+    text.match_indices('%').find_map(|(at, _)| {
+        let mut after = text[at + 1..].chars();
+        let letter = after.next().filter(char::is_ascii_alphabetic)?;
+        let is_encoded =
+            letter.is_ascii_hexdigit() && after.next().is_some_and(|c| c.is_ascii_hexdigit());
+        (!is_encoded).then(|| &text[at..at + 2])
+    })
 }
 
 /// Returns the name of a service without its suffix, which may be left out as with systemctl.

@@ -7,7 +7,7 @@ use crate::cloud_config::document::{Document, Unit, Variables};
 use crate::cloud_config::merge::NAME;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Report, quoted};
-use crate::cloud_config::substitute::{HOSTNAME, unknown_hostname};
+use crate::cloud_config::substitute::{HOSTNAME, find_misspelled, unknown_hostname};
 use crate::cluster::peer_address;
 use crate::config::invalid_variables::find_invalid_variables;
 use crate::host::systemd::sandbox;
@@ -93,6 +93,14 @@ fn check_etcd(document: &Document, report: &mut Report) {
                 "{HOSTNAME} stays as it is written: it is replaced only in coreos.etcd.name and coreos.announce"
             );
             report.note(variable.position, message);
+        } else if let Some(found) =
+            find_misspelled(&variable.value).filter(|found| found.starts_with(HOSTNAME))
+        {
+            let message = format!(
+                "{} in coreos.etcd.name stays as it is written; put - or . after {HOSTNAME}",
+                quoted(found)
+            );
+            report.warning(variable.position, message);
         }
     }
     // Other variables may be empty, which is the same as unset. This one overrides that of the unit.
@@ -139,7 +147,7 @@ pub(super) fn checked(
     for (name, variable) in &variables.values {
         if variable.value.contains(&unknown_hostname()) {
             let message = format!(
-                "{HOSTNAME} is not known; set hostname in the document, or write /etc/hostname"
+                "{HOSTNAME} is not known, or is localhost; set a unique hostname in the document, or write one to /etc/hostname"
             );
             report.error(variable.position, message);
         }

@@ -111,7 +111,7 @@ impl Client {
         Err(refusal.unwrap_or(Error::Client(client::Error::NoMember(tried))))
     }
 
-    /// Makes a call at one member, with a new token if that is needed.
+    /// Makes a call at one member, with a new token or new credentials if that is needed.
     pub(super) async fn call_at<C: Call>(
         &self,
         member: &Address,
@@ -120,7 +120,7 @@ impl Client {
     ) -> Result<(Responder, C::Response), Failed> {
         self.replace_expired_certificate();
         let login = &self.transport.login;
-        let mut needs_login = login.is_due();
+        let (mut needs_login, mut reloads) = (login.is_due(), self.reloads());
         loop {
             if needs_login {
                 self.log_in(member, limit).await?;
@@ -130,6 +130,11 @@ impl Client {
                 // The call was refused as a whole, so a write may be sent again.
                 Err(Failed::Refused(error)) if !needs_login && login.may_resolve(&error) => {
                     needs_login = true;
+                }
+                Err(Failed::Refused(error))
+                    if error.is_unauthorized() && self.has_new_credentials(&mut reloads) =>
+                {
+                    needs_login = login.is_due();
                 }
                 called => return called,
             }

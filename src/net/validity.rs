@@ -21,9 +21,32 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Returns the expiry of a chain that was read from `file`; none if it cannot be parsed.
+    /// Returns the expiry of the first certificate of a chain that was read from `file`; none if it cannot be parsed.
     pub(super) fn of(file: &Path, chain: &[CertificateDer<'_>]) -> Option<Self> {
-        let seconds = certificate::expiry(find_first_to_expire(chain)?)?;
+        Self::new(file, certificate::expiry(chain.first()?)?)
+    }
+
+    /// Returns the expiry of the CA of `chain` in a bundle that was read from `file`. The latest with the name of an issuer
+    /// counts, or else the latest of all, so that an old root raises no alarm.
+    pub(super) fn of_authority(
+        file: &Path,
+        bundle: &[CertificateDer<'static>],
+        chain: &[CertificateDer<'static>],
+    ) -> Option<Self> {
+        let [bundle, chain] = [bundle, chain].map(|all| {
+            let parsed = all
+                .iter()
+                .filter_map(|one| parse_x509_certificate(one).ok());
+            parsed.map(|(_, one)| one).collect::<Vec<_>>()
+        });
+        let ranked = bundle.iter().map(|ca| {
+            let is_issuer = chain.iter().any(|one| one.issuer() == ca.subject());
+            (is_issuer, ca.validity().not_after.timestamp())
+        });
+        Self::new(file, ranked.max()?.1)
+    }
+
+    fn new(file: &Path, seconds: i64) -> Option<Self> {
         Some(Self {
             file: file.to_owned(),
             time: Timestamp::from_second(seconds).ok()?,
@@ -43,16 +66,6 @@ impl Expiry {
             self.time
         )
     }
-}
-
-/// Returns the certificate or the intermediate that ends the validity of a chain. An appended root is not checked.
-fn find_first_to_expire<'c, 'd>(chain: &'c [CertificateDer<'d>]) -> Option<&'c CertificateDer<'d>> {
-    let (own, others) = chain.split_first()?;
-    let intermediates = others
-        .iter()
-        .filter(|one| !certificate::is_self_issued(one));
-    let all = std::iter::once(own).chain(intermediates);
-    all.min_by_key(|one| certificate::expiry(one).unwrap_or(i64::MAX))
 }
 
 /// Checks that a certificate is valid at `time`.
@@ -86,18 +99,29 @@ pub(super) fn find_problem(chain: &[CertificateDer<'_>], at: UnixTime) -> Option
     }
 }
 
-/// A warning about a certificate that has expired, or expires soon; none otherwise.
+/// Returns a warning about a certificate that has expired or expires soon, or else about such an intermediate.
 pub(super) fn describe_expiry(file: &Path, chain: &[CertificateDer<'_>]) -> Option<String> {
     let now = UnixTime::now();
+    let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + WARN_BEFORE);
+    let find_soon = |chain| Some(find_problem(chain, soon)?.replacen("expired", "expires", 1));
     let file = file.display();
-    let weakest = std::slice::from_ref(find_first_to_expire(chain)?);
-    if let Some(problem) = find_problem(chain, now).or_else(|| find_problem(weakest, now)) {
+    if let Some(problem) = find_problem(chain, now) {
         return Some(format!("the certificate in {file} {problem}"));
     }
-    let soon = Duration::from_secs(now.as_secs()) + WARN_BEFORE;
-    let problem = find_problem(weakest, UnixTime::since_unix_epoch(soon))?;
-    let expires = problem.replacen("expired", "expires", 1);
-    Some(format!("the certificate in {file} {expires}: renew it"))
+    if let Some(expires) = find_soon(chain) {
+        return Some(format!("the certificate in {file} {expires}: renew it"));
+    }
+    // The other side may not need it: older bundles have a cross-signed copy of their root.
+    let intermediates = chain
+        .iter()
+        .skip(1)
+        .filter(|one| !certificate::is_self_issued(one));
+    let first = intermediates.min_by_key(|one| certificate::expiry(one).unwrap_or(i64::MAX))?;
+    let first = std::slice::from_ref(first);
+    let problem = find_problem(first, now).or_else(|| find_soon(first))?;
+    Some(format!(
+        "an intermediate in {file} {problem}: replace it, or remove it if no client needs it"
+    ))
 }
 
 pub(super) fn show(time: UnixTime) -> String {
@@ -112,8 +136,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_chain_expires_with_an_intermediate_but_not_with_its_root() {
+    /// Returns certificates by their name, the year of their expiry, and the name of their issuer.
+    fn sign(all: &[(&str, i32, &str)]) -> Vec<CertificateDer<'static>> {
         let key = KeyPair::generate().expect("a key");
         let params = |name: &str, year| {
             let mut params = CertificateParams::default();
@@ -121,25 +145,40 @@ mod tests {
             params.not_after = date_time_ymd(year, 1, 1);
             params
         };
-        let chain = [
-            ("own", 2999, "ca"),
-            ("ca", 2020, "root"),
-            ("root", 2010, "root"),
-        ];
-        let chain = chain.map(|(name, year, issuer)| {
+        let signed = all.iter().map(|&(name, year, issuer)| {
             let issuer = Issuer::new(params(issuer, year), &key);
-            params(name, year)
-                .signed_by(&key, &issuer)
-                .expect("signed")
-                .der()
-                .clone()
+            let signed = params(name, year).signed_by(&key, &issuer);
+            signed.expect("signed").der().clone()
         });
-        let (file, text) = (
-            Path::new("a"),
-            "the certificate in a expired on 2020-01-01T00:00:00Z",
+        signed.collect()
+    }
+
+    #[test]
+    fn an_expired_intermediate_only_has_a_warning() {
+        let file = Path::new("a");
+        let chain = sign(&[
+            ("own", 2999, "root"),
+            ("root", 2020, "old"),
+            ("old", 2010, "old"),
+        ]);
+        let expiry = Expiry::of(file, &chain).expect("a date");
+        assert_eq!(expiry.time.to_string(), "2999-01-01T00:00:00Z");
+        let warning = describe_expiry(file, &chain).expect("a warning");
+        assert!(
+            warning.starts_with("an intermediate in a expired on 2020-01-01T00:00:00Z: "),
+            "{warning}"
         );
-        assert_eq!(Expiry::of(file, &chain).expect("a date").describe(), text);
-        assert_eq!(describe_expiry(file, &chain).as_deref(), Some(text));
-        assert!(!Expiry::of(file, &chain[..1]).expect("a date").has_passed());
+        assert_eq!(describe_expiry(file, &chain[..1]), None);
+    }
+
+    #[test]
+    fn a_bundle_expires_with_the_latest_ca_of_the_issuer() {
+        let bundle = [("old", 2010), ("ca", 2020), ("ca", 2040), ("other", 2050)];
+        let bundle = sign(&bundle.map(|(name, year)| (name, year, name)));
+        for (issuer, year) in [("ca", "2040"), ("old", "2010"), ("unknown", "2050")] {
+            let chain = sign(&[("own", 2999, issuer)]);
+            let expiry = Expiry::of_authority(Path::new("a"), &bundle, &chain).expect("a date");
+            assert!(expiry.time.to_string().starts_with(year), "{issuer}");
+        }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
         .collect();
     // An expiry comes first, since it causes other findings.
     let mut findings = own;
-    findings.extend(answered.iter().filter_map(expiry::check_member));
+    findings.extend(answered.iter().flat_map(expiry::check_member));
     let has_expiry = !findings.is_empty() || answered.iter().any(expiry::is_cause);
     findings.push(unreachable(answered, has_quorum));
     findings.push(quorum(answered, &members, has_quorum));

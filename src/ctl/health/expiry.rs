@@ -1,4 +1,4 @@
-//! The check of `doctor` for certificates: those of members, of a worker or standby, and of the command itself.
+//! The check of `doctor` for certificates: those of members, of a worker or standby, and of the command itself, and their CAs.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use super::metrics::Metrics;
 use super::survey::Answered;
 use crate::client::Request;
 use crate::ctl::session::Session;
+use crate::net::Expiry;
 use crate::net::explain::{EXPIRED, REJECTED_AS_EXPIRED};
 use crate::plural::counted;
 
@@ -20,13 +21,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 const MEMBER_ADVICE: &str = "renew it, then on one member at a time: systemctl restart etcd";
 
+const CA_ADVICE: &str = "replace the CA (see docs/security.md): most clients reject an expired one";
+
 /// Checks the certificates that this host presents, which no member reports. It needs no cluster.
 pub(super) async fn check_own(session: &Session) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Some(expiry) = session.tls().expiry() {
+    let rate_now = |expiry: &Expiry| {
         let [time, now] =
             [expiry.time, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
-        findings.extend(rate(time, now).map(|(level, when)| {
+        rate(time, now)
+    };
+    if let Some(expiry) = session.tls().expiry() {
+        findings.extend(rate_now(&expiry).map(|(level, when)| {
             let text = format!(
                 "this host: the client certificate in {} {when}",
                 expiry.file.display()
@@ -35,11 +41,17 @@ pub(super) async fn check_own(session: &Session) -> Vec<Finding> {
         }));
     }
     findings.extend(check_endpoint(session).await);
+    if let Some(expiry) = session.tls().read_ca_expiry()
+        && let Some((_, when)) = rate_now(&expiry)
+    {
+        let text = format!("this host: the CA in {} {when}", expiry.file.display());
+        findings.push(finding(Level::Warning, CHECK, text, CA_ADVICE));
+    }
     findings
 }
 
 /// Checks the certificates of the server that the command is connected to, unless that is a member.
-async fn check_endpoint(session: &Session) -> Option<Finding> {
+async fn check_endpoint(session: &Session) -> Vec<Finding> {
     let request = Request {
         timeout: Some(TIMEOUT),
         ..Request::page("/metrics")
@@ -48,36 +60,32 @@ async fn check_endpoint(session: &Session) -> Option<Finding> {
         Ok(response) => response,
         Err(error) => {
             let text = format!("cannot check those of the endpoint: {error}");
-            return Some(finding(Level::Warning, CHECK, text, "run doctor again"));
+            return vec![finding(Level::Warning, CHECK, text, "run doctor again")];
         }
     };
     let metrics = Metrics::parse(&String::from_utf8_lossy(&response.body));
-    let (level, text) =
-        check_ports(&metrics).filter(|_| metrics.number("oxetcd_member_info").is_none())?;
-    let text = format!("the worker or standby at {}: {text}", response.member);
+    if metrics.number("oxetcd_member_info").is_some() {
+        return Vec::new();
+    }
+    let server = format!("the worker or standby at {}", response.member);
     let advice = "renew it (for a worker's peer port: /etc/credstore/etcd.peer-cert), then there: systemctl restart etcd";
-    Some(finding(level, CHECK, text, advice))
+    check_ports(&server, &metrics, advice)
 }
 
-/// Checks the certificate of a member, by its metrics, or by the handshake that has kept them from us.
-pub(super) fn check_member(one: &Answered) -> Option<Finding> {
-    let (level, text) = match &one.answer {
-        Ok(report) => check_ports(&report.metrics)?,
-        Err(absence) => {
-            let cause = absence.to_string();
-            let (date, _) = cause.split_once(EXPIRED)?.1.split_once(';')?;
-            (
-                Level::Problem,
-                format!("its certificate has expired, on{date}"),
-            )
-        }
+/// Checks the certificates of a member, by its metrics, or by the handshake that has kept them from us.
+pub(super) fn check_member(one: &Answered) -> Vec<Finding> {
+    let name = &one.member.name;
+    let cause = match &one.answer {
+        Ok(report) => return check_ports(name, &report.metrics, MEMBER_ADVICE),
+        Err(absence) => absence.to_string(),
     };
-    Some(finding(
-        level,
-        CHECK,
-        format!("{}: {text}", one.member.name),
-        MEMBER_ADVICE,
-    ))
+    let date = cause
+        .split_once(EXPIRED)
+        .and_then(|(_, rest)| rest.split_once(';'));
+    Vec::from_iter(date.map(|(date, _)| {
+        let text = format!("{name}: its certificate has expired, on{date}");
+        finding(Level::Problem, CHECK, text, MEMBER_ADVICE)
+    }))
 }
 
 /// Returns whether a member has not responded because its certificate or ours has expired.
@@ -88,18 +96,37 @@ pub(super) fn is_cause(one: &Answered) -> bool {
     })
 }
 
-/// Checks the certificate of a server that expires first, by that server's clock.
-fn check_ports(metrics: &Metrics) -> Option<(Level, String)> {
-    let expiries = metrics.all("oxetcd_certificate_expiry_timestamp_seconds");
-    let first = expiries.min_by(|one, other| one.number.total_cmp(&other.number))?;
-    let (level, when) = rate(
-        first.number,
-        metrics.number_or_0("oxetcd_clock_timestamp_seconds"),
-    )?;
-    Some((
-        level,
-        format!("the certificate of the {} port {when}", first.label("port")),
-    ))
+/// Checks the certificate and the CA of a server that expire first, by that server's clock.
+fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
+    let now = metrics.number_or_0("oxetcd_clock_timestamp_seconds");
+    // Members and etcdctl accept an expired CA, so that is at most a warning.
+    let kinds = [
+        (
+            "certificate",
+            "oxetcd_certificate_expiry_timestamp_seconds",
+            Level::Problem,
+            advice,
+        ),
+        (
+            "CA",
+            "oxetcd_ca_expiry_timestamp_seconds",
+            Level::Warning,
+            CA_ADVICE,
+        ),
+    ];
+    let findings = kinds
+        .into_iter()
+        .filter_map(|(kind, metric, worst, advice)| {
+            let expiries = metrics.all(metric);
+            let first = expiries.min_by(|one, other| one.number.total_cmp(&other.number))?;
+            let (level, when) = rate(first.number, now)?;
+            let text = format!(
+                "{server}: the {kind} of the {} port {when}",
+                first.label("port")
+            );
+            Some(finding(level.min(worst), CHECK, text, advice))
+        });
+    findings.collect()
 }
 
 /// Rates and describes an expiry within 30 days. Times are in seconds since 1970.

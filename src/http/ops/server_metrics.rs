@@ -78,6 +78,10 @@ impl ServerMetrics {
                 [*port],
                 expiry,
             );
+            if let Some(expiry) = tls.ca_expiry() {
+                let expiry = u64::try_from(expiry).unwrap_or(0);
+                sample.set_for("oxetcd_ca_expiry_timestamp_seconds", [*port], expiry);
+            }
         }
         self.sample_system(sample).await;
     }

@@ -15,7 +15,8 @@ use tokio_rustls::rustls::{HandshakeKind, RootCertStore, ServerConfig, Supported
 use tokio_rustls::{StartHandshake, TlsAcceptor, server};
 
 use super::files::{
-    add_ca_certificates, certificates, check_validity, identity, mismatch, read_expiry, to_issuers,
+    add_ca_certificates, certificates, check_validity, identity, mismatch, read_ca_expiry,
+    read_expiry, to_issuers,
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
@@ -56,6 +57,8 @@ struct Accepting {
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// When its certificate expires, in seconds since 1970.
     expiry: i64,
+    /// The same for its CA; none without a CA file.
+    ca_expiry: Option<i64>,
 }
 
 impl Acceptor {
@@ -156,6 +159,11 @@ impl Acceptor {
         self.current().expiry
     }
 
+    /// Returns when the CA in use expires, in seconds since 1970; none without a CA file.
+    pub(crate) fn ca_expiry(&self) -> Option<i64> {
+        self.current().ca_expiry
+    }
+
     fn current(&self) -> Accepting {
         let current = self.current.read();
         current.unwrap_or_else(PoisonError::into_inner).clone()
@@ -252,12 +260,14 @@ fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, E
         config.alpn_protocols = protocols.map(Vec::from).into();
         TlsAcceptor::from(Arc::new(config))
     };
+    let ca = files.and_then(|files| read_ca_expiry(files.ca.as_ref()?, Some(files)));
     Ok(Accepting {
         http1_first: offering(["http/1.1", "http/1.0", "h2"]),
         http2_first: offering(["h2", "http/1.1", "http/1.0"]),
         acceptor: TlsAcceptor::from(Arc::new(config)),
         clients,
         expiry,
+        ca_expiry: ca.map(|ca| ca.time.as_second()),
     })
 }
 

@@ -15,7 +15,8 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion
 use tokio_rustls::{TlsConnector, client};
 
 use super::files::{
-    add_ca_certificates, certificates, check_validity, identity, mismatch, read_expiry, to_issuers,
+    add_ca_certificates, certificates, check_validity, identity, mismatch, read_ca_expiry,
+    read_expiry, to_issuers,
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
@@ -216,6 +217,14 @@ impl Connector {
     /// Returns the expiry of the client certificate in use, if there is one.
     pub(crate) fn expiry(&self) -> Option<Arc<Expiry>> {
         self.current()?.expiry
+    }
+
+    /// Reads the expiry of the CA in the CA file, if there is one.
+    pub(crate) fn read_ca_expiry(&self) -> Option<Expiry> {
+        match &*self.trust {
+            Trust::Only(ca) => read_ca_expiry(ca, self.identity.as_deref()),
+            Trust::SystemAnd(_) => None,
+        }
     }
 
     /// Returns whether the client certificate in use has expired.

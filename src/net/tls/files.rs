@@ -26,6 +26,12 @@ pub(super) fn read_expiry(files: &TlsFiles) -> Option<Expiry> {
     Expiry::of(&files.cert, &certificates(&files.cert).ok()?)
 }
 
+/// Reads when the CA in the file `ca` expires; of several, the one that has issued `own`.
+pub(super) fn read_ca_expiry(ca: &Path, own: Option<&TlsFiles>) -> Option<Expiry> {
+    let chain = own.and_then(|files| certificates(&files.cert).ok());
+    Expiry::of_authority(ca, &certificates(ca).ok()?, &chain.unwrap_or_default())
+}
+
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// The certificate with its chain, and the private key.

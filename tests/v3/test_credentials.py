@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -16,6 +17,10 @@ import pytest
 from fixture.members import Cluster
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, run, wait_for
+
+# The TTL of keys and locks that must stay. It is the patience of every other wait, so that a slow host loses none.
+TTL = str(TIMEOUT)
+HOLDER = ["--", "sh", "-c", "echo holding; exec sleep infinity"]
 
 
 def call(*command):
@@ -73,6 +78,26 @@ def secured(programs, start_cluster):
     return cluster, root, worker
 
 
+def lose_lock(processes, root, etcdctl):
+    """Remove the user of a held lock, and return the exit status and the log. A slow host gets a longer TTL."""
+    for ttl in (6, 24, 96):
+        name = f"late{ttl}"
+        run(*root, "user", "add", f"{name}:late")
+        run(*root, "user", "grant", name, "--roles", "web")
+        late = processes.start(
+            name, *etcdctl, "-u", f"{name}:late", "lock", f"/locks/{name}", "--ttl", str(ttl), *HOLDER
+        )
+        wait_for(
+            lambda name=name, late=late: "holding" in processes.read_log(name) or late.poll() is not None,
+            f"{name} is held",
+        )
+        run(*root, "user", "remove", name)
+        status, log = late.wait(ttl + TIMEOUT), processes.read_log(name)
+        if "did not confirm" not in log and "has expired" not in log:
+            break
+    return status, log
+
+
 def test_a_password_changes_under_running_clients(programs, folder, processes, secured):
     _, root, worker = secured
     config = folder / "client.conf"
@@ -83,32 +108,39 @@ def test_a_password_changes_under_running_clients(programs, folder, processes, s
         f"key: /web\ntemplates: [{{dest: {folder}/rendered, inline: \"{{{{ get('/web/step', '') }}}}\"}}]\n"
     )
     client = [programs / "etcdctl", "-C", worker, "--config", config]
-    holder = ["--", "sh", "-c", "echo holding; exec sleep infinity"]
     running = {
         name: processes.start(name, *client, *words)
         for name, words in {
-            "announcing": ["announce", "/web/a", "10.0.0.5:80", "--ttl", "12"],
-            "lock": ["lock", "/locks/a", "--ttl", "12", *holder],
-            "v3-lock": ["v3", "lock", "/locks/b", "--ttl", "12", *holder],
+            "announcing": ["announce", "/web/a", "10.0.0.5:80", "--ttl", TTL],
+            "lock": ["lock", "/locks/a", "--ttl", TTL, *HOLDER],
+            "v3-lock": ["v3", "lock", "/locks/b", "--ttl", TTL, *HOLDER],
             "hook": ["hook", "run", "--all", "--dir", "hooks", "--state-dir", "state"],
         }.items()
     }
-    # Its refusal takes most of its TTL, so it runs beside the others.
-    run(*root, "user", "add", "late:late")
-    run(*root, "user", "grant", "late", "--roles", "web")
-    late = processes.start(
-        "late", programs / "etcdctl", "-C", worker, "-u", "late:late", "lock", "/locks/c", "--ttl", "12", *holder
-    )
-    for name in ("lock", "v3-lock", "late"):
+    for name in ("lock", "v3-lock"):
         wait_for(lambda name=name: "holding" in processes.read_log(name), f"{name} is held")
     wait_for(lambda: "announcing" in processes.read_log("announcing"), "the key is announced")
     wait_for((folder / "rendered").exists, "the hook has rendered")
-    run(*root, "user", "remove", "late")
+
+    # These lose the role of their user, whose password stays right.
+    for user in ("w", "w2"):
+        run(*root, "user", "add", f"{user}:first")
+        run(*root, "user", "grant", user, "--roles", "web")
+    moved = folder / "moved.conf"
+    moved.write_text('username = "w"\npassword_file = "first"\n')
+    revoked = {}
+    for name, words, count in (
+        ("v3-holder", ["v3", "lock", "/locks/d", "--ttl", TTL, *HOLDER], 1),
+        ("v3-waiter", ["v3", "lock", "/locks/d", "--ttl", TTL, *HOLDER], 2),
+        ("v3-announcer", ["announce", "--api", "v3", "/locks/d-announced", "1", "--ttl", TTL], 3),
+    ):
+        revoked[name] = processes.start(name, *client[:-1], moved, *words)
+        wait_for(lambda count=count: run(*root, "v3", "get", "--prefix", "/locks/d").count("/locks/d") == count, name)
 
     def read_keys():
         [held] = json.loads(run(*root, "-o", "json", "ls", "/locks/a"))["node"]["nodes"]
         announced = json.loads(run(*root, "-o", "json", "get", "/web/a"))["node"]
-        return held["createdIndex"], announced["createdIndex"], run(*root, "v3", "get", "--prefix", "/locks/b")
+        return held["createdIndex"], announced["createdIndex"], run(*root, "v3", "get", "--prefix", "/locks/")
 
     def follow(step):
         run(*root, "set", "/web/step", str(step))
@@ -119,6 +151,8 @@ def test_a_password_changes_under_running_clients(programs, folder, processes, s
         wait_for(lambda: (folder / "rendered").read_text() == str(step), "the hook follows")
 
     keys = read_keys()
+    replace(moved, 'username = "w2"\npassword_file = "first"\n')
+    run(*root, "user", "revoke", "w", "--roles", "web")
     # Through a second user, as the docs advise.
     run(*root, "user", "add", "web2:second")
     run(*root, "user", "grant", "web2", "--roles", "web")
@@ -126,17 +160,20 @@ def test_a_password_changes_under_running_clients(programs, folder, processes, s
     replace(config, 'username = "web2"\npassword_file = "second"\n')
     run(*client, "ls", "/web")
     run(*root, "user", "remove", "web")
+    status, log = lose_lock(processes, root, client[:3])
+    assert status == 4
+    assert "lost: the cluster refused its renewal: 110: " in log
+    assert "the user name or the password is wrong" in log
     follow(1)
     # In place, the file first.
     replace(folder / "second", "third\n")
     run(*root, "user", "passwd", "web2", stdin="third\n")
     follow(2)
 
-    assert late.wait(TIMEOUT) == 4
-    assert "lost: the cluster refused its renewal: 110: " in processes.read_log("late")
-    assert "the user name or the password is wrong" in processes.read_log("late")
+    for name in revoked:
+        wait_for(lambda name=name: "credentials reloaded" in processes.read_log(name), f"{name} reloads")
     assert read_keys() == keys
-    for name, process in running.items():
+    for name, process in (running | revoked).items():
         assert process.poll() is None, name
         assert "refused" not in processes.read_log(name), name
     # Only a client with the last password can remove its key.
@@ -205,7 +242,7 @@ def test_a_renewal_renews_everything_or_names_the_rest(programs, folder):
     def report(*words, status=0):
         done = call(programs / "etcdctl", "tls", *words)
         assert done.returncode == status, done
-        return done.stdout.replace(f"{tls}/", "").splitlines()[1:]
+        return re.sub(" until .*", " until", done.stdout).replace(f"{tls}/", "").splitlines()[1:]
 
     def describe(name):
         return run(
@@ -221,6 +258,7 @@ def test_a_renewal_renews_everything_or_names_the_rest(programs, folder):
         )
 
     report("renew", tls, status=1)
+    report("init", tls, "--renew", "--clients", "worker", status=1)
     assert not tls.exists()
     report("init", tls, "--hosts", "n1=10.0.0.1,n2=fd00::2", "--clients", "worker", "--days", "1", "--browser")
     assert report("init", tls, "--hosts", "n1=10.0.0.1", "--renew", "--days", "1") == [
@@ -235,7 +273,8 @@ def test_a_renewal_renews_everything_or_names_the_rest(programs, folder):
         "skipped n2",
     ]
     before = {name: describe(name) for name in ("n1", "n2", "worker")}
-    assert report("renew", tls) == ["renewed n1", "renewed n2", "renewed worker", "renewed worker/etcd.p12"]
+    assert report("init", tls, "--renew", "--clients", "worker,n1", status=1) == []
+    assert report("renew", tls) == [*(f"renewed {name} until" for name in before), "renewed worker/etcd.p12"]
     for name, description in before.items():
         assert describe(name) == description
         run(
@@ -247,9 +286,38 @@ def test_a_renewal_renews_everything_or_names_the_rest(programs, folder):
             str(int(time.time()) + 300 * 86400),
             tls / name / "etcd.cert",
         )
-    report("init", other, "--hosts", "n0")
+    done = call(programs / "etcdctl", "tls", "renew", tls)
+    end = run("openssl", "x509", "-in", tls / "n1/etcd.cert", "-noout", "-enddate").strip().removeprefix("notAfter=")
+    date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ssl.cert_time_to_seconds(end)))
+    assert (done.stdout.splitlines()[1], done.stderr) == (f"renewed {tls}/n1 until {date}", "")
+    report("init", other, "--hosts", "n0", "--renew")
     shutil.copytree(other / "n0", tls / "n0")
-    assert report("renew", tls, status=1)[:2] == ["skipped n0", "renewed n1"]
+    assert report("renew", tls, status=1)[:2] == ["skipped n0", "renewed n1 until"]
+    shutil.copy(tls / "n1/etcd.key", tls / "n2")
+    assert "skipped n2" in report("renew", tls, status=1)
+    assert describe("n2") == before["n2"]
+
+
+def test_the_expiry_of_the_ca_has_a_warning(programs, folder, processes):
+    tls, etcdctl = folder / "tls", programs / "etcdctl"
+    with CertifiedCluster(programs, processes, tls) as cluster:
+        first = cluster.members[0]
+        brief = run("openssl", "x509", "-in", tls / "ca.crt", "-signkey", tls / "ca.key", "-days", "3")
+        for name in ("ca.crt", "m0/etcd.ca", "client/etcd.ca"):
+            replace(tls / name, brief)
+        # A bundle that also has its successor.
+        replace(tls / "m1/etcd.ca", brief + (tls / "m1/etcd.ca").read_text())
+        for member in cluster.members[:2]:
+            member.process.send_signal(signal.SIGHUP)
+            wait_for(lambda member=member: "secrets reloaded" in member.read_log(), f"{member.name} reloads")
+        _, findings = diagnose(programs, folder, "-C", first.client_url, *to_options("--", tls / "client"))
+        assert [(one["level"], one["finding"].split(",")[0]) for one in findings if one["check"] == "certificates"] == [
+            ("warning", f"this host: the CA in {tls}/client/etcd.ca expires in 3 days"),
+            ("warning", "m0: the CA of the client port expires in 3 days"),
+        ]
+    done = call(etcdctl, "tls", "renew", tls)
+    assert done.returncode == 0
+    assert done.stderr.startswith(f"warning: the CA in {tls}/ca.crt is valid only until ")
 
 
 def shorten(tls, name, seconds):

@@ -8,11 +8,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
 };
 use ring::rand::{SecureRandom, SystemRandom};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
 
@@ -75,6 +77,11 @@ pub(crate) enum Error {
     /// A certificate is not one that the CA has issued for its directory.
     #[error("{0} was not issued by this CA for the name of its directory")]
     Foreign(PathBuf),
+    /// A key is not the one in the certificate beside it.
+    #[error(
+        "{0} is not the key of the certificate beside it: restore that key, or sign this one with tls init --renew"
+    )]
+    OtherKey(PathBuf),
     /// The library rejects a name.
     #[error("no certificate for {0}: {1}")]
     Certificate(String, rcgen::Error),
@@ -210,12 +217,19 @@ impl Authority {
     ///
     /// # Errors
     ///
-    /// [`Error::File`], [`Error::Foreign`].
+    /// [`Error::File`], [`Error::Foreign`], or an error of its key.
     pub(crate) fn read_subject(&self, name: &str) -> Result<Subject, Error> {
         let path = self.directory.join(name).join(CERTIFICATE);
         let (own, ca) = (read(&path)?, read(&self.directory.join("ca.crt"))?);
         let subject = parse_subject(&own, &ca).filter(|subject| subject.name == name);
-        subject.ok_or(Error::Foreign(path))
+        let subject = subject.ok_or_else(|| Error::Foreign(path.clone()))?;
+        let file = path.with_file_name(KEY);
+        let key = get_or_create_key(&file, &path)?;
+        let certified = inspect(&path, |own| {
+            own.public_key().subject_public_key.data.to_vec()
+        });
+        let is_own = certified.as_deref() == Some(key.public_key_raw());
+        is_own.then_some(subject).ok_or(Error::OtherKey(file))
     }
 
     /// Create the certificate of a subject, and its key if there is none. An existing certificate is kept, unless
@@ -266,6 +280,29 @@ impl Authority {
         renamed.map_err(|error| Error::File(certificate, error))?;
         Ok(Outcome::Renewed)
     }
+}
+
+/// Returns whether the directory of a holder has the certificate of a member.
+pub(super) fn is_member(holder: &Path) -> bool {
+    let is_server = inspect(
+        &holder.join(CERTIFICATE),
+        |own| matches!(own.extended_key_usage(), Ok(Some(usage)) if usage.value.server_auth),
+    );
+    is_server == Some(true)
+}
+
+/// Reads when the certificate in the directory of a holder expires.
+pub(super) fn read_expiry(holder: &Path) -> Option<Timestamp> {
+    let seconds = inspect(&holder.join(CERTIFICATE), |own| {
+        own.validity().not_after.timestamp()
+    });
+    Timestamp::from_second(seconds?).ok()
+}
+
+/// Returns a property of the certificate in a file; none if that cannot be read.
+fn inspect<T>(path: &Path, property: impl FnOnce(&X509Certificate<'_>) -> T) -> Option<T> {
+    let (_, pem) = parse_x509_pem(read(path).ok()?.as_bytes()).ok()?;
+    Some(property(&pem.parse_x509().ok()?))
 }
 
 /// Returns the subject of a certificate that names the key of `ca` as its issuer's. Both are PEM.

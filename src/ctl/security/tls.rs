@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::browser;
-use super::certificates::{Authority, Error, Outcome, Subject};
+use super::certificates::{self, Authority, Error, Outcome, Subject};
 use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::host::stderr;
+use crate::net::tls::{Connector, Trust};
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -30,7 +32,7 @@ Example: etcdctl tls renew ./tls
 Each certificate keeps its key, names and addresses; the old one is kept as NAME.old.crt. Copy NAME/etcd.cert to \
 /etc/credstore/etcd.cert on a member, or to /etc/credstore/etcd.peer-cert on a worker, and restart etcd there.
 
-The exit status is 1 if a certificate was skipped, such as one of another CA.";
+The exit status is 1 if a certificate was skipped, such as one of another CA or another key.";
 
 /// The files that a command has dealt with.
 type Files = Vec<(PathBuf, Outcome)>;
@@ -114,7 +116,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         return renew(global, directory, days);
     }
     let files = init(matches, directory, days)?;
-    print(global, &files)?;
+    print(global, &files, false)?;
+    if files.first().is_some_and(|(_, ca)| *ca == Outcome::Kept) {
+        warn_of_ca_expiry(global, directory, days);
+    }
     let has_skipped = files
         .iter()
         .any(|(_, outcome)| *outcome == Outcome::Skipped);
@@ -129,6 +134,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
 fn init(matches: &ArgMatches, directory: &Path, days: u16) -> Result<Files, Exit> {
     let is_renewal = matches.get_flag("renew");
+    // With hosts, a script may use one command line for the first run and for renewals.
+    if !matches.contains_id("hosts") {
+        find_ca(directory)?;
+    }
     let (authority, outcome) = Authority::open(directory).map_err(to_exit)?;
     let mut others = if is_renewal {
         authority.list_holders().map_err(to_exit)?
@@ -137,9 +146,18 @@ fn init(matches: &ArgMatches, directory: &Path, days: u16) -> Result<Files, Exit
     };
     let list = |name: &str| matches.get_many::<Subject>(name).unwrap_or_default();
     // A renewal does not add the default client to those that exist.
-    let may_add =
-        others.is_empty() || matches.value_source("clients") != Some(ValueSource::DefaultValue);
-    let clients = list("clients").filter(|client| may_add || others.contains(&client.name));
+    let are_named = matches.value_source("clients") != Some(ValueSource::DefaultValue);
+    let may_add = others.is_empty() || are_named;
+    let is_member =
+        |client: &Subject| is_renewal && certificates::is_member(&directory.join(&client.name));
+    if let Some(member) = list("clients").find(|client| are_named && is_member(client)) {
+        return Err(Exit::usage(format!(
+            "{} has the certificate of a member, not of a client: name it in --hosts, or use tls renew",
+            directory.join(&member.name).display()
+        )));
+    }
+    let clients = list("clients")
+        .filter(|client| (may_add || others.contains(&client.name)) && !is_member(client));
     let subjects: Vec<&Subject> = list("hosts").chain(clients).collect();
 
     let mut files = vec![(directory.join("ca.crt"), outcome)];
@@ -174,13 +192,7 @@ fn init(matches: &ArgMatches, directory: &Path, days: u16) -> Result<Files, Exit
 
 /// Renews every certificate that it can, and then fails with the reasons for the others.
 fn renew(global: &GlobalOptions, directory: &Path, days: u16) -> Result<(), Exit> {
-    let ca = directory.join("ca.crt");
-    if let Err(error) = ca.metadata() {
-        let ca = ca.display();
-        return Err(Exit::usage(format!(
-            "{ca}: {error}; name the directory of etcdctl tls init"
-        )));
-    }
+    let ca = find_ca(directory)?;
     let (authority, _) = Authority::open(directory).map_err(to_exit)?;
     let (mut files, mut reasons) = (vec![(ca, Outcome::Kept)], Vec::new());
     let mut note = |path, result: Result<Outcome, Exit>| {
@@ -201,7 +213,8 @@ fn renew(global: &GlobalOptions, directory: &Path, days: u16) -> Result<(), Exit
             );
         }
     }
-    print(global, &files)?;
+    print(global, &files, true)?;
+    warn_of_ca_expiry(global, directory, days);
     if reasons.is_empty() {
         Ok(())
     } else {
@@ -209,20 +222,54 @@ fn renew(global: &GlobalOptions, directory: &Path, days: u16) -> Result<(), Exit
     }
 }
 
+/// Returns the certificate of a CA that must exist.
+fn find_ca(directory: &Path) -> Result<PathBuf, Exit> {
+    let ca = directory.join("ca.crt");
+    match ca.metadata() {
+        Ok(_) => Ok(ca),
+        Err(error) => Err(Exit::usage(format!(
+            "{}: {error}; name the directory of etcdctl tls init",
+            ca.display()
+        ))),
+    }
+}
+
+/// Warns if the CA expires within 30 days, or before a certificate that is issued now.
+fn warn_of_ca_expiry(global: &GlobalOptions, directory: &Path, days: u16) {
+    let verifier = Connector::open(Trust::Only(directory.join("ca.crt")), None);
+    let needed = SignedDuration::from_hours(24 * i64::from(days.max(30)));
+    if global.output != Output::Json
+        && let Some(ca) = verifier.ok().and_then(|verifier| verifier.read_ca_expiry())
+        && ca.time.duration_since(Timestamp::now()) < needed
+    {
+        stderr::line(format_args!(
+            "warning: the CA in {} is valid only until {}; after that most clients reject its certificates: replace it \
+             (see docs/security.md)",
+            ca.file.display(),
+            ca.time
+        ));
+    }
+}
+
 fn to_exit(error: Error) -> Exit {
     Exit::usage(error.to_string())
 }
 
-fn print(global: &GlobalOptions, files: &Files) -> Result<(), Exit> {
-    let lines = files
-        .iter()
-        .map(|(path, outcome)| format!("{} {}\n", describe(outcome), path.display()));
-    let json = files
-        .iter()
-        .map(|(path, outcome)| json!({ "path": path, "outcome": describe(outcome) }));
-    Ok(global
-        .output
-        .print_result(&lines.collect::<String>(), &json.collect())?)
+/// Prints the outcomes; if `has_dates`, with the expiry of each renewed certificate.
+fn print(global: &GlobalOptions, files: &Files, has_dates: bool) -> Result<(), Exit> {
+    let (mut lines, mut all) = (Vec::new(), Vec::new());
+    for (path, outcome) in files {
+        let is_dated = has_dates && *outcome == Outcome::Renewed;
+        let date = is_dated.then(|| certificates::read_expiry(path)).flatten();
+        let until = date.map_or_else(String::new, |date| format!(" until {date}"));
+        lines.push(format!("{} {}{until}\n", describe(outcome), path.display()));
+        let mut one = json!({ "path": path, "outcome": describe(outcome) });
+        if let (Some(date), Some(fields)) = (date, one.as_object_mut()) {
+            fields.insert(String::from("expires"), date.to_string().into());
+        }
+        all.push(one);
+    }
+    Ok(global.output.print_result(&lines.concat(), &all.into())?)
 }
 
 fn describe(outcome: &Outcome) -> &'static str {

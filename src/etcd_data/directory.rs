@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unreadable};
 use super::replay::{Replay, sets_password};
 use super::tree::Tree;
-use super::v2::{CLIENT_KEYS, Member};
+use super::v2::{CLIENT_KEYS, Member, is_v3_request};
 use crate::etcd3::log::{Log, Position};
 use crate::etcd3::{self, CORRUPT, Database, Origin};
 use crate::store::encoding::hash;
@@ -53,7 +53,7 @@ pub(crate) struct Summary {
     pub(crate) members: Vec<Member>,
 }
 
-/// A fingerprint that changes with each write of a key, a user or a role, and not with an election.
+/// A fingerprint that changes with each write of a key, a user, a role or a member, and not with an election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Writes {
@@ -62,6 +62,7 @@ pub(crate) struct Writes {
     /// The hashes of the content: once etcd has discarded an uncommitted write, the next one gets the same revision.
     pub(crate) v3_hash: u64,
     pub(crate) v2_hash: u64,
+    pub(crate) members_hash: u64,
 }
 
 /// The reason why the data of etcd cannot be taken over.
@@ -170,12 +171,13 @@ impl Directory {
         }
         let mut replay =
             Replay::new(database, limits).map_err(|error| damaged(error.to_string()))?;
-        let mut password_term = 0;
+        let (mut password_term, mut v2_entries) = (0, Vec::new());
         for &Position { term, index } in &entries {
             let entry = log
                 .read_entry(index)
                 .map_err(unreadable(&self.log_folder))?;
-            if tree.apply_entry(&entry) {
+            if !is_v3_request(&entry) {
+                v2_entries.push(entry);
                 continue;
             }
             if sets_password(entry.data.clone()) {
@@ -186,6 +188,9 @@ impl Directory {
                 applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
             }
         }
+        tree.apply_entries(&v2_entries);
+        drop(v2_entries);
+        let members = tree.members();
         let (store, origin) = replay.finish();
         let committed = entries.iter().rfind(|entry| entry.index <= log.committed);
         let summary = Summary {
@@ -198,9 +203,10 @@ impl Directory {
                 access_revision: origin.access.revision,
                 v3_hash: store.hash_loaded(),
                 v2_hash: hash_v2_keys(&tree),
+                members_hash: hash_members(&members),
             },
             password_term,
-            members: tree.members(),
+            members,
         };
         if let Some(obstacle) = find_obstacle(&tree, &origin, summary.member) {
             return Err(Error::Unsupported(obstacle));
@@ -315,6 +321,15 @@ fn hash_v2_keys(tree: &Tree) -> u64 {
             node.expires
                 .map_or(0, |time| time.as_second().cast_unsigned()),
         ])
+    });
+    hashes.fold(0, u64::wrapping_add)
+}
+
+/// Hashes the members without their names, which they publish at each start.
+fn hash_members(members: &[Member]) -> u64 {
+    let hashes = members.iter().map(|member| {
+        let urls = hash::bytes(member.peer_urls.join(",").as_bytes());
+        hash::numbers([member.id, urls, u64::from(member.is_learner)])
     });
     hashes.fold(0, u64::wrapping_add)
 }

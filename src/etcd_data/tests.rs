@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::files::{list_files, open_log};
 use super::tree::Tree;
+use super::v2::is_v3_request;
 use super::{Directory, Replay};
 use crate::etcd3::Database;
 use crate::etcd3::log::Position;
@@ -47,7 +48,7 @@ proptest! {
         let database = File::open(recorded("member/snap/db")).expect("a file");
         let database = Database::read(database).expect("a database");
         let mut replay = Replay::new(database, limits).expect("loaded");
-        let mut tree = Tree::default();
+        let (mut tree, mut v2_entries) = (Tree::default(), Vec::new());
         for (number, position) in log.positions_after(Position::default()).iter().enumerate() {
             let mut entry = log.read_entry(position.index).expect("an entry");
             let mut data = entry.data.to_vec();
@@ -57,11 +58,14 @@ proptest! {
                 }
             }
             entry.data = data.into();
-            if !tree.apply_entry(&entry) {
+            if is_v3_request(&entry) {
                 // It may not be a request any more.
                 let _ = replay.apply(entry.data);
+            } else {
+                v2_entries.push(entry);
             }
         }
+        tree.apply_entries(&v2_entries);
         prop_assert!(tree.members().iter().all(|member| !tree.is_removed(member.id)));
         let (store, _) = replay.finish();
         let saved = image::encode(&store).collect::<Vec<_>>().concat();

@@ -36,6 +36,8 @@ pub(crate) struct Tree {
     pub(crate) index: u64,
     /// Whether in-order names are padded, as from etcd 2.2 on.
     pub(crate) pads_names: bool,
+    /// Whether an update of a directory is refused, as from etcd 3.5.0 on.
+    pub(crate) refuses_directory_updates: bool,
 }
 
 /// The content of a write.
@@ -187,7 +189,8 @@ impl Tree {
         let key = clean_key(&write.key);
         let existing = self.nodes.get(&key);
         let is_free = existing.is_none_or(|node| replaces && !node.is_directory());
-        if key == "/" || !is_free || write.keeps_value && existing.is_none() {
+        // A request that only creates ignores `keeps_value`.
+        if key == "/" || !is_free || replaces && write.keeps_value && existing.is_none() {
             return None;
         }
         let kept = existing.and_then(|node| node.value.clone());
@@ -216,7 +219,8 @@ impl Tree {
         }
         let node = Node {
             value: (!write.directory).then_some(value),
-            expires: write.expires,
+            // A TTL of centuries overflows into the past. Only here does that mean none.
+            expires: write.expires.and_then(expiry),
             created: self.index,
             modified: self.index,
         };
@@ -227,17 +231,19 @@ impl Tree {
     fn update(&mut self, write: Write) -> Option<()> {
         let key = clean_key(&write.key);
         let old = self.nodes.get(&key)?;
-        if old.is_directory() && !write.value.is_empty() {
+        if old.is_directory() && (self.refuses_directory_updates || !write.value.is_empty()) {
             return None;
         }
-        let (value, created) = (old.value.clone(), old.created);
+        let mut node = old.clone();
         self.index += 1;
-        let node = Node {
-            value: value.map(|old| if write.keeps_value { old } else { write.value }),
-            expires: write.expires,
-            created,
-            modified: self.index,
-        };
+        node.expires = write.expires;
+        // A directory keeps its index.
+        if !node.is_directory() {
+            node.modified = self.index;
+            if !write.keeps_value {
+                node.value = Some(write.value);
+            }
+        }
         self.insert(key, node);
         Some(())
     }

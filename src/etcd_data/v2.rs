@@ -8,10 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::message::{ConfChange, V2Request, WrappedV2};
 use super::tree::{Change, Condition, Tree, Write};
+use crate::client::clean_key;
 use crate::etcd3::log::Entry;
 
 /// The directory of the clients' keys.
 pub(crate) const CLIENT_KEYS: &str = "/1";
+
+/// The key of the cluster's version.
+const VERSION_KEY: &str = "/0/version";
 
 /// The methods of requests.
 const METHODS: [&str; 5] = ["DELETE", "POST", "PUT", "QGET", "SYNC"];
@@ -43,31 +47,44 @@ struct Attributes {
 }
 
 impl Tree {
-    /// Applies an entry. Returns false for a request of the v3 API.
-    pub(crate) fn apply_entry(&mut self, entry: &Entry) -> bool {
-        if entry.kind != 0 {
-            self.change_members(&entry.data);
-        } else if let Some(request) = find_request(entry) {
-            self.pads_names = self.version().is_some_and(|version| version >= (2, 2));
-            if let Some(change) = to_change(&request) {
+    /// Applies the entries since the snapshot, all by the rules of the last cluster version: an upgraded etcd has replayed the
+    /// earlier ones by its own rules too, and has checked later conditions against that result.
+    pub(crate) fn apply_entries(&mut self, entries: &[Entry]) {
+        let mut requests = entries.iter().rev().filter_map(find_request);
+        let last = requests.find(|it| it.method == b"PUT" && it.path == VERSION_KEY.as_bytes());
+        let version = last.map_or_else(|| self.version(), |it| parse_version(&to_text(&it.value)));
+        self.pads_names = version >= Some((2, 2));
+        self.refuses_directory_updates = version >= Some((3, 5));
+        for entry in entries {
+            if entry.kind != 0 {
+                self.change_members(&entry.data);
+            } else if let Some(request) = find_request(entry)
+                && !self.is_ignored(&request)
+                && let Some(change) = to_change(&request)
+            {
                 self.apply(change);
             }
-        } else {
-            // A new leader's first entry is empty.
-            return entry.data.is_empty();
         }
-        true
+    }
+
+    /// Returns whether a request would change a root directory, which is read-only, or is the late announcement of a removed member.
+    fn is_ignored(&self, request: &V2Request) -> bool {
+        let key = clean_key(&to_text(&request.path));
+        let is_root = key == "/0" || key == CLIENT_KEYS;
+        let announcer = key
+            .strip_prefix("/0/members/")
+            .and_then(|rest| u64::from_str_radix(rest.strip_suffix("/attributes")?, 16).ok());
+        is_root && request.method != b"POST" || announcer.is_some_and(|id| self.is_removed(id))
     }
 
     /// Returns the text of the cluster's version; none before the members have agreed on one.
     pub(crate) fn version_text(&self) -> Option<&str> {
-        self.value("/0/version")
+        self.value(VERSION_KEY)
     }
 
     /// Returns the major and minor number of that version.
     pub(super) fn version(&self) -> Option<(u32, u32)> {
-        let mut numbers = self.version_text()?.split('.').map(str::parse);
-        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        parse_version(self.version_text()?)
     }
 
     /// Returns whether the v2 API's own authentication is enabled.
@@ -150,6 +167,26 @@ impl Tree {
     }
 }
 
+/// Returns whether an entry is a request of the v3 API. A new leader's first entry is empty.
+pub(crate) fn is_v3_request(entry: &Entry) -> bool {
+    entry.kind == 0 && !entry.data.is_empty() && find_request(entry).is_none()
+}
+
+fn parse_version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+/// Replaces each byte that is not UTF-8, as etcd does in its responses and snapshots.
+fn to_text(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text
+}
+
 fn removed_key(id: u64) -> String {
     format!("/0/removed_members/{id:x}")
 }
@@ -168,21 +205,20 @@ fn find_request(entry: &Entry) -> Option<V2Request> {
 
 /// Returns the change that a request makes; none if it only reads.
 fn to_change(request: &V2Request) -> Option<Change> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let time = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).ok();
     let condition = Condition {
-        value: text(&request.prev_value),
+        value: to_text(&request.prev_value),
         index: request.prev_index,
     };
     let write = Write {
-        key: text(&request.path),
-        value: text(&request.value),
+        key: to_text(&request.path),
+        value: to_text(&request.value),
         directory: request.dir,
         expires: time(request.expiration).filter(|_| request.expiration != 0),
         keeps_value: request.refresh,
     };
     let compares = condition.index > 0 || !condition.value.is_empty();
-    Some(match text(&request.method).as_str() {
+    Some(match to_text(&request.method).as_str() {
         "POST" => Change::CreateInOrder(write),
         "PUT" => match request.prev_exist {
             Some(false) => Change::Create(write),

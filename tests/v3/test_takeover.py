@@ -3,12 +3,14 @@
 import contextlib
 import itertools
 import json
+import math
 import os
 import random
 import shutil
 import subprocess
 import threading
 import time
+import urllib.parse
 
 import pytest
 from fixture.gateway import Gateway, NoAnswer, Refused, decode, encode, get_revision
@@ -358,6 +360,77 @@ def test_v2_keys_keep_their_indexes_unless_their_protection_would_change(start_e
     assert_refused(cluster, member, "the v2 API has authentication", "ETCDCTL_API=2 etcdctl auth disable")
 
 
+def send_random_v2_request(member, choices):
+    """Send a request that is often refused. Its index condition is often the current one."""
+    pick = choices.choice
+    path = "/v2/keys/" + "/".join(choices.choices(["a", "b", "_c"], k=pick([0, 1, 1, 2, 2, 2, 3, 3])))
+    index = member.request("GET", path)[1].get("node", {}).get("modifiedIndex", 1)
+    # The last value is not UTF-8, and the last TTL overflows.
+    values, ttls = ["", "x", "y", b"\xe2\x82"], [900, 5000, 9999999999]
+    condition = pick([{}, {}, {}, {"prevIndex": index}, {"prevIndex": index + 1}, {"prevValue": "x"}])
+    exists = pick([{}, {}, {"prevExist": "true"}, {"prevExist": "false"}])
+    ttl = {"ttl": pick(ttls[:2] if condition or exists.get("prevExist") == "true" else ttls)}
+    content = pick([{"value": pick(values)}, {"value": pick(values), **ttl}, {"refresh": "true", **ttl}, ttl])
+    directory = pick([{}, {}, {"dir": "true"}])
+    method, form = pick([
+        *[("PUT", {**content, **directory, **condition, **exists})] * 6,
+        ("PUT", {"dir": "true", "prevExist": "true", "ttl": pick(["", 900, 5000])}),
+        ("POST", {**content, **directory}),
+        *[("DELETE", {**directory, **condition, "recursive": pick(["true", "false", "false"])})] * 2,
+    ])
+    member.request(method, f"{path}?{urllib.parse.urlencode(form)}")
+
+
+def read_v2_nodes(member, key=""):
+    """Return the nodes at and below a key, the hidden ones too, with TTLs in thousands of seconds."""
+    node = member.request("GET", f"/v2/keys{key}")[1].get("node")
+    if not node:
+        return {}
+    nodes = {key: [node.get(field) for field in ("dir", "value", "createdIndex", "modifiedIndex")]} if key else {}
+    if "ttl" in node:
+        nodes[key].append(math.ceil(node["ttl"] / 1000))
+    for child in [*(child["key"] for child in node.get("nodes", [])), *([f"{key}/_c"] if node.get("dir") else [])]:
+        nodes |= read_v2_nodes(member, child)
+    return nodes
+
+
+@pytest.mark.parametrize(("version", "is_upgraded"), [("3.4", False), ("3.5", False), ("3.4", True)])
+def test_a_log_of_random_v2_requests_gives_the_state_of_etcd(start_etcd, choices, upstream35, is_upgraded):
+    cluster = start_etcd(size=1, options=["--enable-v2"])
+    (member,) = cluster.members
+
+    def put(key, **form):
+        return member.request("PUT", f"/v2/keys/{key}", form)[1]
+
+    put("", value="the root is read-only")
+    put("kept/key", value="1", ttl=9999999999)
+    # 3.5 refuses this, also when it replays the log of 3.4.
+    put("kept", dir="true", prevExist="true", ttl=900)
+    put("expired", dir="true", ttl=0)
+    wait_for(lambda: member.request("GET", "/v2/keys/expired")[0] == 404, "the directory expires")
+    for step in range(400):
+        if step == 200 and is_upgraded:
+            cluster.program = upstream35 / "etcd"
+            cluster.go_back(member)
+            wait_for(lambda: member.request("GET", "/version")[1]["etcdcluster"] == "3.5.0", "the cluster is upgraded")
+        send_random_v2_request(member, choices)
+    member.request("DELETE", "/v2/keys/?recursive=true")
+    put("last", value="new", prevIndex=put("last", value="old")["node"]["modifiedIndex"])
+    nodes = read_v2_nodes(member)
+    assert (nodes["/kept/key"][1], nodes["/last"][1]) == ("1", "new")
+    member.kill()
+    cluster.switch(member)
+    assert read_v2_nodes(member) == nodes
+
+    # The same state in a snapshot is no later write.
+    member.options = ["--snapshot-count", "1"]
+    cluster.go_back(member)
+    wait_for(lambda: list((member.directory / "member/snap").glob("*.snap")), "etcd takes a snapshot")
+    member.stop()
+    cluster.switch(member)
+    assert read_v2_nodes(member) == nodes
+
+
 def test_watches_list_again_or_miss_nothing(start_etcd):
     cluster = start_etcd(size=1)
     (member,) = cluster.members
@@ -478,6 +551,35 @@ def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
         cluster.wait_for_our_log(member, awaited)
     wait_until_serving([first, second])
     assert first.gateway.list("/") == {"/theirs": "1"}
+
+
+def test_later_members_of_etcd_are_not_dropped_silently(start_etcd):
+    cluster = start_etcd(size=1)
+    (old,), added = cluster.members, Member(cluster, "added")
+    added.client_port, added.options = added.v3_port, ["--initial-cluster-state", "existing"]
+    old.stop()
+    cluster.switch(old)
+    cluster.members.append(added)
+
+    def add():
+        message = {"peerURLs": [f"http://{added.peer_address}"]}
+        wait_for(lambda: old.gateway.try_call("cluster/member/add", message), "the member is added")
+
+    add()
+    cluster.switch(added)
+    old.gateway.put("/later", "1")
+    cluster.go_back(old)
+    kept = added.directory.rename(added.directory.with_name("kept"))
+    add()
+    added.start()
+    wait_until_serving(cluster.members)
+    cluster.kill()
+    assert_refused(cluster, old, "etcd has written to", "members", "put back each data directory", "the folder 'member'")
+    shutil.rmtree(added.directory)
+    kept.rename(added.directory)
+    (old.directory / "member").rename(old.directory / "member.old")
+    cluster.switch(old, added)
+    assert added.gateway.list("/") == {"/later": "1"}
 
 
 @pytest.mark.parametrize(("version", "path", "field"), [("3.5", "kv/put", "key"), ("3.4", "auth/user/changepw", "password")])

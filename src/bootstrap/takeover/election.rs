@@ -67,7 +67,7 @@ impl State {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
-    /// Returns whether etcd, which has run here again, has writes that the founder's data lacks.
+    /// Returns whether etcd, which has run here again, has writes or changes of its members that the founder's data lacks.
     pub(super) fn is_overtaken_by(&self, etcd: &Summary) -> bool {
         // The log of a restored etcd begins again.
         let is_continued =

@@ -42,6 +42,10 @@ const SURVEY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration:
 /// The time after a refusal to join, which an operator has to resolve.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The remedy that gives up the writes of oxetcd. A host that was added later has our files directly in its data directory.
+const KEEP_ETCD: &str = "To keep etcd's, stop all hosts, and on each move the folder 'oxetcd' away from the data directory, or the \
+    whole directory if it has no folder 'member'";
+
 /// The part of this host in a takeover, which may be long over.
 pub(crate) struct Takeover {
     /// Our directory.
@@ -324,8 +328,7 @@ impl Takeover {
             .map(|files| files.data_dir.join("member"));
         Failure::Directory(format!(
             "etcd has committed entry {} on this host, but the oxetcd cluster began at entry {} of {}, so each has writes that the \
-             other may lack. To keep etcd's, stop all hosts and move 'oxetcd' away from the data directory of each. To keep \
-             oxetcd's, move {} away and start with initial-cluster-state=existing",
+             other may lack. {KEEP_ETCD}. To keep oxetcd's, move the folder {} away and start with initial-cluster-state=existing",
             state.data.committed.index,
             founder.last.index,
             name_member(state, founder.member),
@@ -411,8 +414,9 @@ fn explain_later_writes(config: &MemberConfig, etcd: &Directory) -> Failure {
     let (theirs, ours) = (etcd.path().join("member"), config.data_dir.display());
     let theirs = theirs.display();
     Failure::Directory(format!(
-        "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have writes that the other lacks. To \
-         keep etcd's, stop all hosts and move {ours} away on each; to keep oxetcd's, move {theirs} away"
+        "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have keys, users or members that the \
+         other lacks. {KEEP_ETCD}; to keep oxetcd's, stop all hosts, put back each data directory that you moved away to go back \
+         to etcd, and move the folder 'member' away where there is one (a file of that name is oxetcd's)"
     ))
 }
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::Found;
-use crate::etcd_data::CLIENT_KEYS;
 use crate::etcd_data::files::{list_files, open_log, read_newest_snapshot, unreadable};
+use crate::etcd_data::{CLIENT_KEYS, is_v3_request};
 use crate::etcd3::log::Position;
 use crate::plural::counted;
 
@@ -37,6 +37,7 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
     let (committed, unconfirmed) =
         entries.split_at(entries.partition_point(|entry| entry.index <= log.committed));
     let (mut last, mut skipped) = (start.index, 0_usize);
+    let mut v2_entries = Vec::new();
     for &Position { index, .. } in committed {
         if last + 1 != index {
             notes.push(format!(
@@ -46,8 +47,13 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
         }
         last = index;
         let entry = log.read_entry(index).map_err(unreadable(&folder))?;
-        skipped += usize::from(!tree.apply_entry(&entry));
+        if is_v3_request(&entry) {
+            skipped += 1;
+        } else {
+            v2_entries.push(entry);
+        }
     }
+    tree.apply_entries(&v2_entries);
     if skipped > 0 {
         notes.push(format!(
             "skipped {} of the v3 API in the log: only keys of the v2 API are exported; {}",

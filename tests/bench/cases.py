@@ -27,7 +27,8 @@ def start_early(args):
     """Members of oxetcd for the cases that use `settled_memory`, so that they settle while the loads run."""
     with contextlib.ExitStack() as stack:
         yield {(case, "oxetcd"): stack.enter_context(Cluster("oxetcd", args.ours, 1, args.dir))
-               for case in (watchers, few_watchers, growth, many_keys, streams) if args.only in case.__name__}
+               for case in (watchers, few_watchers, growth, many_keys, streams)
+               if args.only in "cases: " + case.__name__}
 
 
 def measure(args, results, case, count, side, path, early):

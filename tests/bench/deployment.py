@@ -8,7 +8,6 @@ import subprocess
 import time
 from pathlib import Path
 
-from relay import relays
 from side import list_leader_first, prepare_cluster
 from usage import run
 
@@ -33,14 +32,10 @@ class Deployment(contextlib.ExitStack):
     def __init__(self, kind, path, args, round_trip_ms):
         super().__init__()
         self.kind, self.etcdctl = kind, [args.etcdctl, "--no-sync"]
-        self.cluster = self.enter_context(prepare_cluster(kind, path, args.dir))
-        self.dir, members = self.cluster.folder, self.cluster.members
+        self.cluster = self.enter_context(prepare_cluster(kind, path, args.dir, round_trip_ms=round_trip_ms))
+        self.dir = self.cluster.folder
         if kind == "etcd":
             self.cluster.options = ["--enable-v2"]
-        if round_trip_ms is not None:
-            addresses = self.enter_context(relays([member.peer_port for member in members], round_trip_ms))
-            for member, address in zip(members, addresses):
-                member.peer_address = address
 
     def __enter__(self):
         self.enter_context(self.cluster)

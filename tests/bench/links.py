@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -B
 """Measures three members beside Debian's etcd 3.4 (v2 API), with round trips of 0 to 50 ms between them.
 
-Takes about three minutes, and needs a host that is otherwise idle.
+Takes about eight minutes, and needs a host that is otherwise idle.
 """
 
 import argparse
@@ -42,7 +42,7 @@ def parse_arguments():
     add("--theirs", default="/usr/bin/etcd", help="etcd 3.4")
     add("--baseline", help="an earlier oxetcd to compare PUT rates with; printed, never written to the page")
     add("--rounds", type=int, default=3, help="turns of each side for each load")
-    add("--duration", type=float, default=0.4, help="seconds of a turn; three times that between two oxetcd clusters")
+    add("--duration", type=float, default=2, help="seconds of a turn")
     add("--dir", default=ROOT / "target", help="folder for data directories and the raw results, links.json")
     add("--write", action="store_true", help="update docs/performance.md and its plots")
     args = parser.parse_args()
@@ -82,11 +82,10 @@ def measure(args, results, round_trips, delay):
 
 def compare(args, results, clusters, other, round_trip):
     """Alternate between oxetcd and the other side, because the speed of a host varies."""
-    seconds = args.duration * (1 if other == "etcd" else 3)
     for load in (load for load, round_trips in PLAN[other].items() if round_trip in round_trips):
         for turn in range(args.rounds):
             for side in ("oxetcd", other)[:: 1 if turn % 2 else -1]:
-                results.add(work(load, round_trip, other), side, clusters[side].bench(*load, seconds))
+                results.add(work(load, round_trip, other), side, clusters[side].bench(*load, args.duration))
 
 
 def format_rates(results, other):
@@ -113,8 +112,8 @@ def format_report(args, results):
         "Rate with TLS and a password, × plain": format_rates(results, "secure"),
         "Median latency, ms": [*latencies, ["PUT to a hook's command at a follower", *hook]],
     }
-    about = f"Host: {results.about['host']}. Built with {args.build}. {args.rounds} turns of {args.duration:g} s a side"
-    return f"{format_table(sections)}\n\n{about} ({3 * args.duration:g} s for TLS)."
+    about = f"Host: {results.about['host']}. Built with {args.build}. {args.rounds} turns of {args.duration:g} s a side."
+    return f"{format_table(sections)}\n\n{about}"
 
 
 def write_plot(results, name, round_trip, quantity, unit):

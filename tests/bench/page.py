@@ -50,7 +50,7 @@ def write(docs, results):
     """Replace the measured part of the page, and its plots."""
     parts = [tables.format_cases(results, CAPACITY), tables.format_peers(results),
              "Host: {host}. {rounds} rounds.".format(**results.about), *results.notes, plots.write(docs, results)]
-    replace(docs, "compare", "\n\n".join(parts))
+    replace(docs, "compare", "\n\n".join(filter(None, parts)))
 
 
 def replace(docs, script, measured):

@@ -6,19 +6,31 @@ import sys
 import tempfile
 from pathlib import Path
 
+from relay import relays
+
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from fixture.members import Cluster, UpstreamCluster
 from fixture.processes import Processes
 
 
 @contextlib.contextmanager
-def prepare_cluster(side, program, parent):
-    """Yield three members with the program's own defaults, which start when the cluster is entered."""
+def prepare_cluster(side, program, parent, size=3, round_trip_ms=None):
+    """Yield members with the program's own defaults, which start when the cluster is entered.
+
+    With the shared value `round_trip_ms`, the links between them go through relays.
+    """
     for name in [name for name in os.environ if name.startswith("ETCD")]:
         del os.environ[name]
     kind = UpstreamCluster if side == "etcd" else Cluster
-    with tempfile.TemporaryDirectory(prefix="compare-", dir=parent) as folder, Processes(Path(folder).resolve()) as processes:
-        yield kind(Path(program).absolute(), processes, election_ms=None)
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="compare-", dir=parent))
+        processes = stack.enter_context(Processes(Path(folder).resolve()))
+        cluster = kind(Path(program).absolute(), processes, size, election_ms=None)
+        if round_trip_ms is not None:
+            addresses = stack.enter_context(relays([member.peer_port for member in cluster.members], round_trip_ms))
+            for member, address in zip(cluster.members, addresses):
+                member.peer_address = address
+        yield cluster
 
 
 def list_leader_first(cluster):

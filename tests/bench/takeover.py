@@ -4,10 +4,8 @@
 Takes about two minutes, and needs a host that is otherwise idle.
 """
 
-import argparse
 import base64
 import os
-import re
 import statistics
 import sys
 import tempfile
@@ -15,32 +13,25 @@ import time
 from pathlib import Path
 
 import page
+from options import ROOT, describe_run, parse, prepare_parser
 from tables import table
 
-import host
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(ROOT / "tests"))
 from fixture.gateway import encode
+from fixture.memory import read_memory, read_peak
 from fixture.processes import Processes
 from fixture.switch import EVERYTHING, SwitchingCluster, remove_ours
 
-ROOT = Path(__file__).resolve().parents[2]
 VALUE_BYTES, BATCH = 3000, 100
 # A member returns freed memory to the system every 10 s.
 SETTLE_SECONDS = 12
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    add = parser.add_argument
-    add("--programs", type=Path, default=ROOT / "target/dist", help="folder with etcd of oxetcd")
-    add("--build", default="the `dist` profile (fat LTO)", help="how it was built, for the report")
-    add("--theirs", default=ROOT / "target/v3-tools/upstream35/usr/bin/etcd", help="etcd 3.5")
-    add("--keys", type=int, default=100_000, help=f"keys of the larger data set, each with {VALUE_BYTES} bytes")
-    add("--rounds", type=int, default=3, help="takeovers of each data set")
-    add("--dir", default=ROOT / "target", help="folder for data directories")
-    add("--write", action="store_true", help="update docs/performance.md")
-    return parser.parse_args()
+    parser = prepare_parser(__doc__)
+    parser.add_argument("--keys", type=int, default=100_000, help=f"keys of the larger data set, each with {VALUE_BYTES} bytes")
+    parser.add_argument("--rounds", type=int, default=5, help="takeovers of each data set")
+    return parse(parser)
 
 
 def fill(gateway, keys):
@@ -50,10 +41,6 @@ def fill(gateway, keys):
             for number in range(first, first + BATCH)
         ]
         gateway.call("kv/txn", {"success": puts})
-
-
-def read_megabytes(member, field):
-    return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{member.pid}/status").read_text())[1]) * 1024 / 1e6
 
 
 def measure(args, processes, keys):
@@ -72,7 +59,7 @@ def measure(args, processes, keys):
             for member in pair:
                 assert member.gateway.call("kv/range", {**EVERYTHING, "count_only": True})["count"] == str(keys)
         time.sleep(SETTLE_SECONDS)
-        peak, running = (pick(read_megabytes(one, field) for one in pair) for pick, field in [(max, "VmHWM"), (min, "VmRSS")])
+        peak, running = max(map(read_peak, pair)) / 1e6, min(map(read_memory, pair)) / 1e6
         cluster.kill()
         return statistics.median(seconds), peak, running
 
@@ -86,7 +73,7 @@ def main():
             data = f"{keys:,} keys, {keys * VALUE_BYTES / 1e6:.0f} MB"
             rows.append([data, f"{seconds:.2f}", f"{peak:.0f}", f"{running:.0f}", f"{peak / running:.2f}"])
     report = table(["data", "until both serve, s", "peak memory, MB", "running member, MB", "peak ÷ running"], rows)
-    report += f"\n\nHost: {host.describe(args.dir)}. Built with {args.build}."
+    report += f"\n\n{describe_run(args)}"
     print(report)
     if args.write:
         page.replace(ROOT / "docs", "takeover.py", report)

@@ -1,45 +1,42 @@
 #!/usr/bin/env -S python3 -B
-"""Measures the v3 API of three members beside Debian's etcd 3.4, with the same gRPC client.
+"""Measures puts and ranges of three members beside etcd 3.5, with the same gRPC client, also with delay between members.
 
-Takes about two minutes, and needs a host that is otherwise idle.
+Takes about six minutes, and needs a host that is otherwise idle.
 """
 
-import argparse
 import contextlib
 import json
-import os
-import signal
+import multiprocessing
+import sys
 import time
-from pathlib import Path
 
 import page
+from options import ROOT, describe_run, parse, prepare_parser
 from results import Results
-from side import list_leader_first, prepare_cluster
+from side import prepare_cluster
 from tables import SIDES, median_with_spread, table
 from usage import count_cpu
 
-import host
+sys.path.insert(0, str(ROOT / "tests"))
+from fixture.memory import read_memory
 
-ROOT = Path(__file__).resolve().parents[2]
 WORKLOADS = {"range": "linearizable range", "put": "put"}
 QUANTITIES = {"rate": "requests/s", "cpu": "server CPU per request, µs"}
+ROUND_TRIPS = (2, 10, 50)
 # After a load, members finish snapshots and collect garbage.
 SETTLE_SECONDS = 5
 PAUSE_SECONDS = 0.5
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser = prepare_parser(__doc__)
     add = parser.add_argument
-    add("--programs", default=ROOT / "target/dist", help="folder with etcd of oxetcd and examples/grpc-load")
-    add("--build", default="the `dist` profile (fat LTO)", help="how they were built, for the report")
-    add("--theirs", default="/usr/bin/etcd", help="etcd 3.4")
+    add("--baseline", help="etcd of an earlier release to compare rates with; printed, never written to the page")
     add("--rounds", type=int, default=7, help="turns of each side for each load")
+    add("--delayed-rounds", type=int, default=5, help="the same for each round trip")
     add("--duration", type=float, default=2, help="seconds of a turn")
     add("--keys", type=int, default=100_000, help="keys in each store")
-    add("--dir", default=ROOT / "target", help="folder for data directories and the raw results, v3.json")
-    add("--write", action="store_true", help="update docs/performance.md")
-    return parser.parse_args()
+    return parse(parser)
 
 
 def run_load(args, cluster, workload, *seconds):
@@ -50,26 +47,41 @@ def run_load(args, cluster, workload, *seconds):
     return {"rate": done["requests"] / done["seconds"], "cpu": used["cpu"] / done["requests"]}
 
 
-def read_resident_megabytes(member):
-    return int(Path(f"/proc/{member.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
-
-
-def measure(args, results):
+@contextlib.contextmanager
+def start_filled(args, results, programs, delay=None):
+    """Yield a cluster with all keys for each side. Without relays, record its memory."""
     with contextlib.ExitStack() as stack:
         clusters = {}
-        for side, program in zip(SIDES, (f"{args.programs}/etcd", args.theirs)):
-            cluster = clusters[side] = stack.enter_context(prepare_cluster(side, program, args.dir))
+        for side, program in programs.items():
+            cluster = clusters[side] = stack.enter_context(prepare_cluster(side, program, args.dir, round_trip_ms=delay))
             stack.enter_context(cluster)
             run_load(args, cluster, "fill")
             time.sleep(SETTLE_SECONDS)
-            for member in list_leader_first(cluster):
-                results.add("memory", side, {"MB": read_resident_megabytes(member)})
-        for workload in WORKLOADS:
-            for turn in range(args.rounds):
-                # Alternating, because the speed of a host varies.
-                for side in SIDES[:: 1 if turn % 2 else -1]:
-                    results.add(workload, side, run_load(args, clusters[side], workload, args.duration))
-                    time.sleep(PAUSE_SECONDS)
+            for member in cluster.members if delay is None else ():
+                results.add("memory", side, {"MB": read_memory(member) / 1e6})
+        yield clusters
+
+
+def take_turns(args, results, clusters, round_trip, rounds):
+    for workload in WORKLOADS:
+        for turn in range(rounds):
+            # Alternating, because the speed of a host varies.
+            for side in list(clusters)[:: 1 if turn % 2 else -1]:
+                results.add(f"{workload}, {round_trip} ms", side, run_load(args, clusters[side], workload, args.duration))
+                time.sleep(PAUSE_SECONDS)
+
+
+def measure(args, results):
+    programs = {"oxetcd": args.programs / "etcd", "etcd": args.theirs}
+    with start_filled(args, results, ({"baseline": args.baseline} if args.baseline else {}) | programs) as clusters:
+        take_turns(args, results, clusters, 0, args.rounds)
+    if args.delayed_rounds:
+        delay = multiprocessing.RawValue("d", 0)
+        with start_filled(args, results, programs, delay) as clusters:
+            for delay.value in ROUND_TRIPS:
+                # Members measure the round trip over the last second.
+                run_load(args, clusters["oxetcd"], "put", 1)
+                take_turns(args, results, clusters, round(delay.value), args.delayed_rounds)
 
 
 def format_report(args, results):
@@ -77,20 +89,23 @@ def format_report(args, results):
         sides = [median_with_spread(results.get(work, quantity, side)) for side in SIDES]
         return [title, *sides, median_with_spread(results.ratios(work, quantity, "etcd"))]
 
-    rows = [row(f"{name}: {unit}", work, quantity)
+    rows = [row(f"{name}: {unit}", f"{work}, 0 ms", quantity)
             for work, name in WORKLOADS.items() for quantity, unit in QUANTITIES.items()]
     rows.append(row(f"{args.keys:,} keys: resident memory of a member, MB", "memory", "MB"))
-    about = f"Host: {results.about['host']}. Built with {args.build}. {args.rounds} turns of {args.duration:g} s a side."
-    return f"{table(['64 callers', *SIDES, '× etcd'], rows)}\n\n{about}"
+    rows += [row(f"{name}, round trip of {trip} ms: requests/s", f"{work}, {trip} ms", "rate")
+             for work, name in WORKLOADS.items() for trip in ROUND_TRIPS]
+    turns = f"{args.rounds} turns of {args.duration:g} s a side; {args.delayed_rounds} with delay."
+    return f"{table(['64 callers', *SIDES, '× etcd'], rows)}\n\n{describe_run(args)} {turns}"
 
 
 def main():
     args = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    results = Results(f"{args.dir}/v3.json", {"host": host.describe(args.dir)})
+    results = Results(f"{args.dir}/v3.json", {})
     measure(args, results)
     report = format_report(args, results)
     print(report)
+    for work, name in WORKLOADS.items() if args.baseline else ():
+        print(f"{name}, × baseline: {median_with_spread(results.ratios(f'{work}, 0 ms', 'rate', 'baseline'))}")
     if args.write:
         page.replace(ROOT / "docs", "v3.py", report)
 

@@ -2,37 +2,17 @@
 
 import contextlib
 import json
-import re
 import resource
 import signal
 import socket
-import sys
-from pathlib import Path
 
 from fixture.gateway import get_revision
 from fixture.members import Member
+from fixture.memory import read_memory, read_peak, run_measured
 from fixture.processes import TIMEOUT, run, wait_for
 
 MB = 1_000_000
 WATCHERS = 10_000
-# A process inherits the peak of its parent, so a small one starts it.
-MEASURE = """import resource, subprocess, sys
-subprocess.run(sys.argv[1:], check=True)
-print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss * 1024)"""
-
-
-def read_memory(member, field="VmRSS"):
-    return int(re.search(rf"{field}:\s*(\d+) kB", Path(f"/proc/{member.pid}/status").read_text())[1]) * 1024
-
-
-def read_peak(member):
-    return read_memory(member, "VmHWM")
-
-
-def run_measured(*command):
-    """Return the JSON output and the peak memory of a command."""
-    output, peak = run(sys.executable, "-S", "-c", MEASURE, *command).splitlines()
-    return json.loads(output), int(peak)
 
 
 def measure_folder(folder):

@@ -10,11 +10,12 @@ from typing import NamedTuple
 
 from fixture.gateway import encode
 from fixture.members import ROOT, Cluster, Member
+from fixture.memory import read_memory
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, run, wait_for
 from test_etcdctl import Etcdctl
-from test_memory import MB, read_memory
 
+MB = 1_000_000
 KEY = {"key": encode("a")}
 CHECK, PUT, RANGE = "grpc.health.v1.Health/Check", "etcdserverpb.KV/Put", "etcdserverpb.KV/Range"
 

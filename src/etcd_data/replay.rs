@@ -137,17 +137,16 @@ impl Replay {
             return false;
         }
         let rights = access::rights(&self.origin.access, &self.grants, sender);
-        if let Operation::Revoke(id) = operation {
-            return access::is_administrator(&self.origin.access, sender)
-                || self.store.permits_lease(&rights, Permission::Write, *id);
-        }
         match operation {
             Operation::Kv(Op::Txn(txn)) => self.permits_txn(&rights, txn, false),
             Operation::Kv(op) => self.store.permits(&rights, op),
+            Operation::Revoke(id) => {
+                access::is_administrator(&self.origin.access, sender)
+                    || self.store.permits_lease(&rights, Permission::Write, *id)
+            }
             Operation::Compact(_)
             | Operation::Grant { .. }
             | Operation::Renew(_)
-            | Operation::Revoke(_)
             | Operation::SetPermission { .. }
             | Operation::Announce { .. }
             | Operation::Maintain => true,

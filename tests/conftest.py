@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from fixture.members import Cluster, UpstreamCluster
 from fixture.processes import Processes
+from fixture.switch import SwitchingCluster
 
 FAILED = pytest.StashKey[bool]()
 
@@ -88,3 +89,28 @@ def start_cluster(pytestconfig, programs, upstream, processes):
             return stack.enter_context(Cluster(programs / "etcd", processes, **options))
 
         yield start
+
+
+@pytest.fixture
+def version():
+    """The version of etcd that `start_etcd` starts, unless a test has this parameter."""
+    return "3.5"
+
+
+@pytest.fixture
+def theirs(version, upstream, upstream35):
+    return upstream if version == "3.4" else upstream35
+
+
+@pytest.fixture
+def start_etcd(theirs, programs, processes):
+    with contextlib.ExitStack() as stack:
+        yield lambda **options: stack.enter_context(
+            SwitchingCluster(theirs / "etcd", programs / "etcd", processes, **options)
+        )
+
+
+@pytest.fixture
+def choices(pytestconfig):
+    print("seed", pytestconfig.getoption("seed"))
+    return random.Random(pytestconfig.getoption("seed"))

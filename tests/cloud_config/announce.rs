@@ -148,7 +148,7 @@ fn a_longer_name_is_not_the_host_name() {
     let text = format!(
         "#cloud-config\ncoreos:\n  etcd: {{name: $hostname_1}}\n  announce: [{{unit: web, value: x, check: '{check}'}}]\n"
     );
-    let said = stderr_of(&run(&host, &text, &[])).to_string();
+    let said = stderr_of(&run(&host, &text, &[]));
     assert!(said.contains(":3: warning: \"$hostname_1\" in"), "{said}");
     assert!(!said.contains(":4:"), "{said}");
     let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");

@@ -105,7 +105,8 @@ def check_targets(curl):
     assert len(json.loads(curl("/v2/keys/queue").body)["node"]["nodes"]) == 3
     assert json.loads(curl("/v2/keys/<a>", "-XPUT", body=b"value=1").body)["node"]["key"] == "/<a>"
     assert curl("/version", "-H", "Cookie: " + "c" * 30_000).status == 200
-    assert curl.call(RANGE, to_frame(KEY), "-H", "Cookie: " + "c" * 30_000)[0] == 8
+    # Without a body: curl fails if a refusal arrives while it still sends one.
+    assert curl.call(RANGE, None, "-XPOST", "-H", "Cookie: " + "c" * 30_000)[0] == 8
 
 
 def check_watches(curl):

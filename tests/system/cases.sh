@@ -204,6 +204,7 @@ case_written_documents() {
     # The other members of the document do not exist.
     status=$(sed "s,https://discovery.example.test/[0-9a-f]*,$(host_run h1 curl -sf http://127.0.0.1:8087/new),
       s,initial-cluster: a=.*,initial-cluster: h2=http://$(host_address h2):7001,
+      s,peers: \\[.*\\],peers: [$(host_address h2):7001],
       s,worker1=http://10.0.0.11:2380\\,,,; s,\\,worker3=.*,,; s,peers: 10.0.0.2.*,peers: \"\",; s,10.0.0.1:,$(host_address h1):," "$file" | apply h1)
     want=active
     case $(sed -n 's/^#> \(apply\|validate\) 1/\1/p' "$file" | head -1) in

@@ -1,8 +1,21 @@
 //! The callers of a request.
 
+use std::sync::Arc;
+
+/// The SHA-256 digest of a host's public key (its `SubjectPublicKeyInfo`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeyId(pub(crate) [u8; 32]);
+
+/// The key of a host, and the role that it had when it connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HostIdentity {
+    pub(crate) key: KeyId,
+    pub(crate) role: String,
+}
+
 /// The caller of a request. It is determined once, when the request arrives, and passed along.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub(crate) enum Principal {
     /// Nobody that this member knows.
     Anonymous,
     /// A user who has shown a password or a certificate.
@@ -14,23 +27,25 @@ pub enum Caller {
     },
     /// An administrator: may do everything.
     Root,
+    /// An enrolled host. It has the rights of its role while [`Hosts::admits`](super::hosts::Hosts::admits) it.
+    Host(Arc<HostIdentity>),
 }
 
 /// The password number of a caller who has shown no password. Those of users begin at 1.
 const NO_PASSWORD_NUMBER: u64 = 0;
 
-impl Caller {
+impl Principal {
     /// Returns the holder of a trusted certificate whose name is not that of a user yet.
     pub(crate) fn of_certificate(name: String) -> Self {
         let password = NO_PASSWORD_NUMBER;
         Self::User { name, password }
     }
 
-    /// Returns the name, if the caller is from [`Caller::of_certificate`].
+    /// Returns the name, if the caller is from [`Principal::of_certificate`].
     pub(crate) fn certified_name(&self) -> Option<&str> {
         match self {
             Self::User { name, password } if *password == NO_PASSWORD_NUMBER => Some(name),
-            Self::User { .. } | Self::Anonymous | Self::Root => None,
+            Self::User { .. } | Self::Anonymous | Self::Root | Self::Host(_) => None,
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Who may do what: the caller of a request, users and roles, and the rights that a page or a key needs.
 //!
 //! Pure: `http` finds out who sent a request and checks passwords, the store keeps [`Rules`], which every member
-//! changes in the same way, and [`Rules::may`] decides.
+//! changes in the same way, and [`Rules::allows`] decides.
 
 mod caller;
 mod change;
+pub(crate) mod hosts;
 mod need;
 mod permissions;
 pub(crate) mod ranges;
@@ -12,7 +13,8 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
-pub use caller::Caller;
+pub use crate::compat::caller::Caller;
+pub(crate) use caller::Principal;
 pub use change::{Change, Refusal};
 pub use need::Need;
 pub use permissions::Permissions;

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Caller, ROOT, Rules};
+use super::{Principal, ROOT, Rules};
 
 /// A range of v3 keys, spelled as in requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,13 +123,16 @@ impl Grants {
     }
 
     /// Returns the rights of `caller`.
-    pub(crate) fn rights(&self, rules: &Rules, caller: &Caller) -> Result<Rights<'_>, NoRights> {
+    pub(crate) fn rights(&self, rules: &Rules, caller: &Principal) -> Result<Rights<'_>, NoRights> {
         let roles = match caller {
             _ if !rules.enabled => return Ok(Rights::All),
-            Caller::Root => return Ok(Rights::All),
-            Caller::Anonymous => return Err(NoRights::Anonymous),
-            Caller::User { name, .. } => {
-                let user = rules.users.get(name).filter(|_| !rules.has_expired(caller));
+            Principal::Root => return Ok(Rights::All),
+            Principal::Anonymous => return Err(NoRights::Anonymous),
+            Principal::Host(host) => {
+                return Ok(self.rights_of_roles(std::slice::from_ref(&host.role)));
+            }
+            Principal::User { name, .. } => {
+                let user = rules.users.get(name).filter(|_| !rules.is_outdated(caller));
                 &user.ok_or(NoRights::Expired)?.roles
             }
         };
@@ -137,7 +140,7 @@ impl Grants {
     }
 
     /// Returns the rights of a user with these roles.
-    pub(crate) fn rights_of_roles<'a, R>(&self, roles: &'a R) -> Rights<'_>
+    pub(crate) fn rights_of_roles<'a, R: ?Sized>(&self, roles: &'a R) -> Rights<'_>
     where
         &'a R: IntoIterator<Item = &'a String>,
     {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Caller, Change, GUEST, Need, Permissions, ROOT, Refusal};
+use super::{Change, GUEST, Need, Permissions, Principal, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 
 /// The largest number of users, of roles, and of what one user or role has; every member checks them the same way.
@@ -41,19 +41,23 @@ impl Rules {
     /// Whether `caller` may do what has this `need`; `key` is the key for needs that concern one.
     ///
     /// While access control is disabled, everyone may read and write keys, and only root may do more.
-    pub fn may(&self, caller: &Caller, need: Need, key: &str) -> bool {
+    pub(crate) fn allows(&self, caller: &Principal, need: Need, key: &str) -> bool {
         if need == Need::Nothing {
             return true;
         }
         let is_about_key = need != Need::ChangeCluster;
         match caller {
-            Caller::Root => true,
+            Principal::Root => true,
             _ if !self.enabled => is_about_key,
-            Caller::Anonymous => {
+            Principal::Anonymous => {
                 let guest = self.roles.get(GUEST);
                 guest.is_some_and(|role| role.permits(need, key))
             }
-            Caller::User { name, password } => {
+            Principal::Host(host) => {
+                let role = self.roles.get(&host.role);
+                host.role == ROOT || role.is_some_and(|role| role.permits(need, key))
+            }
+            Principal::User { name, password } => {
                 let user = self.users.get(name);
                 let user = user.filter(|user| user.password_number == *password);
                 user.is_some_and(|user| self.permits(user, need, key))
@@ -62,14 +66,14 @@ impl Rules {
     }
 
     /// Whether `caller` may do what has this `need` with all keys below `directory`, but not necessarily with itself.
-    pub fn may_below(&self, caller: &Caller, need: Need, directory: &str) -> bool {
-        self.may(caller, need, &format!("{directory}/"))
+    pub(crate) fn allows_below(&self, caller: &Principal, need: Need, directory: &str) -> bool {
+        self.allows(caller, need, &format!("{directory}/"))
     }
 
     /// Whether the caller's rights have ended: access control was enabled, or the user's password was changed or the
     /// user removed, since the request arrived.
-    pub fn has_expired(&self, caller: &Caller) -> bool {
-        let Caller::User { name, password } = caller else {
+    pub(crate) fn is_outdated(&self, caller: &Principal) -> bool {
+        let Principal::User { name, password } = caller else {
             return false;
         };
         let user = self.users.get(name);
@@ -86,13 +90,14 @@ impl Rules {
     }
 
     /// All that `caller` may read and write.
-    pub fn permissions_of(&self, caller: &Caller) -> Permissions {
+    pub(crate) fn permissions(&self, caller: &Principal) -> Permissions {
         let user = |name| self.users.get(name).map(|user| &user.roles);
         let roles: Vec<&str> = match caller {
-            Caller::Root => vec![ROOT],
-            Caller::Anonymous | Caller::User { .. } if !self.enabled => vec![ROOT],
-            Caller::Anonymous => vec![GUEST],
-            Caller::User { name, .. } => {
+            Principal::Root => vec![ROOT],
+            _ if !self.enabled => vec![ROOT],
+            Principal::Host(host) => vec![&host.role],
+            Principal::Anonymous => vec![GUEST],
+            Principal::User { name, .. } => {
                 let roles = user(name).into_iter().flatten();
                 roles.map(String::as_str).collect()
             }

@@ -121,6 +121,11 @@ impl Backup {
         Description::new(self.store.outline(), &self.meta, self.bytes).summary
     }
 
+    /// Returns whether its cluster uses managed TLS.
+    pub(crate) fn is_managed(&self) -> bool {
+        self.store.hosts().is_managed
+    }
+
     /// Its tree as a server would have shown it when the backup was made.
     pub fn tree(&self) -> Node {
         let root = self.store.get(&Key::root());

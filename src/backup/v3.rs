@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Backup;
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::store::BumpError;
 use crate::store::mvcc::{KeyRange, KeyValue, Op, OpResult, Range};
 
@@ -50,7 +50,7 @@ impl Backup {
             ..Range::default()
         });
         // Root is refused only by a cluster version without v3 keys.
-        let Ok(OpResult::Range(view)) = self.store.read_v3(&Caller::Root, &all) else {
+        let Ok(OpResult::Range(view)) = self.store.read_v3_for(&Principal::Root, &all) else {
             return Vec::new();
         };
         view.read().kvs

@@ -5,6 +5,7 @@ pub mod admission;
 pub mod admission_chain;
 mod hex;
 pub mod id;
+pub(crate) mod join_token;
 pub mod key;
 pub mod member;
 pub mod member_list;

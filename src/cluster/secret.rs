@@ -3,6 +3,7 @@
 //! The secret itself is never sent. Each side sends a code (HMAC-SHA-256) of values that belong to their connection,
 //! which nobody can make without the secret, and which is of no value elsewhere.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use ring::{hkdf, hmac};
@@ -11,6 +12,9 @@ use super::{ClusterId, MemberId, PublicKey, hex};
 
 /// The domain separation label of keys derived from discovery tokens.
 const TOKEN_LABEL: &[u8] = b"oxetcd discovery token 1";
+
+/// The domain separation label of the keys of managed TLS.
+const MANAGED_LABEL: &[u8] = b"oxetcd managed tls 1";
 
 /// The most secrets in a file: the current one, and those it replaced.
 pub const SECRETS_MAX: usize = 16;
@@ -79,13 +83,17 @@ impl Secret {
 
     /// The secret that hosts with the same discovery token share.
     pub fn from_token(token: &str) -> Self {
-        let key = hkdf::Salt::new(hkdf::HKDF_SHA256, TOKEN_LABEL).extract(token.as_bytes());
-        let mut bytes = [0; Self::BYTES];
-        // 32 bytes are within the limit of HKDF, so this cannot fail; a proof by zeros would convince nobody else.
-        let _ = key
-            .expand(&[b"secret"], hkdf::HKDF_SHA256)
-            .and_then(|secret| secret.fill(&mut bytes));
-        Self(bytes)
+        Self(derive(TOKEN_LABEL, token.as_bytes(), b"secret"))
+    }
+
+    /// Derives the key for one purpose. It reveals neither the secret nor the key of another purpose.
+    pub(crate) fn derive(&self, purpose: &[u8]) -> [u8; Self::BYTES] {
+        derive(MANAGED_LABEL, &self.0, purpose)
+    }
+
+    /// Returns whether it may be random. A CA lets everyone test guesses, so a pattern that somebody typed is not enough.
+    pub(crate) fn looks_random(&self) -> bool {
+        BTreeSet::from(self.0).len() >= Self::BYTES / 2
     }
 
     /// Parse a file: one secret per line, the current one first. Empty lines and lines that begin with `#` are skipped.
@@ -122,6 +130,16 @@ impl Secret {
     fn key(&self) -> hmac::Key {
         hmac::Key::new(hmac::HMAC_SHA256, &self.0)
     }
+}
+
+/// Derives 32 bytes by HKDF-SHA-256.
+fn derive(salt: &[u8], input: &[u8], info: &[u8]) -> [u8; Secret::BYTES] {
+    let mut bytes = [0; Secret::BYTES];
+    let key = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(input);
+    key.expand(&[info], hkdf::HKDF_SHA256)
+        .and_then(|output| output.fill(&mut bytes))
+        .expect("32 bytes are within the limit of HKDF");
+    bytes
 }
 
 /// Without the secret.

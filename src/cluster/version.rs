@@ -21,7 +21,8 @@ impl ClusterVersion {
     pub(crate) const V3: Self = Self(3);
 
     /// Join permits, learners that wait for an operator, the mark of a cluster formed from etcd 3, bcrypt password hashes,
-    /// certificates that name no user, a recorded role `root`, merged renewals, and maintenance that does not compact.
+    /// certificates that name no user, a recorded role `root`, merged renewals, maintenance that does not compact, and
+    /// enrolled hosts.
     pub(crate) const V4: Self = Self(4);
 
     /// The highest version that this program supports.

@@ -4,6 +4,7 @@
 //! type moves here with the functions that take or return it. The module that had an item re-exports it by name, which
 //! keeps its path. Nothing else refers to this module; `tests/tidy/graph.rs` checks that.
 
+pub(crate) mod caller;
 mod client;
 pub(crate) mod config;
 pub(crate) mod ctl;

@@ -123,6 +123,7 @@ fn to_action(
     let mut notes = merged.notes();
     let mut config = merged.validate(default_name)?;
     notes.extend(complete(&mut config)?);
+    merged.check_managed(&config)?;
     let v3_default = v3::read_default(variables, &config);
     config.is_v3_default = v3_default.is_some();
     merged.extend_below(v3_default.unwrap_or_default());
@@ -139,6 +140,7 @@ fn to_action(
         for port in [&mut config.client_tls, &mut config.peer_tls] {
             port.take_if(|files| credentials::has_unseen(files));
         }
+        credentials::skip_unseen(&mut config.managed, variables);
         return Ok(Action::Check { config, notes });
     }
     Ok(Action::Run { config, notes })

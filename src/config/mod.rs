@@ -11,6 +11,7 @@ pub mod argv;
 mod data_dir;
 pub(crate) mod errors;
 pub(crate) mod origin;
+pub(crate) mod roles;
 pub(crate) mod sources;
 mod stale;
 pub(crate) mod table;

@@ -136,6 +136,8 @@ const GROUPS: &[Group] = &[
         verbs: &[
             verb(security::tls::command, security::tls::run),
             verb(security::secret::command, security::secret::run),
+            verb(security::token::command, security::token::run),
+            verb(security::host::command, security::host::run),
             verb(security::auth::command, security::auth::run),
             verb(security::user::command, security::user::run),
             verb(security::role::command, security::role::run),

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use tracing::warn;
 
 use super::Call;
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::host::log_limit::{LogLimit, network};
 use crate::proto::*;
 use crate::service::v3::{AdminError, Header, Restriction};
@@ -65,7 +65,7 @@ impl Call {
         let header = self.admit_current(Restriction::User).await?;
         let rules = self.service.rules();
         match &self.caller {
-            Caller::User { name, .. }
+            Principal::User { name, .. }
                 if rules
                     .users
                     .get(name)
@@ -73,9 +73,10 @@ impl Call {
             {
                 Ok(header)
             }
-            Caller::User { .. } | Caller::Anonymous | Caller::Root => {
-                self.admit_administrator().await
-            }
+            Principal::User { .. }
+            | Principal::Anonymous
+            | Principal::Root
+            | Principal::Host(_) => self.admit_administrator().await,
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 use super::UnsentBytes;
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::cluster::{ClusterId, MemberId};
 use crate::limits::{Client, Exceeded, Resource, Share};
 use crate::membership::Administration;
@@ -18,7 +18,7 @@ use crate::service::Service;
 pub(crate) struct Call {
     pub(crate) service: Arc<Service>,
     pub(crate) administration: Arc<Administration>,
-    pub(crate) caller: Caller,
+    pub(crate) caller: Principal,
     pub(crate) cluster_id: ClusterId,
     pub(crate) member_id: MemberId,
     /// Whether the client is a program on this host, and the call comes from no proxy or foreign web page.

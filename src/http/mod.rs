@@ -60,7 +60,7 @@ pub(crate) use conn::serve::serve_listeners;
 pub(crate) use conn::unix::serve_unix_with;
 pub(crate) use takeover::taking_over;
 
-use crate::access::{Caller, Need};
+use crate::access::{Need, Principal};
 use crate::cluster::{ClusterId, MemberId};
 use crate::config::V3Limits;
 use crate::consensus::Handle;
@@ -217,6 +217,10 @@ impl ApiState {
             Route::Auth(route) => {
                 Box::pin(v2::auth::handle(self, route, request.method(), &body)).await
             }
+            Route::Enrolment => Box::pin(v2::hosts::check_in_again(self, source, request)).await,
+            Route::Hosts(route) => {
+                Box::pin(v2::hosts::handle(self, route, request.method(), &body)).await
+            }
             Route::Version => v2::about::version(),
             Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
             Route::Relay(id, route) => {
@@ -255,10 +259,12 @@ impl ApiState {
         source: &Source,
         route: Route<'_>,
         request: &mut Request<Incoming>,
-    ) -> Result<(Caller, Bytes), Reply> {
+    ) -> Result<(Principal, Bytes), Reply> {
         self.apply_latest_rules(route, request).await?;
         let caller = self.identify(port, source, route, request).await?;
-        if !matches!(route, Route::Auth(_) | Route::Peer(_)) || *request.method() != Method::PUT {
+        if !matches!(route, Route::Auth(_) | Route::Hosts(_) | Route::Peer(_))
+            || *request.method() != Method::PUT
+        {
             return Ok((caller, Bytes::new()));
         }
         let body = Box::pin(http1::body::whole(request, &self.policy.limits)).await;
@@ -284,7 +290,7 @@ impl ApiState {
             return Ok(());
         }
         let waited = Box::pin(self.service.barrier()).await;
-        let has_message = matches!(route, Route::Auth(_) | Route::Member(_));
+        let has_message = matches!(route, Route::Auth(_) | Route::Hosts(_) | Route::Member(_));
         waited.map_err(|refused| {
             if has_message {
                 reply::refused_message(refused)
@@ -301,21 +307,27 @@ impl ApiState {
         source: &Source,
         route: Route<'_>,
         request: &Request<Incoming>,
-    ) -> Result<Caller, Reply> {
+    ) -> Result<Principal, Reply> {
         let need = route.need(request.method());
         let rules = self.service.rules();
         // Without access control, keys are open to everyone.
         if need.map_or(!rules.enabled, |need| need == Need::Nothing) {
-            return Ok(Caller::Anonymous);
+            return Ok(Principal::Anonymous);
         }
         let listener = (port, &self.policy.peer_names);
         let headers = request.headers();
         let identify =
             auth::caller::identify(listener, source, headers, &rules, &self.service.passwords);
-        let caller = Box::pin(identify).await;
-        let has_message = matches!(route, Route::Member(_) | Route::Auth(_));
+        let mut caller = Box::pin(identify).await;
+        if matches!((port, &caller), (Port::Client, Ok(Principal::Anonymous)))
+            && let Some(host) = auth::enrolled::identify_host(request.extensions(), headers)
+        {
+            let denied = Unidentified::Denied(Denied::Credentials);
+            caller = self.service.admits(&host).then_some(host).ok_or(denied);
+        }
+        let has_message = matches!(route, Route::Member(_) | Route::Auth(_) | Route::Hosts(_));
         let denied = match caller {
-            Ok(caller) if need.is_none_or(|need| rules.may(&caller, need, "")) => {
+            Ok(caller) if need.is_none_or(|need| rules.allows(&caller, need, "")) => {
                 return Ok(caller);
             }
             Ok(_) if rules.enabled => Denied::Credentials,

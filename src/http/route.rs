@@ -7,10 +7,12 @@ use hyper::Method;
 use super::ops::monitoring::MonitoringRoute;
 use super::ops::relay;
 use super::v2::auth::AuthRoute;
+use super::v2::hosts::HostRoute;
 use super::v2::params::{Rejection, percent_decode};
 use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
+use crate::membership::enrolment::ENROLMENT_PATH;
 use crate::store::count_names;
 
 /// A route, on either port.
@@ -50,6 +52,10 @@ pub(super) enum Route<'a> {
     Member(&'a str),
     /// Users, roles and access control.
     Auth(AuthRoute<'a>),
+    /// The check-in of a worker.
+    Enrolment,
+    /// The enrolled hosts and their tokens.
+    Hosts(HostRoute<'a>),
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -115,6 +121,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
     match path {
         "/" => Some(Route::Root),
         "/version" => Some(Route::Version),
+        ENROLMENT_PATH => Some(Route::Enrolment),
         "/v2/txn" => Some(Route::Transaction),
         "/v2/snapshot" => Some(Route::Backup),
         "/v2/alarms" => Some(Route::Alarms),
@@ -135,6 +142,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
                     .map(Route::Peer)
             })
             .or_else(|| auth(path).map(Route::Auth))
+            .or_else(|| HostRoute::parse(path).map(Route::Hosts))
             .or_else(|| part(path, "/v2/members/", "").map(Route::Member)),
     }
 }
@@ -159,8 +167,11 @@ pub(super) fn monitoring(path: &str) -> Option<Route<'_>> {
 
 /// Returns the endpoint of the peer port at a clean path.
 pub(super) fn peer(path: &str) -> Option<Route<'_>> {
-    let takeover = (path == TAKEOVER_PATH).then_some(Route::Takeover);
-    takeover.or_else(|| PeerPage::parse(path).map(Route::Peer))
+    match path {
+        TAKEOVER_PATH => Some(Route::Takeover),
+        ENROLMENT_PATH => Some(Route::Enrolment),
+        _ => PeerPage::parse(path).map(Route::Peer),
+    }
 }
 
 /// Returns the one part of the path between `before` and `after`.
@@ -187,12 +198,14 @@ impl Route<'_> {
             | Self::MemberLeader
             | Self::Root
             | Self::Takeover
+            | Self::Enrolment
             | Self::Console(_) => Need::Nothing,
             Self::Auth(AuthRoute::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
                 Need::Nothing
             }
             // A backup has the hashes of passwords.
             Self::Auth(_)
+            | Self::Hosts(_)
             | Self::Member(_)
             | Self::Backup
             | Self::Alarms
@@ -226,7 +239,10 @@ impl Route<'_> {
                 reads || matches!(*method, Method::PUT | Method::POST | Method::DELETE),
                 "GET, HEAD, PUT, POST, DELETE, OPTIONS",
             ),
-            Self::Transaction => (*method == Method::POST, "POST, OPTIONS"),
+            Self::Transaction | Self::Enrolment => (*method == Method::POST, "POST, OPTIONS"),
+            Self::Hosts(HostRoute::Revocation(_) | HostRoute::TokenRevocation(_)) => {
+                (*method == Method::PUT, "PUT, OPTIONS")
+            }
             Self::Version
             | Self::Monitoring(_)
             | Self::Relay(..)
@@ -238,6 +254,7 @@ impl Route<'_> {
             | Self::LeaderStats
             | Self::MemberLeader
             | Self::Auth(AuthRoute::Users | AuthRoute::Roles)
+            | Self::Hosts(HostRoute::List)
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus
@@ -258,7 +275,7 @@ impl Route<'_> {
             ),
             // Both refuse what 2.x does there, and say why.
             Self::MemberList => (reads || *method == Method::POST, "GET, HEAD, POST, OPTIONS"),
-            Self::Member(_) => (
+            Self::Member(_) | Self::Hosts(HostRoute::Host(_)) => (
                 matches!(*method, Method::PUT | Method::DELETE),
                 "PUT, DELETE, OPTIONS",
             ),

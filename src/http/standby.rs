@@ -100,17 +100,20 @@ impl StandbyPages {
                 Some(endpoint) => self.monitor(endpoint, request).await,
                 None => reply::not_found(),
             },
-            Port::Client => {
-                let leader = self.leader.borrow().clone();
-                leader
-                    .and_then(|leader| reply::redirect(&with_target(&leader.client_url, request)))
-                    .unwrap_or_else(|| reply::leaderless(0))
-            }
+            Port::Client => self.redirect(request),
             Port::Peer(peer) => match PeerPage::parse(&path) {
                 Some(PeerPage::MemberList) => peer.member_list(),
                 Some(_) | None => reply::not_found(),
             },
         }
+    }
+
+    /// Redirects a request to the leader.
+    pub(super) fn redirect(&self, request: &Request<Incoming>) -> Reply {
+        let leader = self.leader.borrow().clone();
+        leader
+            .and_then(|leader| reply::redirect(&with_target(&leader.client_url, request)))
+            .unwrap_or_else(|| reply::leaderless(0))
     }
 
     /// Handles a request for a monitoring endpoint. A standby is ready if it can redirect clients.

@@ -8,6 +8,7 @@
 //! - [`admin`]: removing members and changing the settings. `reconfiguration`: the changes of the v3 API.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
+//! - `enrolment`: the JSON with which hosts are enrolled and listed.
 //! - [`status`]: the status of one member, and how another member requests it.
 
 pub mod access;
@@ -16,6 +17,7 @@ pub mod admission_policy;
 pub mod answer;
 pub mod api;
 pub mod client;
+pub(crate) mod enrolment;
 pub mod join;
 pub mod members_file;
 mod permit;

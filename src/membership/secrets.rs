@@ -71,13 +71,22 @@ impl Secrets {
 }
 
 fn read(path: &Path) -> Result<Vec<Secret>, SecretsError> {
+    parse(path, &read_private(path)?)
+}
+
+/// Reads a short file that other users must not be able to read.
+pub(crate) fn read_private(path: &Path) -> Result<String, SecretsError> {
     let unreadable = |error| SecretsError::Unreadable(path.to_path_buf(), error);
     let file = File::open(path).map_err(unreadable)?;
     // The open file is checked, because the path may be replaced meanwhile.
     if file.metadata().map_err(unreadable)?.mode() & OTHERS != 0 {
         return Err(SecretsError::OpenToAll(path.to_path_buf()));
     }
-    let text = user_file::read_from(file, FILE_BYTES_MAX).map_err(unreadable)?;
+    user_file::read_from(file, FILE_BYTES_MAX).map_err(unreadable)
+}
+
+/// Parses the text of the file at `path`.
+pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, SecretsError> {
     let lines: Vec<&str> = text.lines().map(user_file::strip_comment).collect();
     Secret::parse_list(&lines.join("\n"))
         .map_err(|error| SecretsError::Content(path.to_path_buf(), error))

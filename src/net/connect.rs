@@ -81,7 +81,7 @@ pub(super) async fn start_tls(
     tls: &Connector,
     stream: TcpStream,
 ) -> Result<Stream, ConnectError> {
-    if !to.tls {
+    if !to.tls && !tls.is_required {
         return Ok(Stream::Plain(stream));
     }
     let stream = tls

@@ -94,6 +94,7 @@ fn classify(error: &Error) -> TlsError {
             "no TLS version (1.2, 1.3), cipher suite or key type in common with the other side"
                 .to_owned(),
         ),
+        Error::General(text) => TlsError::Other(text.clone()),
         other => TlsError::Other(other.to_string()),
     }
 }

@@ -12,6 +12,7 @@ mod generated;
 mod guarded;
 pub(crate) mod http;
 pub mod links;
+pub(crate) mod managed;
 pub(crate) mod pem;
 mod pinned;
 pub(crate) mod pool;

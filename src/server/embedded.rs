@@ -42,7 +42,7 @@ impl Embedded {
                 config.data_dir.display()
             )));
         };
-        let member = Member::start(config, &Arc::default(), *prepared, &thread, &access)?;
+        let member = Member::start(config, &Arc::default(), *prepared, &thread, &access, None)?;
         let mut embedded = Self {
             member,
             _thread: thread,

@@ -21,6 +21,10 @@ pub(super) fn start(
     standby: &StandbyPages,
     leader: watch::Receiver<Option<Member>>,
 ) {
+    // It cannot tell who is enrolled, so it only redirects.
+    if tls.managed.is_some() {
+        return;
+    }
     let connector = match open_connector(config) {
         Ok(connector) => connector,
         Err(error) => return warn!(reason = %error, "standby cannot forward v3 calls"),

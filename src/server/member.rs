@@ -1,26 +1,25 @@
 //! A member in the server: it is started, serves, and stops.
 
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::damage::watch_for_damage;
 use super::disk_watch;
+use super::inbox::inbox;
+use super::managed::ManagedTls;
 use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
 use crate::bootstrap::PreparedMember;
-use crate::bootstrap::local::load_store;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
 use crate::config::{Console, MemberConfig, V3Limits};
 use crate::consensus::driver::SaveSnapshot;
-use crate::consensus::message::{Body, Message, RaftKind};
-use crate::consensus::{DriverInput, End, Handle, InputSender, Running, Settings, Start};
+use crate::consensus::{End, Handle, Running, Settings, Start};
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::{
@@ -29,9 +28,9 @@ use crate::membership::{
 use crate::net::RuntimeThread;
 use crate::net::tls::Connector;
 use crate::service::Service;
-use crate::store::{HistoryLimits, Store};
+use crate::store::HistoryLimits;
 use crate::transport::{
-    CurrentLeader, Handlers, Inbox, IsLeader, KnownMembers, Listener, Local, Peers, Report, Stats,
+    CurrentLeader, Handlers, Inbox, IsLeader, KnownMembers, Listener, Local, Peers, Stats,
     snapshot_files,
 };
 use crate::wal::{DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot};
@@ -66,6 +65,8 @@ pub(super) struct Member {
     /// Announces this member's addresses to the cluster; none once it has ended.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
+    /// With managed TLS, clients are served only once the cluster is secured.
+    managed: Option<(ManagedTls, Arc<Service>)>,
     stop: watch::Sender<bool>,
     /// Keeps the directory locked.
     directory: DataDir,
@@ -98,6 +99,7 @@ impl Member {
         prepared: PreparedMember,
         thread: &RuntimeThread,
         access: &PeerAccess,
+        managed: Option<ManagedTls>,
     ) -> Result<Self, Failure> {
         let needed_index = needed_index(&prepared);
         let PreparedMember {
@@ -153,11 +155,14 @@ impl Member {
         let (stop, stopped) = watch::channel(false);
         let policy = super::connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
-        let service = Service::new(handle.clone(), config.etcd3.limits);
+        let member_tls = managed.as_ref().map(|managed| managed.tls.clone());
+        let service = Service::with_tls(handle.clone(), config.etcd3.limits, member_tls);
+        tasks.spawn(service.clone().follow_withdrawals());
         if let Some(rule) = config.etcd3.auto_compaction {
             tasks.spawn(service.clone().compact_automatically(rule));
         }
         Ok(Self {
+            managed: managed.map(|managed| (managed, service.clone())),
             pages: Pages::with_service(service, description, administration, policy),
             running,
             handle,
@@ -240,6 +245,10 @@ impl Member {
                     Some(index) => wait_until_applied(&self.handle, index).await,
                     None => std::future::pending().await,
                 }
+                match &self.managed {
+                    Some((managed, service)) => managed.secure(service).await,
+                    None => Ok(()),
+                }
             };
             let announced = async {
                 match &mut self.announcing {
@@ -253,7 +262,8 @@ impl Member {
                     End::IsCopy(sentence) => Err(Failure::Directory(sentence)),
                     End::Stopped => Err("the driver stopped unexpectedly".into()),
                 },
-                () = applied => {
+                secured = applied => {
+                    secured?;
                     self.needed_index = None;
                     Note::Standby.remove(&self.directory.disk())?;
                     return Ok(MemberEvent::Ready);
@@ -520,73 +530,4 @@ fn list_missing_voters(handle: &Handle) -> Option<String> {
     store
         .is_forming()
         .then(|| urls.collect::<Vec<_>>().join(", "))
-}
-
-/// Turn what peers send into inputs of the driver. A snapshot, which is on disk by now, is first read, on another
-/// thread.
-fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
-    Arc::new(move |news| {
-        let input = match news {
-            Report::Received(received) => {
-                let (message, room) = received.into_parts();
-                if is_snapshot(&message) {
-                    let (inputs, disk) = (inputs.clone(), disk.clone());
-                    thread::spawn(move || match read_snapshot(&disk, &message, limits) {
-                        Ok(store) => {
-                            let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
-                            drop(room);
-                        }
-                        Err(SnapshotError::Storage(error)) if !error.is_missing() => {
-                            let _ = inputs.send(DriverInput::DiskFailed(error));
-                        }
-                        // The file is missing if a newer snapshot was received meanwhile.
-                        Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
-                    });
-                    return;
-                }
-                DriverInput::Message(message, Some(room))
-            }
-            Report::Unreachable(member) => DriverInput::Unreachable(member),
-            Report::AddressChanged { from, peer_url } => {
-                DriverInput::AddressChanged(from, peer_url)
-            }
-            Report::Removed(by) => DriverInput::Removed(by),
-            Report::IsCopy { by, sentence } => DriverInput::IsCopy(by, sentence),
-            Report::SnapshotDamaged(index) => DriverInput::SnapshotDamaged(index),
-            Report::SnapshotSent {
-                to,
-                delivered,
-                index: _,
-            } => DriverInput::SnapshotSent(to, delivered),
-        };
-        // A driver that has ended takes no inputs.
-        let _ = inputs.send(input);
-    })
-}
-
-fn is_snapshot(message: &Message) -> bool {
-    matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot)
-}
-
-/// An unusable snapshot from the leader.
-#[derive(Debug, thiserror::Error)]
-enum SnapshotError {
-    /// The message does not describe a snapshot.
-    #[error("the message does not describe a snapshot")]
-    NoSnapshot,
-    /// Its file cannot be read or decoded.
-    #[error("{0}")]
-    Storage(StorageError),
-}
-
-fn read_snapshot(
-    disk: &RealDisk,
-    message: &Message,
-    limits: HistoryLimits,
-) -> Result<Store, SnapshotError> {
-    let Body::Raft(raft) = &message.body else {
-        return Err(SnapshotError::NoSnapshot);
-    };
-    let meta = raft.snapshot.as_ref().ok_or(SnapshotError::NoSnapshot)?;
-    load_store(disk, meta, limits).map_err(SnapshotError::Storage)
 }

@@ -9,6 +9,8 @@ mod damage;
 mod disk_watch;
 mod embedded;
 mod forwarding;
+mod inbox;
+mod managed;
 mod member;
 mod monitoring;
 mod moved_members;
@@ -30,7 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::bootstrap::{self, Contacts, PreparedStandby, Started, Takeover};
+use crate::bootstrap::{self, Contacts, PreparedMember, PreparedStandby, Started, Takeover};
 use crate::cluster::Member as Identity;
 use crate::config::hostname;
 use crate::config::{Console, MemberConfig};
@@ -171,13 +173,7 @@ impl Server {
         };
         match started {
             Started::Member(prepared) => {
-                let mut member = Member::start(
-                    &server.config,
-                    &server.metrics,
-                    *prepared,
-                    &server.thread,
-                    &server.tls.access,
-                )?;
+                let mut member = server.start_member(*prepared)?;
                 if let Some(takeover) = &server.takeover {
                     member.follow_takeover(takeover.subscribe());
                 }
@@ -287,13 +283,7 @@ impl Server {
             },
             Role::Standby(standby) => {
                 let prepared = standby.wait_for_seat().await?;
-                let member = Member::start(
-                    &self.config,
-                    &self.metrics,
-                    prepared,
-                    &self.thread,
-                    &self.tls.access,
-                )?;
+                let member = self.start_member(prepared)?;
                 self.peer.show(member.peer_endpoint())?;
                 if let Role::Standby(standby) = std::mem::replace(&mut self.role, Role::None) {
                     self.role = Role::Joining(Box::new(member), standby);
@@ -304,6 +294,18 @@ impl Server {
                 Err("the server is neither a member nor a standby".into())
             }
         }
+    }
+
+    fn start_member(&self, prepared: PreparedMember) -> Result<Member, Failure> {
+        let (access, managed) = (&self.tls.access, self.tls.managed.clone());
+        Member::start(
+            &self.config,
+            &self.metrics,
+            prepared,
+            &self.thread,
+            access,
+            managed,
+        )
     }
 
     /// Serve clients: the entries that they need are applied.
@@ -386,13 +388,7 @@ impl Server {
         match healed.await? {
             Started::Standby(prepared) => self.stand_by(prepared),
             Started::Member(prepared) => {
-                let member = Member::start(
-                    &self.config,
-                    &self.metrics,
-                    *prepared,
-                    &self.thread,
-                    &self.tls.access,
-                )?;
+                let member = self.start_member(*prepared)?;
                 self.peer.show(member.peer_endpoint())?;
                 self.role = Role::Joining(Box::new(member), Box::new(standby));
                 Ok(())

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use jiff::Timestamp;
 use tracing::warn;
 
+use super::managed::{ManagedTls, read_token};
 use crate::bootstrap::TokenDirectory;
 use crate::config::sources::credentials::PEER_SECRET;
 use crate::config::{DiscoveryUrl, MemberConfig, TlsFiles, TlsPolicy};
@@ -27,6 +28,7 @@ pub struct Tls {
     pub(super) access: PeerAccess,
     /// Whether there are certificates for peers.
     has_peer_files: bool,
+    pub(super) managed: Option<ManagedTls>,
 }
 
 impl Tls {
@@ -74,9 +76,22 @@ impl Tls {
         let file = file.or_else(|| systemd::credential(PEER_SECRET));
         let secrets = Secrets::open(file)
             .map_err(|error| Failure::Options(format!("-peer-secret-file: {error}")))?;
+        let managed = ManagedTls::open(config, &secrets)?;
+        let (client, peer, pages) = match &managed {
+            Some(ManagedTls { tls, .. }) => {
+                let both = Acceptor::of_managed(tls).map_err(invalid("for clients"))?;
+                (Some(both.clone()), Some(both), tls.connector.clone())
+            }
+            None => (
+                acceptor(&config.client_tls, for_clients).map_err(invalid("for clients"))?,
+                acceptor(&config.peer_tls, for_peers).map_err(invalid("for peers"))?,
+                pages,
+            ),
+        };
         Ok(Self {
-            client: acceptor(&config.client_tls, for_clients).map_err(invalid("for clients"))?,
-            peer: acceptor(&config.peer_tls, for_peers).map_err(invalid("for peers"))?,
+            client,
+            peer,
+            managed,
             access: PeerAccess {
                 port: PeerPort::new(links),
                 pages,
@@ -95,6 +110,7 @@ impl Tls {
     pub(crate) fn check_files(config: &MemberConfig) -> Result<Vec<String>, Failure> {
         let tls = Self::read(config)?;
         tls.prepare()?;
+        read_token(config)?;
         let mut warnings = tls.expiry_warnings();
         for outcome in try_roles(config) {
             warnings.extend(outcome?);
@@ -114,6 +130,10 @@ impl Tls {
         secrets
             .reload()
             .map_err(|error| Failure::Options(error.to_string()))?;
+        if let Some(ManagedTls { tls, .. }) = &self.managed {
+            tls.replace(secrets.current())
+                .map_err(|error| Failure::Options(error.to_string()))?;
+        }
         let is_configured = !prepared.is_empty() || !secrets.current().is_empty();
         prepared.into_iter().for_each(Prepared::apply);
         Ok(is_configured)

@@ -2,7 +2,7 @@
 
 use super::rights::{self, Scope};
 use super::{Clock, Position, Service, ServiceError};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
@@ -21,7 +21,7 @@ impl Service {
     #[inline]
     pub(crate) fn read(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         path: &Path,
         scope: Scope,
     ) -> Result<Response<FoundNode>, ServiceError> {
@@ -31,7 +31,7 @@ impl Service {
             return Err(ServiceError::Denied);
         }
         Ok(Response {
-            value: store.get(path)?.readable_by(caller, store.access()),
+            value: store.get(path)?.visible_to(caller, store.access()),
             position: applied.position(),
             clock: Clock::read(&applied),
         })
@@ -43,7 +43,7 @@ impl Service {
     /// authorized and proposed again.
     pub(crate) async fn write(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         command: &Command,
         scope: Scope,
         idempotency_key: Option<&[u8]>,

@@ -3,11 +3,13 @@
 //! - `kv`: authorized reads, writes and transactions.
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
+//! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
 mod admin;
+pub(crate) mod hosts;
 mod kv;
 pub(crate) mod passwords;
 mod rights;
@@ -26,6 +28,7 @@ use crate::config::V3Limits;
 use crate::consensus::Handle;
 use crate::consensus::input::DriverHealth;
 pub(crate) use crate::consensus::{AppliedState, Position, Refused};
+use crate::net::managed::MemberTls;
 use crate::store::{self, ClusterTime, WallTime};
 
 /// The time without a response from the driver after which the member counts as stalled.
@@ -38,6 +41,8 @@ pub(crate) struct Service {
     watches: AtomicU64,
     tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
+    /// None without `-tls managed`.
+    registrar: Option<hosts::Registrar>,
 }
 
 /// The failure of a client operation.
@@ -90,8 +95,18 @@ impl Clock {
 impl Service {
     /// Creates the service of the member behind `handle`.
     pub(crate) fn new(handle: Handle, limits: V3Limits) -> Arc<Self> {
+        Self::with_tls(handle, limits, None)
+    }
+
+    /// Creates the service as [`Service::new`] does. With managed TLS it enrols hosts.
+    pub(crate) fn with_tls(
+        handle: Handle,
+        limits: V3Limits,
+        tls: Option<Arc<MemberTls>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             handle,
+            registrar: tls.map(hosts::Registrar::new),
             limits,
             watches: AtomicU64::new(0),
             tokens: v3::Tokens::new(limits.token_ttl),

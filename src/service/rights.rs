@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::access::{Caller, Need, Rules};
+use crate::access::{Need, Principal, Rules};
 use crate::store::transaction::Operation as Step;
 use crate::store::{
     Absent, Check, Code, Command, Content, Error, Event, Outcome, Path, Store, Transaction,
@@ -31,15 +31,16 @@ pub(super) enum Redaction {
 }
 
 /// Authorizes a read or a watch of `path`. The keys of a listing and the events are filtered separately.
-pub(super) fn may_read(store: &Store, caller: &Caller, path: &Path, scope: Scope) -> bool {
-    store.access().may(caller, Need::Read, path.text())
-        || scope == Scope::Directory && may_use_directory(store, caller, Need::Read, path)
+pub(super) fn may_read(store: &Store, caller: &Principal, path: &Path, scope: Scope) -> bool {
+    store.hosts().admits(caller)
+        && (store.access().allows(caller, Need::Read, path.text())
+            || scope == Scope::Directory && may_use_directory(store, caller, Need::Read, path))
 }
 
 /// Authorizes a write. Returns the check to repeat at apply time and the redaction of the result; `None` if denied.
 pub(super) fn authorize_write(
     store: &Store,
-    caller: &Caller,
+    caller: &Principal,
     command: &Command,
     scope: Scope,
 ) -> Option<(Check, Redaction)> {
@@ -48,6 +49,9 @@ pub(super) fn authorize_write(
         rules: store.access_hash(),
         absent,
     };
+    if !store.hosts().admits(caller) {
+        return None;
+    }
     if !rules.enabled {
         return Some((check(Absent::Nothing), Redaction::None));
     }
@@ -59,7 +63,7 @@ pub(super) fn authorize_write(
     let (need, absent) = needed(command, store.is_directory(path))?;
     let is_for_directory = matches!(command, Command::CreateInOrder { .. })
         || matches!(command, Command::Delete { directory, recursive, .. } if *directory || *recursive);
-    let absent = if rules.may(caller, need, path.text()) {
+    let absent = if rules.allows(caller, need, path.text()) {
         absent
     } else if scope == Scope::Directory
         && is_for_directory
@@ -70,7 +74,7 @@ pub(super) fn authorize_write(
         return None;
     };
     // Only the permission for the key itself counts: it may hold a value by the time the command is applied.
-    let redaction = if rules.may(caller, Need::Read, path.text()) {
+    let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
         Redaction::Value
@@ -80,14 +84,14 @@ pub(super) fn authorize_write(
     Some((check(absent), redaction))
 }
 
-fn may_use_directory(store: &Store, caller: &Caller, need: Need, path: &Path) -> bool {
+fn may_use_directory(store: &Store, caller: &Principal, need: Need, path: &Path) -> bool {
     let has_value = store.get(path).is_ok_and(|found| !found.is_directory());
-    !has_value && store.access().may_below(caller, need, path.text())
+    !has_value && store.access().allows_below(caller, need, path.text())
 }
 
 /// Authorizes all comparisons and both branches.
-fn may_transact(rules: &Rules, caller: &Caller, transaction: &Transaction) -> bool {
-    let may = |need, path: &Path| rules.may(caller, need, path.text());
+fn may_transact(rules: &Rules, caller: &Principal, transaction: &Transaction) -> bool {
+    let may = |need, path: &Path| rules.allows(caller, need, path.text());
     let need = |step: &Step| match step {
         Step::Get(_) => Need::Read,
         Step::Delete {
@@ -168,7 +172,7 @@ impl Redaction {
     pub(super) fn redact(
         self,
         result: Result<Outcome, Error>,
-        caller: &Caller,
+        caller: &Principal,
         rules: impl FnOnce() -> Arc<Rules>,
     ) -> Result<Outcome, Error> {
         match result {
@@ -177,7 +181,7 @@ impl Redaction {
             Ok(Outcome::Transaction(transaction)) => {
                 let rules = rules();
                 let results = transaction.results.iter().map(|event| {
-                    if rules.may(caller, Need::Read, event.node.path.text()) {
+                    if rules.allows(caller, Need::Read, event.node.path.text()) {
                         event.clone()
                     } else {
                         self.redact_event(event)
@@ -208,8 +212,8 @@ impl Redaction {
 }
 
 /// Returns whether `caller` has the same identity and read permissions under both rules.
-pub(super) fn reads_the_same(caller: &Caller, before: &Rules, after: &Rules) -> bool {
+pub(super) fn reads_the_same(caller: &Principal, before: &Rules, after: &Rules) -> bool {
     before.enabled == after.enabled
-        && !after.has_expired(caller)
-        && before.permissions_of(caller).read == after.permissions_of(caller).read
+        && !after.is_outdated(caller)
+        && before.permissions(caller).read == after.permissions(caller).read
 }

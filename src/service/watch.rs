@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::rights::{self, Scope};
 use super::{Position, Service, ServiceError};
-use crate::access::{Caller, Rules};
+use crate::access::{Principal, Rules};
 use crate::consensus::WatchRest;
 use crate::consensus::input::WatchNotice;
 use crate::store::{Event, Interest};
@@ -37,7 +37,7 @@ pub(crate) enum WatchStart {
 /// An open watch. Dropping it ends it.
 pub(crate) struct Watch {
     service: Arc<Service>,
-    caller: Caller,
+    caller: Principal,
     /// The rules that authorize it.
     rules: Arc<Rules>,
     interest: Interest,
@@ -50,7 +50,7 @@ impl Service {
     /// Starts a watch, and returns the indices at that moment.
     pub(crate) async fn watch(
         self: &Arc<Self>,
-        caller: Caller,
+        caller: Principal,
         request: WatchRequest,
     ) -> Result<(Position, WatchStart), ServiceError> {
         let WatchRequest {
@@ -111,7 +111,7 @@ impl Watch {
                     Some(WatchNotice::Event(event))
                         if self
                             .interest
-                            .is_readable_by(&self.caller, &self.rules, &event) =>
+                            .is_visible_to(&self.caller, &self.rules, &event) =>
                     {
                         return self.confirm_rights().then_some(event);
                     }
@@ -130,7 +130,7 @@ impl Watch {
     /// Fetches the readable events of the history from `since` on, and the source of later ones.
     async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
         // If events may be filtered, a watch for one event needs more than the first match.
-        let every = self.stream || self.caller != Caller::Root && self.rules.enabled;
+        let every = self.stream || self.caller != Principal::Root && self.rules.enabled;
         let started = self
             .service
             .handle
@@ -139,15 +139,21 @@ impl Watch {
         (self.past, self.rest) = (started.past?.into(), started.rest);
         self.past.retain(|event| {
             self.interest
-                .is_readable_by(&self.caller, &self.rules, event)
+                .is_visible_to(&self.caller, &self.rules, event)
         });
         Ok(started.position)
     }
 
     /// Returns whether the caller's rights are still those with which the watch began.
     fn confirm_rights(&mut self) -> bool {
-        if Arc::ptr_eq(self.service.applied().store.access(), &self.rules) {
-            return true;
+        {
+            let store = &self.service.applied().store;
+            if !store.hosts().admits(&self.caller) {
+                return false;
+            }
+            if Arc::ptr_eq(store.access(), &self.rules) {
+                return true;
+            }
         }
         let rules = self.service.rules();
         let is_same = rights::reads_the_same(&self.caller, &self.rules, &rules);

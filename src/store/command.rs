@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{AlarmChange, ClusterTime, Content, Path, Transaction, WallTime, mvcc};
 use crate::access::Change;
+use crate::access::hosts::HostChange;
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 
 /// The condition of a compare command; a field that is absent matches any file.
@@ -283,7 +284,7 @@ pub(crate) enum LogEntry {
     V3 {
         stamp: ClusterTime,
         id: Option<CommandId>,
-        command: mvcc::Command,
+        command: mvcc::Submission,
     },
     /// The renewal of several leases.
     Renewals {
@@ -296,6 +297,12 @@ pub(crate) enum LogEntry {
         stamp: ClusterTime,
         id: Option<CommandId>,
         change: PermitChange,
+    },
+    /// A change of the enrolled hosts.
+    Hosts {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        change: HostChange,
     },
     /// The client URLs of a member that advertises several.
     ClientUrls {
@@ -315,6 +322,7 @@ impl LogEntry {
             | Self::V3 { id, .. }
             | Self::Renewals { id, .. }
             | Self::Permits { id, .. }
+            | Self::Hosts { id, .. }
             | Self::ClientUrls { id, .. } => *id,
         }
     }

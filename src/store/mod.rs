@@ -59,6 +59,7 @@ pub use watch::watcher_index::WatcherIndex;
 use bytes::Bytes;
 
 use crate::access::Rules;
+use crate::access::hosts::Hosts;
 use crate::cluster::{ClusterVersion, Member, MemberId};
 use state::alarms::Alarms;
 use state::applied::Applied;
@@ -86,6 +87,7 @@ pub struct Store {
     idempotency: IdempotencyCache,
     access: Arc<Rules>,
     access_hash: u64,
+    hosts: Hosts,
     alarms: Alarms,
     history: History,
     counters: Counters,
@@ -122,6 +124,7 @@ impl Store {
             idempotency: IdempotencyCache::default(),
             access: Arc::default(),
             access_hash: codec::access_codec::hash_rules(&Rules::default()),
+            hosts: Hosts::default(),
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),
@@ -194,16 +197,24 @@ impl Store {
         self.access_hash
     }
 
+    /// Returns the hosts that are enrolled with managed TLS.
+    pub(crate) fn hosts(&self) -> &Hosts {
+        &self.hosts
+    }
+
     /// The active alarms, by member.
     pub fn alarms(&self) -> impl ExactSizeIterator<Item = (MemberId, Alarm)> {
         self.alarms.iter()
     }
 
-    /// Hashes the rules, and the v3 ranges if there are any.
+    /// Hashes the rules, the v3 ranges, and the withdrawals of hosts. A new host changes no caller's rights, and so not the hash.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
             self.access_hash = encoding::hash::numbers([self.access_hash, grants]);
+        }
+        if self.hosts.withdrawals > 0 {
+            self.access_hash = encoding::hash::numbers([self.access_hash, self.hosts.withdrawals]);
         }
     }
 

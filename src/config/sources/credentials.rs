@@ -9,12 +9,19 @@ use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
+use crate::config::values::tls_policy::Managed;
 
 /// The credential with a configuration file, which is used in place of the system's.
 pub const CONFIG: &str = "etcd.conf";
 
 /// The credential with the secrets of the cluster.
 pub(crate) const PEER_SECRET: &str = "etcd.peer-secret";
+
+/// The credential with the join token of a worker.
+pub(crate) const JOIN_TOKEN: &str = "etcd.join-token";
+
+/// The credential with the first roles of a cluster with managed TLS.
+pub(crate) const ROLES: &str = "etcd.roles";
 
 /// The variable that names a file with the paths in the credential store. The unit writes it, since the service cannot
 /// look into the store.
@@ -38,6 +45,8 @@ const GROUPS: &[Group] = &[
         (OptionId::PeerKeyFile, &["etcd.peer-key", "etcd.key"]),
     ],
     &[(OptionId::PeerCaFile, &["etcd.peer-ca", "etcd.ca"])],
+    &[(OptionId::RolesFile, &[ROLES])],
+    &[(OptionId::JoinTokenFile, &[JOIN_TOKEN])],
 ];
 
 const SERVICE_GROUPS: &[Group] = &[
@@ -165,6 +174,15 @@ pub(crate) fn has_unseen(files: &TlsFiles) -> bool {
         .into_iter()
         .chain(&files.ca)
         .any(|path| path.as_os_str() == UNSEEN)
+}
+
+/// Removes the settings of managed TLS that need a credential which this process cannot see.
+pub(crate) fn skip_unseen(managed: &mut Managed, variables: &Variables) {
+    let has_secret = list_store(variables).contains(&format!("/{PEER_SECRET}\n"));
+    managed.is_on &= !has_secret || is_passed(variables, PEER_SECRET);
+    for file in [&mut managed.roles_file, &mut managed.token_file] {
+        file.take_if(|path| path.as_os_str() == UNSEEN);
+    }
 }
 
 fn list_store(variables: &Variables) -> String {

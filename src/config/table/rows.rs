@@ -178,6 +178,15 @@ ETCD_OPTIONS = [
     V3Addr = value(&["v3-addr"], &["ETCD_V3_ADDR"], "HOST:PORT", None, Client,
         "Address for v3 clients, usually at port 2379, or off. It serves the same endpoints as -addr, but reports etcd 3 at \
          /version. Unless it is a loopback address, it listens on the hosts of -bind-addr."),
+        Tls = value(&["tls"], &["ETCD_TLS"], "MODE", None, Client,
+            "With managed, both ports use certificates that are derived from the secret of -peer-secret-file, access control \
+             is on, and only enrolled hosts are served (default: TLS as the certificate options say)."),
+        RolesFile = value(&["roles-file"], &["ETCD_ROLES_FILE"], "FILE", None, Client,
+            "YAML file with the roles that a cluster gets when it first uses -tls managed (default: the systemd credential \
+             etcd.roles, if it exists)."),
+        JoinTokenFile = value(&["join-token-file"], &["ETCD_JOIN_TOKEN_FILE"], "FILE", None, Cluster,
+            "File with the token from etcdctl token new, with which a worker enrols in a cluster with -tls managed (default: the \
+             systemd credential etcd.join-token, if it exists)."),
 ];
 
 /// The options of `etcd-discovery`.

@@ -15,6 +15,7 @@ use crate::config::values::TlsFiles;
 use crate::config::values::address::{Listen, PortAddress, parse_listen};
 use crate::config::values::discovery::{self, DiscoveryUrl};
 use crate::config::values::etcd3::Etcd3Settings;
+use crate::config::values::tls_policy::Managed;
 use crate::config::values::{self, Console, InvalidValue, Ready, invalid};
 
 /// The configuration of a member, validated.
@@ -47,6 +48,8 @@ pub(crate) struct MemberConfig {
     pub(crate) client_tls: Option<TlsFiles>,
     /// TLS files of the peer port and of connections to peers; none for plain HTTP.
     pub(crate) peer_tls: Option<TlsFiles>,
+    /// The settings of managed TLS.
+    pub(crate) managed: Managed,
     /// The file with the secrets that hosts show to join; none without secrets.
     pub(crate) peer_secret_file: Option<PathBuf>,
     /// Names in certificates of the peer CA whose holders may join.
@@ -209,7 +212,11 @@ impl Merged {
             OptionId::PeerKeyFile,
             OptionId::PeerCaFile,
         )?;
+        let managed = self.managed()?;
+        let is_managed = managed.is_on && proxy.is_none();
+        let has_peer_tls = is_managed || peer_tls.is_some() || managed.token_file.is_some();
         let mut config = MemberConfig {
+            managed,
             name,
             name_chosen,
             data_dir,
@@ -218,19 +225,19 @@ impl Merged {
             is_etcd3: false,
             etcd3: Etcd3Settings::default(),
             is_peer_address_chosen: self.is_given(OptionId::PeerAddr),
-            client: self.port_address(OptionId::Addr, OptionId::BindAddr, client_tls.is_some())?,
-            peer: self.port_address(
-                OptionId::PeerAddr,
-                OptionId::PeerBindAddr,
-                peer_tls.is_some(),
+            client: self.port_address(
+                OptionId::Addr,
+                OptionId::BindAddr,
+                is_managed || client_tls.is_some(),
             )?,
+            peer: self.port_address(OptionId::PeerAddr, OptionId::PeerBindAddr, has_peer_tls)?,
             // Depends on the other addresses.
             v3: None,
             is_v3_default: false,
             discovery_proxy,
             proxy,
             is_declared_existing: self.0.is_declared_existing(),
-            peers: self.peers(peer_tls.is_some())?,
+            peers: self.peers(has_peer_tls)?,
             client_tls,
             peer_secret_file: self.get(OptionId::PeerSecretFile, values::parse_path)?,
             peer_allowed_names: self.allowed_names(peer_tls.as_ref())?,

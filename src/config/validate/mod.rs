@@ -3,6 +3,7 @@
 pub(super) mod etcd3;
 pub mod invalid_variables;
 pub(super) mod limits;
+mod managed;
 pub(super) mod member;
 pub(super) mod own_address;
 pub(crate) mod print;

@@ -21,7 +21,10 @@ impl MemberConfig {
         if matches!(text.trim(), "" | "off" | "false") {
             return Ok(None);
         }
-        let advertised = parse_advertised(text, self.client_tls.is_some())?;
+        let advertised = parse_advertised(
+            text,
+            self.client_tls.is_some() || self.managed.is_on && self.proxy.is_none(),
+        )?;
         let mut address = PortAddress::new(advertised, None)?;
         let (port, bind) = (
             address.advertised.port,

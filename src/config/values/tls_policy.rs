@@ -30,6 +30,15 @@ pub(crate) struct TlsPolicy {
     pub(crate) client_identity: Option<TlsFiles>,
 }
 
+/// The settings of managed TLS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Managed {
+    /// Whether `-tls managed` is set. A worker then has to be enrolled; its own port does not change.
+    pub(crate) is_on: bool,
+    pub(crate) roles_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
+}
+
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TlsVersion {

@@ -253,7 +253,7 @@ impl Applier {
                 if matches!(command.operation, Operation::Maintain) {
                     self.watches.retain_before_sweep(store.keyspace());
                 }
-                Some(store.apply_v3(*stamp, *id, logged.term, command))
+                Some(store.apply_v3_entry(*stamp, *id, logged.term, command))
             }
             LogEntry::Renewals {
                 stamp,
@@ -263,6 +263,7 @@ impl Applier {
             LogEntry::Command(_)
             | LogEntry::Raise { .. }
             | LogEntry::Permits { .. }
+            | LogEntry::Hosts { .. }
             | LogEntry::ClientUrls { .. } => None,
         };
         if let Some(result) = v3_result {

@@ -7,7 +7,7 @@ use tracing::debug;
 
 use super::Core;
 use super::pipeline::Batch;
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::consensus::input::Write;
 use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
@@ -201,7 +201,11 @@ impl Core {
         let steps = std::iter::repeat_n(Operation::Maintain, self.count_steps());
         for operation in compaction.into_iter().chain(steps) {
             self.maintenance_proposed = Some(reading);
-            self.queue(reading, None, &mvcc::encode(&Caller::Root, &operation));
+            self.queue(
+                reading,
+                None,
+                &mvcc::encode_for(&Principal::Root, &operation),
+            );
         }
     }
 

@@ -290,6 +290,12 @@ pub(in crate::ctl) fn restore_as(
         }
         None => format!("index {index}"),
     };
+    if backup.is_managed() {
+        stderr::line(
+            "warning: hosts and tokens that were revoked after this backup are valid again: check etcdctl host list once \
+             the member runs, and revoke them again",
+        );
+    }
     let v3 = backup.v3_summary();
     let v3_text = describe_v3(v3);
     if let Some(count) = args::read_number(matches, "bump-revision") {

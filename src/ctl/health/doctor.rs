@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::diagnosis::diagnose;
 use super::finding::{Finding, Level, finding};
 use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
-use super::{expiry, host};
+use super::{cas, expiry, host};
 use crate::ctl::cluster::members;
 use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::session::Session;
@@ -77,10 +77,12 @@ pub(super) async fn examine(
 ) -> Vec<Finding> {
     let is_incomplete = survey.members.iter().any(|one| one.answer.is_err());
     let has_quorum = is_incomplete && confirm_quorum(session).await;
+    let managed = cas::diagnose(session, survey).await;
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
         .chain(diagnose(&survey.members, own, has_quorum))
+        .chain(managed)
         .chain(host::diagnose(hooks))
         .collect()
 }

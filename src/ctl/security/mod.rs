@@ -3,8 +3,10 @@
 pub(super) mod auth;
 mod browser;
 pub(super) mod certificates;
+pub(super) mod host;
 pub(super) mod role;
 mod role_ranges;
 pub(super) mod secret;
 pub(super) mod tls;
+pub(super) mod token;
 pub(super) mod user;

@@ -78,6 +78,10 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {
             describe_tls(member, tls.failures.last(member), error)
         }
+        Cause::NoMembers(403) if member.tls => plain(
+            "access is refused (status 403); with -tls managed, a client needs a current certificate from etcdctl host add"
+                .to_owned(),
+        ),
         Cause::Timeout(_) | Cause::Api(_) => plain(cause.to_string()),
         Cause::Connection(_)
         | Cause::Interrupted(_)

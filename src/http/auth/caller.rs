@@ -7,7 +7,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, VIA, WWW_AUTHENTIC
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
-use crate::access::{Caller, Rules};
+use crate::access::{Principal, Rules};
 use crate::http::{PeerNames, Port, Source};
 use crate::net;
 use crate::service::passwords::{Busy, Passwords};
@@ -75,21 +75,21 @@ pub(crate) async fn identify(
     headers: &HeaderMap,
     rules: &Rules,
     passwords: &Passwords,
-) -> Result<Caller, Unidentified> {
+) -> Result<Principal, Unidentified> {
     let is_direct = !is_via_proxy(headers);
     let peer_certificate = peer_certificate(port, source).filter(|_| is_direct);
     let is_for = |name: &String| peer_certificate.is_some_and(|own| net::is_for_name(own, name));
     if names.allowed.iter().any(is_for) || *source == Source::Internal {
-        return Ok(Caller::Root);
+        return Ok(Principal::Root);
     }
     if !rules.enabled {
         // A certificate that is not this member's belongs to somebody else, also on this host.
         let is_foreign = peer_certificate.is_some() && !is_for(&names.own);
         let is_local = source.is_local() && is_from_here(headers) && !is_foreign;
         return Ok(if is_local {
-            Caller::Root
+            Principal::Root
         } else {
-            Caller::Anonymous
+            Principal::Anonymous
         });
     }
     let credentials = headers.get(AUTHORIZATION);
@@ -104,7 +104,7 @@ pub(crate) async fn identify(
         return caller.ok_or(Unidentified::Denied(Denied::Password));
     }
     if *source == (Source::Unix { uid: 0 }) && is_from_here(headers) {
-        return Ok(Caller::Root);
+        return Ok(Principal::Root);
     }
     let certificate = match (port, source) {
         (Port::Client, Source::Tcp { certificate, .. }) => certificate.as_ref(),
@@ -112,13 +112,13 @@ pub(crate) async fn identify(
     };
     let name = certificate.filter(|_| is_direct).and_then(net::common_name);
     let caller = name.and_then(|name| to_caller(rules, name));
-    Ok(caller.unwrap_or(Caller::Anonymous))
+    Ok(caller.unwrap_or(Principal::Anonymous))
 }
 
 /// Returns the user with this name.
-fn to_caller(rules: &Rules, name: String) -> Option<Caller> {
+fn to_caller(rules: &Rules, name: String) -> Option<Principal> {
     let password = rules.users.get(&name)?.password_number;
-    Some(Caller::User { name, password })
+    Some(Principal::User { name, password })
 }
 
 /// Returns the certificate that a client has shown at the peer port.
@@ -229,7 +229,7 @@ mod tests {
         format!("Basic {}", STANDARD.encode(text))
     }
 
-    async fn caller(rules: &Rules, source: &Source, headers: &HeaderMap) -> Option<Caller> {
+    async fn caller(rules: &Rules, source: &Source, headers: &HeaderMap) -> Option<Principal> {
         let (passwords, names) = (Passwords::default(), PeerNames::default());
         let found = identify((&Port::Client, &names), source, headers, rules, &passwords).await;
         found.ok()
@@ -248,24 +248,24 @@ mod tests {
             ("[::ffff:10.0.0.1]:5000", "10.0.0.1:4001"),
         ] {
             let found = caller(&rules, &source(client, server), &none).await;
-            assert_eq!(found, Some(Caller::Root), "{client}");
+            assert_eq!(found, Some(Principal::Root), "{client}");
         }
         for client in ["10.0.0.2:5000", "127.0.0.9:5000"] {
             let found = caller(&rules, &source(client, "10.0.0.1:4001"), &none).await;
-            assert_eq!(found, Some(Caller::Anonymous), "{client}");
+            assert_eq!(found, Some(Principal::Anonymous), "{client}");
         }
         let user = Source::Unix { uid: 1000 };
-        assert_eq!(caller(&rules, &user, &none).await, Some(Caller::Root));
+        assert_eq!(caller(&rules, &user, &none).await, Some(Principal::Root));
         let local = source("127.0.0.1:5000", "127.0.0.1:4001");
         for name in ["forwarded", "x-forwarded-for", "x-forwarded-host", "via"] {
             let found = caller(&rules, &local, &headers(&[(name, "x")])).await;
-            assert_eq!(found, Some(Caller::Anonymous), "{name}");
+            assert_eq!(found, Some(Principal::Anonymous), "{name}");
         }
         for (origin, expected) in [
-            ("http://127.0.0.1:4001", Caller::Root),
-            ("http://app.example", Caller::Anonymous),
-            ("http://1127.0.0.1:4001", Caller::Anonymous),
-            ("null", Caller::Anonymous),
+            ("http://127.0.0.1:4001", Principal::Root),
+            ("http://app.example", Principal::Anonymous),
+            ("http://1127.0.0.1:4001", Principal::Anonymous),
+            ("null", Principal::Anonymous),
         ] {
             let sent = headers(&[("host", "127.0.0.1:4001"), ("origin", origin)]);
             let found = caller(&rules, &local, &sent).await;
@@ -276,16 +276,22 @@ mod tests {
     #[tokio::test]
     async fn with_access_control_a_caller_shows_who_it_is() {
         let rules = rules(&Passwords::default(), true).await;
-        let alice = Some(Caller::User {
+        let alice = Some(Principal::User {
             name: "alice".to_owned(),
             password: rules.users["alice"].password_number,
         });
         let none = HeaderMap::new();
         let local = source("127.0.0.1:5000", "127.0.0.1:4001");
-        assert_eq!(caller(&rules, &local, &none).await, Some(Caller::Anonymous));
+        assert_eq!(
+            caller(&rules, &local, &none).await,
+            Some(Principal::Anonymous)
+        );
         let (root, user) = (Source::Unix { uid: 0 }, Source::Unix { uid: 1000 });
-        assert_eq!(caller(&rules, &root, &none).await, Some(Caller::Root));
-        assert_eq!(caller(&rules, &user, &none).await, Some(Caller::Anonymous));
+        assert_eq!(caller(&rules, &root, &none).await, Some(Principal::Root));
+        assert_eq!(
+            caller(&rules, &user, &none).await,
+            Some(Principal::Anonymous)
+        );
         let shown = headers(&[("authorization", &basic("alice:alice's"))]);
         assert_eq!(caller(&rules, &local, &shown).await, alice);
         assert_eq!(

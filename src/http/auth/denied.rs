@@ -33,6 +33,9 @@ pub(crate) enum Denied {
     /// The request comes from a web page whose origin is not allowed.
     #[error("web pages of {0:?} may not change anything: add the origin to -cors to allow it")]
     Origin(String),
+    /// With managed TLS, the key of the connection or its token is refused.
+    #[error("{0}")]
+    Enrolment(String),
 }
 
 impl Denied {
@@ -41,7 +44,7 @@ impl Denied {
         match self {
             Self::Credentials => Some("permission"),
             Self::Password => Some("password"),
-            Self::Remote | Self::Host(_) | Self::Origin(_) => None,
+            Self::Remote | Self::Host(_) | Self::Origin(_) | Self::Enrolment(_) => None,
         }
     }
 

@@ -4,5 +4,7 @@ pub(super) mod browser;
 pub(super) mod caller;
 pub(super) mod cors;
 pub(super) mod denied;
+pub(super) mod enrolled;
+pub(super) mod gate;
 pub(super) mod hosts;
 pub(super) mod token;

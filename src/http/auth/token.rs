@@ -2,10 +2,12 @@
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::http::request::Parts;
 use tonic::Status;
 
 use super::caller::{self, Unidentified};
-use crate::access::Caller;
+use super::enrolled;
+use crate::access::Principal;
 use crate::http::{PeerNames, Port, Source};
 use crate::net;
 use crate::service::Service;
@@ -21,23 +23,28 @@ use crate::service::v3::{AdminError, TokenUse};
 ///
 /// The token or the password is not valid, or cannot be verified now.
 pub(crate) async fn identify(
-    headers: &HeaderMap,
+    head: &Parts,
     source: &Source,
     service: &Service,
     usage: TokenUse,
-) -> Result<Caller, Status> {
+) -> Result<Principal, Status> {
+    let headers = &head.headers;
     // Boxed, since the future of each call would include these.
     if let Some(token) = find_token(headers) {
         return Ok(Box::pin(service.verify_token(&String::from_utf8_lossy(token), usage)).await?);
     }
     let rules = service.rules();
     if !rules.enabled {
-        return Ok(Caller::Anonymous);
+        return Ok(Principal::Anonymous);
     }
     let listener = (&Port::Client, &PeerNames::default());
     let identify = caller::identify(listener, source, headers, &rules, &service.passwords);
-    match Box::pin(identify).await {
-        Ok(Caller::Anonymous) if service.admits_certified_names() => {
+    let mut caller = Box::pin(identify).await;
+    if caller == Ok(Principal::Anonymous) {
+        caller = enrolled::identify_host(&head.extensions, headers).map_or(caller, Ok);
+    }
+    match caller {
+        Ok(Principal::Anonymous) if service.admits_certified_names() => {
             let certificate = source
                 .certificate()
                 .filter(|_| !caller::is_via_proxy(headers));
@@ -46,7 +53,7 @@ pub(crate) async fn identify(
                 .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
             let name = certificate
                 .and_then(|own| net::common_name(own).or_else(|| is_grpc.then(String::new)));
-            Ok(name.map_or(Caller::Anonymous, Caller::of_certificate))
+            Ok(name.map_or(Principal::Anonymous, Principal::of_certificate))
         }
         Ok(caller) => Ok(caller),
         Err(Unidentified::Denied(_)) => Err(AdminError::AuthFailed.into()),

@@ -44,6 +44,13 @@ impl Connection {
         }
     }
 
+    /// Adds the enrolled host of this connection to a request.
+    pub(super) fn attach_host(&self, request: &mut Request<Incoming>) {
+        if let Some(host) = &self.options.host {
+            request.extensions_mut().insert(host.clone());
+        }
+    }
+
     /// Returns the refusal of a request without a valid host, or that a web page may have sent.
     pub(super) fn refuse(&self, request: &Request<Incoming>) -> Option<Reply> {
         let headers = request.headers();

@@ -58,6 +58,7 @@ impl Requests {
 
     /// Handles one request.
     pub(super) async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
+        self.connection.attach_host(&mut request);
         match grpc::read_format(&request).filter(|_| self.may_call(&mut request)) {
             Some(format) => grpc::respond(&self.session, &self.stalls, format, request)
                 .await

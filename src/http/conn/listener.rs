@@ -6,6 +6,7 @@ use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
 
+use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
 use crate::http::{Endpoint, route, v3};
@@ -28,6 +29,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) hosts: Option<Arc<[String]>>,
     /// The proxy that forwards v3 calls, if the endpoint is its client port.
     pub(crate) proxy: Option<Arc<ProxyApi>>,
+    /// The enrolled host at the other end; the gate sets it in the options of one connection.
+    pub(crate) host: Option<EnrolledHost>,
 }
 
 impl ListenerOptions {

@@ -52,6 +52,16 @@ pub(crate) enum HttpStream {
     ),
 }
 
+impl HttpStream {
+    /// Returns the certificate of the client.
+    pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(_, certificate) | Self::Peer(_, certificate) => certificate.as_ref(),
+        }
+    }
+}
+
 impl Protocols {
     /// Finds out what an accepted connection speaks, and performs the TLS handshake for HTTP. The
     /// client may wait for `idle_max` before it begins; zero for no limit.
@@ -115,7 +125,7 @@ impl Protocols {
     }
 }
 
-/// Returns the certificate of the client, which was verified.
+/// Returns the certificate of the client. It was verified, unless TLS is managed.
 fn certificate_of<S>(stream: &TlsStream<S>) -> Option<CertificateDer<'static>> {
     let (_, session) = stream.get_ref();
     session.peer_certificates()?.first().cloned()

@@ -31,6 +31,7 @@ use super::interrupts::{GRACE, Interrupt, interrupts};
 use super::protocols::{HttpStream, Opened, Protocols};
 use super::{balance, burst, http2};
 use crate::host::log_limit::{LogLimit, network};
+use crate::http::auth::gate;
 use crate::http::http1::body;
 use crate::http::http1::events::Events;
 use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
@@ -127,11 +128,11 @@ pub(crate) async fn serve_listeners(
 /// would keep its arguments and variables in memory for as long as the connection lasts.
 async fn open_stream(
     stream: TcpStream,
-    endpoint: Endpoint,
+    mut endpoint: Endpoint,
     protocols: &Protocols,
     client: Client,
     ticket: Option<Ticket>,
-    options: ListenerOptions,
+    mut options: ListenerOptions,
 ) -> Option<BoxFuture<'static, ()>> {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
@@ -165,13 +166,25 @@ async fn open_stream(
     };
     match opened {
         Ok(Opened::Http(stream)) => {
+            let mut host = None;
+            if let Some(tls) = protocols.tls.as_ref().and_then(|tls| tls.managed.as_ref()) {
+                let is_peer_port = protocols.links.is_some();
+                let restricted = (&mut endpoint, &mut options);
+                host = gate::admit(tls, stream.certificate(), is_peer_port, restricted).await;
+            }
             let serving = serve_http(stream, source, endpoint, client, options);
-            let Some(ticket) = ticket else {
+            if ticket.is_none() && host.is_none() {
                 return Some(serving);
-            };
+            }
             return Some(Box::pin(async move {
+                let withdrawn = async {
+                    let (api, host) = host?;
+                    api.service.wait_for_withdrawal(&host).await;
+                    Some(())
+                };
                 tokio::select! {
-                    () = ticket.closed() => {}
+                    () = closed(ticket.as_ref()) => {}
+                    Some(()) = withdrawn => {}
                     () = serving => {}
                 }
             }));
@@ -210,7 +223,7 @@ fn serve_http(
             Box::pin(serve_protocols(stream, source, endpoint, client, options))
         }
         HttpStream::Peer(stream, names) => {
-            let source = source.with_certificate(names);
+            let source = source.with_certificate(names.filter(|_| !options.ignores_common_names));
             Box::pin(serve_protocols(stream, source, endpoint, client, options))
         }
     }
@@ -282,6 +295,7 @@ pub(super) async fn serve_protocols<S>(
             request.extensions_mut().insert(LongQuery(query));
         }
         let connection = shared.clone();
+        connection.attach_host(&mut request);
         let call = connection.route_to_gateway(&request, &noted);
         async move {
             if let Some((method, session)) = call {

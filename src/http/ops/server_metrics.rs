@@ -83,6 +83,15 @@ impl ServerMetrics {
                 sample.set_for("oxetcd_ca_expiry_timestamp_seconds", [*port], expiry);
             }
         }
+        let mut ports = self.certificates.iter();
+        match ports.find_map(|(_, tls)| tls.managed.as_ref()) {
+            Some(tls) => {
+                for ca in tls.cas() {
+                    sample.set_for("oxetcd_ca_info", [ca.id().to_string().as_str()], 1);
+                }
+            }
+            None => sample.set_for("oxetcd_ca_info", [""], 0),
+        }
         self.sample_system(sample).await;
     }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::cluster::Member;
 use crate::http::ApiState;
@@ -126,17 +126,17 @@ pub(crate) fn member(api: &ApiState) -> Reply {
 /// the reason.
 ///
 /// Keys can be changed in the console if the member is started so, or by a user who has logged in there.
-pub(crate) async fn console(api: &ApiState, caller: &Caller, request: &HeaderMap) -> Reply {
+pub(crate) async fn console(api: &ApiState, caller: &Principal, request: &HeaderMap) -> Reply {
     let Some(cluster) = cluster(api).await else {
         return reply::unmade(api.index());
     };
     let rules = api.service.rules();
-    let permissions = rules.permissions_of(caller);
+    let permissions = rules.permissions(caller);
     let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
     let may_edit = api.member.console_edits || has_logged_in;
     let user = match caller {
-        Caller::User { name, .. } => Some(name.as_str()),
-        Caller::Anonymous | Caller::Root => None,
+        Principal::User { name, .. } => Some(name.as_str()),
+        Principal::Anonymous | Principal::Root | Principal::Host(_) => None,
     };
     let mut json = json::encode(&ConsoleStatus {
         edit: !permissions.write.is_empty() && may_edit,
@@ -150,7 +150,7 @@ pub(crate) async fn console(api: &ApiState, caller: &Caller, request: &HeaderMap
     reply::json(json)
 }
 
-fn v3_status(api: &ApiState, caller: &Caller, may_edit: bool) -> V3Status {
+fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
     let view = api.service.applied();
     let enabled = view.store.has_v3();
     let Ok(rights) = view.store.rights(caller) else {

@@ -20,6 +20,7 @@ use crate::cluster::Address;
 use crate::grpc::{Format, Handler, Method, to_frame};
 use crate::http::Source;
 use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
+use crate::http::auth::enrolled::AS_HOST;
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
 use crate::proto::{
@@ -73,6 +74,7 @@ impl ProxyApi {
             ));
         }
         let (upstream, mut requests, mut reasons) = (&self.upstream, Some(requests), Vec::new());
+        let as_host = self.acts_as_host(source, &head.headers);
         let route = upstream.route.borrow().clone();
         for member in route.members {
             let channel = match open_channel(upstream, &member, &route.cluster).await {
@@ -95,7 +97,7 @@ impl ProxyApi {
                 }
             };
             let result = tokio::select! {
-                result = exchange(upstream, channel, method, format, head, sent) => result,
+                result = exchange(upstream, channel, method, format, (head, as_host), sent) => result,
                 reason = given_up => Err(SendError::Unknown(reason.to_owned())),
             };
             match result {
@@ -201,7 +203,7 @@ async fn exchange(
     channel: Arc<Channel>,
     method: Method,
     format: Format,
-    head: &Parts,
+    (head, as_host): (&Parts, bool),
     requests: Payload,
 ) -> Result<Result<Payload, Status>, SendError> {
     // A malformed request resets the stream to the member, and is the reason that the client must see.
@@ -226,6 +228,7 @@ async fn exchange(
     headers.insert(CONTENT_TYPE, grpc::content_type(format));
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers.insert(VIA, VIA_PROXY);
+    headers.extend(as_host.then_some(AS_HOST));
     for name in METADATA {
         if let Some(value) = head.headers.get(name) {
             headers.insert(name, value.clone());

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::upstream::{Connection, SendError, Upstream, describe};
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
+use crate::http::auth::enrolled::AS_HOST;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::about::with_target;
@@ -49,6 +50,7 @@ pub(super) fn rewrite<B>(
     let mut headers = request.headers().clone();
     remove_hop_headers(&mut headers);
     headers.remove(CONTENT_LENGTH);
+    headers.remove(AS_HOST.0);
     // After the removal, which the client controls through `Connection`.
     headers.append(VIA, VIA_PROXY);
     let too_long = || Rejection::Form("the query string is too long for a proxy".to_owned());

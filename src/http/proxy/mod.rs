@@ -12,7 +12,8 @@ use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{HeaderMap, Request, Uri};
 
-use super::auth::caller::is_via_proxy;
+use super::auth::caller::{is_from_here, is_via_proxy};
+use super::auth::enrolled::AS_HOST;
 use super::http1::body;
 use super::ops::health::{Check, is_serializable};
 use super::ops::monitoring::{self, MonitoringRoute};
@@ -84,9 +85,18 @@ impl ProxyApi {
             _ if self.is_read_only && !reads => reply::read_only(),
             _ => {
                 let content = body::whole(request, &self.policy.limits).await?;
-                forward(&self.upstream, &rewrite(request, content)?).await
+                let mut rewritten = rewrite(request, content)?;
+                if self.acts_as_host(source, request.headers()) {
+                    rewritten.headers_mut().extend([AS_HOST]);
+                }
+                forward(&self.upstream, &rewritten).await
             }
         })
+    }
+
+    /// Returns whether a request gets the role of this host: it is enrolled, and the caller is its root.
+    fn acts_as_host(&self, source: &Source, headers: &HeaderMap) -> bool {
+        self.upstream.is_enrolled() && *source == (Source::Unix { uid: 0 }) && is_from_here(headers)
     }
 
     /// Returns the URL by which the client reached this proxy.

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::channels::Channels;
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
+use crate::membership::enrolment::Verdict;
 use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule, Stream, connect, http};
@@ -78,6 +79,11 @@ impl Upstream {
         }
     }
 
+    /// Returns whether the proxy connects with the key of an enrolled host.
+    pub(crate) fn is_enrolled(&self) -> bool {
+        self.tls.is_required
+    }
+
     /// Returns a pooled or a new connection. A new one has served a request, so that no write is sent to a frozen process,
     /// a standby, or a member that rejects the certificate after the handshake.
     pub(crate) async fn connect(&self, address: &Address) -> io::Result<Connection> {
@@ -92,6 +98,13 @@ impl Upstream {
             time_limit: self.time_limit,
         };
         let response = connection.get("/version").await?;
+        if response.status().is_client_error()
+            && let Ok(Verdict {
+                message: Some(why), ..
+            }) = serde_json::from_slice(response.body())
+        {
+            return Err(io::Error::other(why));
+        }
         let id = response
             .headers()
             .get("x-etcd-cluster-id")

@@ -6,10 +6,13 @@ use hyper::StatusCode;
 use super::causes::{BUSY_PASSWORDS, denied_status, explain, name_refusal, refusal_status};
 use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, number, whole};
 use crate::access;
+use crate::access::hosts::HostRefusal;
 use crate::cluster::{Refusal, RefusalKind};
 use crate::http::auth::denied::Denied;
 use crate::http::v2::json;
+use crate::membership::enrolment::Verdict;
 use crate::service::Refused;
+use crate::service::hosts::HostError;
 
 /// Reports a request that the cluster did not carry out.
 pub(in crate::http) fn refused_message(refused: Refused) -> Reply {
@@ -71,6 +74,41 @@ pub(in crate::http) fn refused_access(refusal: &access::Refusal) -> Reply {
         | R::Unchanged(_) => StatusCode::BAD_REQUEST,
     };
     message(status, refusal)
+}
+
+/// Returns the refusal of a host, or of a change of the hosts. A worker asks `leader` next.
+pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -> Reply {
+    use {HostError as E, HostRefusal as R};
+    let status = match error {
+        E::Unavailable(refused) => return refused_message(*refused),
+        E::Tls(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        E::TooFast => StatusCode::TOO_MANY_REQUESTS,
+        E::InvalidToken(_) | E::Refused(R::InvalidName) => StatusCode::BAD_REQUEST,
+        E::Refused(R::UnknownHost(_) | R::UnknownRole(_)) => StatusCode::NOT_FOUND,
+        E::NameInUse(_)
+        | E::Overtaken(_)
+        | E::Refused(
+            R::NotManaged | R::Member(_) | R::OtherName(_) | R::NameTaken(_) | R::TooMany,
+        ) => StatusCode::CONFLICT,
+        E::ForeignToken
+        | E::ExpiredToken(_)
+        | E::RootToken
+        | E::LacksCa(_)
+        | E::Refused(R::UnknownKey | R::Revoked(_) | R::RevokedToken(_) | R::Displaced(_)) => {
+            StatusCode::FORBIDDEN
+        }
+    };
+    let verdict = Verdict {
+        cas: Vec::new(),
+        message: Some(error.to_string()),
+        leader,
+    };
+    whole(status, JSON, json::encode(&verdict))
+}
+
+/// Reports a body that cannot be parsed.
+pub(in crate::http) fn invalid_message(why: &str) -> Reply {
+    message(StatusCode::BAD_REQUEST, why)
 }
 
 /// Reports that too many passwords are waiting to be checked.

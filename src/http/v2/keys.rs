@@ -8,7 +8,7 @@ use hyper::{Method, Request};
 
 use super::params::{Operation, Rejection};
 use super::{idempotency, watching};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::http::http1::body;
 use crate::http::ops::observed;
 use crate::http::reply::{self, Reply};
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     key: &str,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let mut caller = Caller::Anonymous;
+    let mut caller = Principal::Anonymous;
     let is_identified = api.service.has_access_control();
     if is_identified {
         caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
@@ -106,7 +106,7 @@ async fn parse(
 /// Commits a write or a transaction, and returns the response.
 pub(super) async fn write(
     api: &ApiState,
-    caller: &Caller,
+    caller: &Principal,
     command: &Command,
     scope: Scope,
     idempotency_key: Option<&[u8]>,

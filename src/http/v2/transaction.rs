@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer};
 use super::idempotency;
 use super::keys;
 use super::params::{Rejection, TTL_MAX};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::http::ApiState;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
@@ -98,7 +98,7 @@ enum ActionJson {
 /// Handles a request for a transaction.
 pub(crate) async fn handle(
     api: &Arc<ApiState>,
-    caller: Caller,
+    caller: Principal,
     request: &mut Request<Incoming>,
 ) -> Reply {
     let (key, transaction) = match read(api, request).await {

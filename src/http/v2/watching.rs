@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream;
 
 use super::nodes::{self, Document};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::http::ApiState;
 use crate::http::http1::body::{Body, Chunks};
 use crate::http::reply::{self, Reply};
@@ -26,7 +26,7 @@ struct EventBody {
 /// Starts a watch. The head of the response is sent at once, its body with the first event.
 pub(crate) async fn handle(
     api: &Arc<ApiState>,
-    caller: Caller,
+    caller: Principal,
     mut request: WatchRequest,
     head_only: bool,
 ) -> Reply {

@@ -24,7 +24,7 @@ use super::auth::{caller, token};
 use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::{ApiState, ConnectionPolicy, Endpoint, Port, Source, StandbyPages};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::config::V3Limits;
 use crate::grpc::{Call, Capacity, Format, Handler, Messages, Method, Started, UnsentBytes, hold};
 use crate::limits::{Client, Resource, Share};
@@ -282,15 +282,9 @@ impl Session {
             return Err(no_leader());
         }
         let caller = if method.is_anonymous() {
-            Caller::Anonymous
+            Principal::Anonymous
         } else {
-            token::identify(
-                &head.headers,
-                &self.source,
-                &api.service,
-                method.token_use(),
-            )
-            .await?
+            token::identify(head, &self.source, &api.service, method.token_use()).await?
         };
         let call = Call {
             service: api.service.clone(),

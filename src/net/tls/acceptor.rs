@@ -21,6 +21,7 @@ use super::files::{
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::guarded::Guarded;
+use crate::net::managed::MemberTls;
 use crate::net::pinned::Pinned;
 use crate::net::restricted::{Restricted, read_revoked};
 use crate::net::{explain, generated, validity};
@@ -33,6 +34,8 @@ pub struct Acceptor {
     policy: Arc<TlsPolicy>,
     current: Arc<RwLock<Accepting>>,
     reloads: watch::Sender<u64>,
+    /// Set with managed TLS, where the handshake does not verify who has signed a client's certificate.
+    pub(crate) managed: Option<Arc<MemberTls>>,
 }
 
 /// The versions of HTTP that a server offers in the handshake.
@@ -80,6 +83,19 @@ impl Acceptor {
             policy: Arc::new(policy),
             current: Arc::new(RwLock::new(current)),
             reloads: watch::Sender::default(),
+            managed: None,
+        })
+    }
+
+    /// Serves with managed certificates.
+    pub(crate) fn of_managed(tls: &Arc<MemberTls>) -> Result<Self, Error> {
+        let current = Accepting::new(tls.server_config()?, None, generated::EXPIRY);
+        Ok(Self {
+            files: None,
+            policy: Arc::default(),
+            current: Arc::new(RwLock::new(current)),
+            reloads: watch::Sender::default(),
+            managed: Some(tls.clone()),
         })
     }
 
@@ -255,20 +271,33 @@ fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, E
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    let offering = |protocols: [&str; 3]| {
-        let mut config = config.clone();
-        config.alpn_protocols = protocols.map(Vec::from).into();
-        TlsAcceptor::from(Arc::new(config))
-    };
     let ca = files.and_then(|files| read_ca_expiry(files.ca.as_ref()?, Some(files)));
     Ok(Accepting {
-        http1_first: offering(["http/1.1", "http/1.0", "h2"]),
-        http2_first: offering(["h2", "http/1.1", "http/1.0"]),
-        acceptor: TlsAcceptor::from(Arc::new(config)),
-        clients,
-        expiry,
         ca_expiry: ca.map(|ca| ca.time.as_second()),
+        ..Accepting::new(config, clients, expiry)
     })
+}
+
+impl Accepting {
+    fn new(
+        config: ServerConfig,
+        clients: Option<Arc<dyn ClientCertVerifier>>,
+        expiry: i64,
+    ) -> Self {
+        let offering = |protocols: [&str; 3]| {
+            let mut config = config.clone();
+            config.alpn_protocols = protocols.map(Vec::from).into();
+            TlsAcceptor::from(Arc::new(config))
+        };
+        Self {
+            http1_first: offering(["http/1.1", "http/1.0", "h2"]),
+            http2_first: offering(["h2", "http/1.1", "http/1.0"]),
+            acceptor: TlsAcceptor::from(Arc::new(config)),
+            clients,
+            expiry,
+            ca_expiry: None,
+        }
+    }
 }
 
 /// The settings of a server with the certificate of `files`, and what verifies its clients if there is a CA file.

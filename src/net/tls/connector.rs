@@ -37,6 +37,8 @@ pub struct Connector {
     current: Arc<RwLock<Option<Connecting>>>,
     reloads: watch::Sender<u64>,
     pub(crate) failures: TlsFailures,
+    /// Whether it uses TLS also for an `http` URL.
+    pub(crate) is_required: bool,
 }
 
 /// The loaded settings of a client.
@@ -64,6 +66,36 @@ impl Default for Trust {
 }
 
 impl Connector {
+    /// Returns a connector that never opens a plain connection.
+    pub(crate) fn required() -> Self {
+        Self {
+            is_required: true,
+            ..Self::default()
+        }
+    }
+
+    /// Has all clones show `own` and verify servers by `servers`, in place of any files.
+    pub(in crate::net) fn use_managed(
+        &self,
+        own: Arc<CertifiedKey>,
+        servers: Arc<dyn ServerCertVerifier>,
+    ) -> Result<(), Error> {
+        // TLS 1.2 cannot name the CAs of a client.
+        let config = ClientConfig::builder_with_provider(super::provider())
+            .with_protocol_versions(&[&tokio_rustls::rustls::version::TLS13])
+            .map_err(Error::library)?
+            .dangerous()
+            .with_custom_certificate_verifier(servers.clone())
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        let connector = TlsConnector::from(Arc::new(config));
+        self.replace(Connecting {
+            connector,
+            servers,
+            expiry: None,
+        });
+        Ok(())
+    }
+
     /// Verify servers by `trust`, and send the client certificate of `identity` to servers that request one.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! A proxy (`-proxy`): it serves the client API by forwarding, and has no identity, log or peer port.
 
+mod enrolment;
 mod tracker;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::http::proxy::{ProxyApi, Route};
 use crate::http::{self, Endpoint, Protocols};
 use crate::transport::timeouts;
 use crate::{bootstrap, limits};
+use enrolment::Enrolment;
 pub(super) use tracker::Tracker;
 
 /// A running proxy.
@@ -62,11 +64,11 @@ impl Proxy {
                 .transpose()?,
         );
         client.reserve_v3(&config).await?;
-        let tracker = Tracker::new(
-            &config,
-            bootstrap::open_for_proxy(&config, &tls.access)?,
-            tls.access.pages.clone(),
-        )?;
+        let directory = bootstrap::open_for_proxy(&config, &tls.access)?;
+        let enrolment = Enrolment::open(&config, directory.disk())?;
+        let connector = enrolment.as_ref().map_or(&tls.access.pages, |own| &own.tls);
+        let mut tracker = Tracker::new(&config, directory, connector.clone())?;
+        tracker.refusal = enrolment.as_ref().map(Enrolment::refusal);
         let (stop, stopped) = watch::channel(false);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client)]);
         let api = Arc::new(ProxyApi {
@@ -84,7 +86,7 @@ impl Proxy {
             "proxy for clients at {} ({listen})",
             api.url
         );
-        warn_if_exposed(&config);
+        warn_if_exposed(&config, enrolment.is_some());
         client.options.proxy = Some(api.clone());
         client.show(Endpoint::of_proxy(&api, &http::Port::Client))?;
         let monitoring = monitoring::open_port(
@@ -93,7 +95,10 @@ impl Proxy {
             Endpoint::of_proxy(&api, &http::Port::Monitoring),
         )
         .await?;
-        let tracker = JoinSet::from_iter([tracker.run()]);
+        let mut tracker = JoinSet::from_iter([tracker.run()]);
+        if let Some(enrolment) = enrolment {
+            tracker.spawn(enrolment.run(api.upstream.route.subscribe()));
+        }
         let mut route = api.upstream.route.subscribe();
         let has_members = |route: &Route| {
             systemd::status(&describe(route));
@@ -133,7 +138,7 @@ pub(super) fn describe(route: &Route) -> String {
     }
 }
 
-fn warn_if_exposed(config: &MemberConfig) {
+fn warn_if_exposed(config: &MemberConfig, is_enrolled: bool) {
     let is_local = config.v3.iter().chain([&config.client]).all(
         |port| matches!(&port.listen, Listen::At(all) if all.iter().all(Address::is_loopback)),
     );
@@ -141,7 +146,7 @@ fn warn_if_exposed(config: &MemberConfig) {
         .client_tls
         .as_ref()
         .is_some_and(|files| files.ca.is_some());
-    if config.peer_tls.is_some() && !is_local && !verifies_clients {
+    if (is_enrolled || config.peer_tls.is_some()) && !is_local && !verifies_clients {
         warn!(
             "other hosts can reach the cluster through this proxy without a certificate: set -bind-addr 127.0.0.1, or \
              -ca-file"

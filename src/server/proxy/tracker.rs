@@ -57,6 +57,8 @@ pub(in crate::server) struct Tracker {
     recorded: Value,
     /// Whether this process has reached the cluster of its route.
     is_pinned: bool,
+    /// The reason why the worker is not enrolled, which explains any failure to find a route.
+    pub(super) refusal: Option<watch::Receiver<Option<String>>>,
 }
 
 impl Tracker {
@@ -92,6 +94,7 @@ impl Tracker {
             sources,
             recorded,
             is_pinned: false,
+            refusal: None,
         })
     }
 
@@ -117,6 +120,7 @@ impl Tracker {
             sources: 0,
             recorded: Value::Null,
             is_pinned: true,
+            refusal: None,
         }
     }
 
@@ -130,7 +134,9 @@ impl Tracker {
                     new
                 }
                 Err(fault) => Route {
-                    fault: Some(self.upstream.name_expiry(fault.to_string())),
+                    fault: (self.refusal.as_ref())
+                        .and_then(|refusal| refusal.borrow().clone())
+                        .or_else(|| Some(self.upstream.name_expiry(fault.to_string()))),
                     ..old.clone()
                 },
             };
@@ -172,17 +178,9 @@ impl Tracker {
         }
         // While members respond, a slow discovery service must not delay the next check.
         if let Some(tokens) = self.tokens.as_ref().filter(|_| search.leaderless.is_none()) {
-            let nobody = MemberSpec {
-                name: String::new(),
-                client_url: String::new(),
-                peer_url: String::new(),
-            };
-            match tokens.list_others(&nobody).await {
+            match list_registered(tokens).await {
                 Ok(others) => {
-                    if let Some(route) = search
-                        .ask(others.into_iter().map(|one| one.address).collect())
-                        .await
-                    {
+                    if let Some(route) = search.ask(others).await {
                         return Ok(route);
                     }
                 }
@@ -209,6 +207,18 @@ impl Tracker {
             self.recorded = record;
         }
     }
+}
+
+/// Returns the peer addresses that are registered at a discovery token.
+pub(super) async fn list_registered(tokens: &TokenDirectory) -> io::Result<Vec<Address>> {
+    let nobody = MemberSpec {
+        name: String::new(),
+        client_url: String::new(),
+        peer_url: String::new(),
+    };
+    let others = tokens.list_others(&nobody).await;
+    let others = others.map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(others.into_iter().map(|one| one.address).collect())
 }
 
 /// Returns the state for requests, with a route that is not checked yet.

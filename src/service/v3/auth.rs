@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{AdminError, Header, TokenUse};
-use crate::access::{Caller, Change, NO_PASSWORD, Permissions, ROOT, Refusal};
+use crate::access::{Change, NO_PASSWORD, Permissions, Principal, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 use crate::service::{Service, ServiceError};
 use crate::store::Store;
@@ -25,9 +25,9 @@ pub(crate) enum Restriction {
 
 impl Restriction {
     /// Fails unless `caller` is admitted and the cluster serves the v3 API.
-    pub(crate) fn check(self, store: &Store, caller: &Caller) -> Result<(), Error> {
+    pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
         let caller = if matches!(self, Self::Anyone) {
-            &Caller::Root
+            &Principal::Root
         } else {
             caller
         };
@@ -51,7 +51,7 @@ impl Service {
         address: Option<IpAddr>,
     ) -> Result<String, AdminError> {
         self.barrier().await?;
-        self.applied().store.rights(&Caller::Root)?;
+        self.applied().store.rights(&Principal::Root)?;
         let rules = self.rules();
         if !rules.enabled {
             return Err(AdminError::AuthNotEnabled);
@@ -72,11 +72,11 @@ impl Service {
         &self,
         token: &str,
         usage: TokenUse,
-    ) -> Result<Caller, AdminError> {
+    ) -> Result<Principal, AdminError> {
         let verify = || {
             let rules = self.rules();
             let caller = self.tokens.verify((token, usage), &rules, now());
-            caller.or((!rules.enabled).then_some(Caller::Anonymous))
+            caller.or((!rules.enabled).then_some(Principal::Anonymous))
         };
         if let Some(caller) = verify() {
             return Ok(caller);
@@ -86,7 +86,7 @@ impl Service {
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
 
-    /// Returns whether all members accept a caller from [`Caller::of_certificate`].
+    /// Returns whether all members accept a caller from [`Principal::of_certificate`].
     pub(crate) fn admits_certified_names(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }
@@ -241,7 +241,7 @@ impl Service {
             range,
             permission,
         };
-        Ok(self.submit(&Caller::Root, &operation).await?.1)
+        Ok(self.submit(&Principal::Root, &operation).await?.1)
     }
 
     async fn hash_password(&self, password: String) -> Result<String, AdminError> {

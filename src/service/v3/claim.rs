@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::queue::{First, Queue, branch, first_of, read_firsts};
 use super::withdrawal::{Writes, Written};
 use super::{Header, V3Error};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::store::mvcc::{self, KeyRange, KeyValue, Op, Operand, Operation, Put, Reply, Txn};
 
 /// The part of one call in a key of a queue. Dropped before it is granted, it is withdrawn.
@@ -26,7 +26,7 @@ impl Claim {
     }
 
     /// Enters the queue, and waits to be its first. Returns `None` if a client or the end of the lease removed the key.
-    pub(super) async fn wait(mut self, caller: &Caller) -> Result<Option<First>, V3Error> {
+    pub(super) async fn wait(mut self, caller: &Principal) -> Result<Option<First>, V3Error> {
         loop {
             let Some(entered) = self.write(caller, self.to_entry()).await? else {
                 unreachable!("a transaction reads the key that it has written");
@@ -74,7 +74,7 @@ impl Claim {
 
     async fn wait_for_turn(
         &mut self,
-        caller: &Caller,
+        caller: &Principal,
         entered: Written,
     ) -> Result<Option<First>, V3Error> {
         let key = entered.own.clone();
@@ -104,7 +104,7 @@ impl Claim {
     /// Writes a key again, unless it was removed since that version.
     async fn rewrite(
         &mut self,
-        caller: &Caller,
+        caller: &Principal,
         key: &KeyValue,
         put: Put,
     ) -> Result<Option<Written>, V3Error> {
@@ -115,13 +115,13 @@ impl Claim {
     }
 
     /// Commits a transaction that ends with [`Claim::with_reads`]. If this is dropped or times out, the write stays pending.
-    async fn write(&mut self, caller: &Caller, op: Op) -> Result<Option<Written>, V3Error> {
+    async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);
         let check = (self.queue.service).check(|store| store.authorize(caller, &operation));
         check.await?;
         let (report, mut overdue) = mpsc::channel(1);
-        let command = mvcc::encode(caller, &operation);
+        let command = mvcc::encode_for(caller, &operation);
         let writing = self.queue.service.handle.write_v3(command, Some(report));
         self.writes.pending = Some(Box::pin(async {
             let written = writing.await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tracing::{debug, info};
 
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::cluster::{Address, ClusterVersion, Member, MemberId};
 use crate::service::Service;
 use crate::store::mvcc::Operation;
@@ -52,7 +52,7 @@ impl Service {
                     member,
                     url: url.clone(),
                 };
-                match self.submit(&Caller::Root, &operation).await {
+                match self.submit(&Principal::Root, &operation).await {
                     Ok(_) => info!(
                         url = url.as_deref().unwrap_or("none"),
                         "v3 address recorded"

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::cluster::ClusterVersion;
 use crate::config::AutoCompaction;
 use crate::consensus::Role;
@@ -83,7 +83,7 @@ impl Service {
                 due.filter(|revision| is_leader && *revision > keyspace.compacted().max(1))
             };
             if let Some(revision) = due {
-                match self.compact(&Caller::Root, revision, false).await {
+                match self.compact(&Principal::Root, revision, false).await {
                     Ok(_) => info!(revision, "compacted automatically"),
                     Err(error) => warn!(revision, %error, "automatic compaction failed"),
                 }

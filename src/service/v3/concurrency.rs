@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::claim::Claim;
 use super::queue::{First, Queue, delete, first_of, only_if};
 use super::{Header, Service, V3Error, WatchResponse, Watches};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::store::mvcc::{KeyRange, KeyValue, LeaseId, Op, OpResult, Operand, Put, Revision};
 
 /// The TTL of the lease that a call without one gets, in seconds, as in etcd.
@@ -21,7 +21,7 @@ impl Service {
     /// lease. If the call fails or is dropped, it withdraws its [`Claim`].
     pub(crate) async fn acquire(
         self: &Arc<Self>,
-        caller: &Caller,
+        caller: &Principal,
         name: &[u8],
         lease: LeaseId,
         value: Bytes,
@@ -42,7 +42,7 @@ impl Service {
     /// Sets the value of a key that still has this create revision. Returns `None` if it has not.
     pub(crate) async fn proclaim(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         mut put: Put,
         created: Revision,
     ) -> Result<Option<Header>, V3Error> {
@@ -55,7 +55,7 @@ impl Service {
     /// Removes a key if it still has this create revision.
     pub(crate) async fn resign(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         key: Bytes,
         created: Revision,
     ) -> Result<Header, V3Error> {
@@ -64,14 +64,14 @@ impl Service {
     }
 
     /// Removes the key of a lock.
-    pub(crate) async fn unlock(&self, caller: &Caller, key: Bytes) -> Result<Header, V3Error> {
+    pub(crate) async fn unlock(&self, caller: &Principal, key: Bytes) -> Result<Header, V3Error> {
         Ok(self.execute(caller, delete(key)).await?.1)
     }
 
     /// Returns the first key of the queue `name`.
     pub(crate) async fn first_in_queue(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         name: &[u8],
     ) -> Result<(Option<Arc<KeyValue>>, Header), V3Error> {
         let read = Op::Range(first_of(to_queue(name)));
@@ -79,7 +79,7 @@ impl Service {
         Ok((first, header))
     }
 
-    async fn lease_or_new(&self, caller: &Caller, lease: LeaseId) -> Result<LeaseId, V3Error> {
+    async fn lease_or_new(&self, caller: &Principal, lease: LeaseId) -> Result<LeaseId, V3Error> {
         if lease != 0 {
             return Ok(lease);
         }
@@ -91,7 +91,7 @@ impl Service {
 /// The leaders of an election and their values, in order.
 pub(crate) struct Observer {
     service: Arc<Service>,
-    caller: Caller,
+    caller: Principal,
     name: Bytes,
     /// The watch of the leader's key; none while the leader is to be read.
     watches: Option<Watches>,
@@ -100,7 +100,7 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    pub(crate) fn new(service: Arc<Service>, caller: Caller, name: Bytes) -> Self {
+    pub(crate) fn new(service: Arc<Service>, caller: Principal, name: Bytes) -> Self {
         Self {
             service,
             caller,

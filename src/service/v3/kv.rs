@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Header, Service, V3Error};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::service::Refused;
 use crate::store::mvcc::{Op, OpResult, Operation, Reply, Revision};
 
@@ -16,7 +16,7 @@ impl Service {
     /// are serializable.
     pub(crate) async fn execute(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         op: Op,
     ) -> Result<(OpResult, Header), V3Error> {
         op.validate(self.limits.txn_ops)?;
@@ -24,7 +24,7 @@ impl Service {
             if !op.is_serializable() {
                 self.barrier().await?;
             }
-            return self.inspect(|applied| applied.store.read_v3(caller, &op));
+            return self.inspect(|applied| applied.store.read_v3_for(caller, &op));
         }
         match self.submit(caller, &Operation::Kv(op)).await? {
             (Reply::Kv(result), header) => Ok((result, header)),
@@ -35,7 +35,7 @@ impl Service {
     /// Compacts at `revision`. With `physical`, it also waits until this member has freed the old versions.
     pub(crate) async fn compact(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         revision: Revision,
         physical: bool,
     ) -> Result<Header, V3Error> {

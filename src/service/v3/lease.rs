@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::{Header, Service, V3Error};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Renewals, Reply};
 
 /// Number of a call's renewals that are pending at once, if each is a write of its own.
@@ -29,7 +29,7 @@ impl Service {
     /// Creates a lease, with a random id if `id` is 0. Returns its id and TTL.
     pub(crate) async fn grant(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         mut id: LeaseId,
         ttl: i64,
     ) -> Result<((LeaseId, i64), Header), V3Error> {
@@ -44,7 +44,7 @@ impl Service {
     /// lease and those that follow it.
     pub(crate) async fn renew_all(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         ids: &[LeaseId],
     ) -> (Renewed, Result<(), V3Error>) {
         let mut seen = HashSet::new();
@@ -87,7 +87,7 @@ impl Service {
         Ok(ids.map(|id| (*id, (read_ttl(*id), header))).collect())
     }
 
-    async fn renew(&self, caller: &Caller, id: LeaseId) -> Result<(i64, Header), V3Error> {
+    async fn renew(&self, caller: &Principal, id: LeaseId) -> Result<(i64, Header), V3Error> {
         match self.submit(caller, &Operation::Renew(id)).await {
             Ok((reply, header)) => Ok((ttl_of(&reply), header)),
             Err(V3Error::Store(Error::LeaseNotFound)) => Ok((0, self.header())),
@@ -98,7 +98,7 @@ impl Service {
     /// Returns the status of a lease; `None` if it has ended.
     pub(crate) async fn lease(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         id: LeaseId,
         with_keys: bool,
     ) -> Result<(Option<LeaseStatus>, Header), V3Error> {
@@ -119,7 +119,10 @@ impl Service {
     }
 
     /// Returns the ids of all leases, by deadline. The caller must be allowed to read their keys.
-    pub(crate) async fn leases(&self, caller: &Caller) -> Result<(Vec<LeaseId>, Header), V3Error> {
+    pub(crate) async fn leases(
+        &self,
+        caller: &Principal,
+    ) -> Result<(Vec<LeaseId>, Header), V3Error> {
         self.try_barrier().await?;
         let (store, header) = self.inspect(|applied| Ok(applied.store.clone()))?;
         let rights = store.rights(caller)?;

@@ -34,7 +34,7 @@ pub(crate) use watch::{WatchResponse, Watches};
 use std::time::Duration;
 
 use super::Service;
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::consensus::{AppliedState, V3Written};
 use crate::store::Store;
 use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
@@ -108,7 +108,7 @@ impl Service {
     /// Commits an operation. It is authorized here, to keep refused ones out of the log, and again when it is applied.
     pub(crate) async fn submit(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         operation: &Operation,
     ) -> Result<(Reply, Header), V3Error> {
         self.check(|store| store.authorize(caller, operation))
@@ -117,7 +117,10 @@ impl Service {
             result,
             revision,
             term,
-        } = (self.handle.write_v3(mvcc::encode(caller, operation), None)).await?;
+        } = (self
+            .handle
+            .write_v3(mvcc::encode_for(caller, operation), None))
+        .await?;
         Ok((result?, Header { revision, term }))
     }
 

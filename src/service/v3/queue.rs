@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Header, Service, V3Error, Watches};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::service::Refused;
 use crate::store::mvcc::{
     Compare, Delete, KeyRange, KeyValue, Op, OpResult, Operand, Range, Relation, SortOrder,
@@ -33,7 +33,7 @@ impl Service {
     /// Carries out operations as one transaction, and returns the first key of each of its `N` ranges.
     pub(super) async fn find<const N: usize>(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         success: Vec<Op>,
     ) -> Result<([Option<Arc<KeyValue>>; N], Header), V3Error> {
         let txn = Txn {
@@ -47,7 +47,7 @@ impl Service {
     /// Watches ranges from the revision after a header.
     pub(super) async fn watch_after(
         self: &Arc<Self>,
-        caller: &Caller,
+        caller: &Principal,
         ranges: impl IntoIterator<Item = KeyRange>,
         header: Header,
         no_put: bool,
@@ -72,7 +72,7 @@ impl Queue {
     /// Returns the current position of a key; `None` if it was removed since that version.
     pub(super) async fn locate(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         key: &KeyValue,
     ) -> Result<Option<Position>, V3Error> {
         let before = Range {
@@ -95,7 +95,7 @@ impl Queue {
     /// Waits until the key or the one before it may have changed; with `no_put`, only for a deletion.
     pub(super) async fn wait_for_change(
         &self,
-        caller: &Caller,
+        caller: &Principal,
         position: Position,
         no_put: bool,
     ) -> Result<(), V3Error> {

@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
-use crate::access::{Caller, NO_PASSWORD, Rules, User};
+use crate::access::{NO_PASSWORD, Principal, Rules, User};
 
 /// The lifetime of a token, in seconds.
 const LIFETIME: u64 = 3600;
@@ -79,7 +79,7 @@ impl Tokens {
         (token, usage): (&str, TokenUse),
         rules: &Rules,
         now: u64,
-    ) -> Option<Caller> {
+    ) -> Option<Principal> {
         let (claims, signature) = token.rsplit_once('.')?;
         let (name, expiry) = claims.split_once('.')?;
         let name = String::from_utf8(URL_SAFE_NO_PAD.decode(name).ok()?).ok()?;
@@ -93,7 +93,7 @@ impl Tokens {
             || self.record_use(signature, now < expiry, now)
             || usage == TokenUse::Renewal;
         let password = user.password_number;
-        is_valid.then_some(Caller::User { name, password })
+        is_valid.then_some(Principal::User { name, password })
     }
 
     /// Records the use of a token, unless it has expired and was idle. Returns whether it is valid.

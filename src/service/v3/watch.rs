@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::{Header, Service, V3Error};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::store::Store;
 use crate::store::mvcc::{
     Error, KeyRange, Notice, Permission, Revision, WatchError, WatchEvent, WatchId, WatchSpec,
@@ -17,7 +17,7 @@ use crate::store::mvcc::{
 /// The watches of one stream. Dropping it ends them.
 pub(crate) struct Watches {
     service: Arc<Service>,
-    caller: Caller,
+    caller: Principal,
     stream: WatchStream,
     /// The hash of the rules under which all watches were last authorized; `None` if they were under different ones.
     rules: Option<u64>,
@@ -46,7 +46,7 @@ pub(crate) enum WatchResponse {
 
 impl Service {
     /// Opens a stream without watches.
-    pub(crate) fn open_stream(self: &Arc<Self>, caller: Caller) -> Watches {
+    pub(crate) fn open_stream(self: &Arc<Self>, caller: Principal) -> Watches {
         let store = &self.applied().store;
         Watches {
             stream: WatchStream::new(self.handle.watch_index().clone()),
@@ -178,7 +178,7 @@ impl Watches {
     }
 }
 
-fn may_read(store: &Store, caller: &Caller, range: &KeyRange) -> Result<(), Error> {
+fn may_read(store: &Store, caller: &Principal, range: &KeyRange) -> Result<(), Error> {
     let is_permitted = store.rights(caller)?.permits(Permission::Read, range);
     is_permitted.then_some(()).ok_or(Error::PermissionDenied)
 }

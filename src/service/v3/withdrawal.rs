@@ -21,7 +21,7 @@ use tracing::warn;
 
 use super::queue::{Position, Queue, delete, only_if};
 use super::{Header, V3Error};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::consensus::StopDelay;
 use crate::service::Refused;
 use crate::store::mvcc::{KeyValue, OpResult, Operand};
@@ -138,7 +138,7 @@ impl Queue {
                 .await?;
         }
         // Of two calls that leave together, the one whose record is applied later sees both records.
-        let Some(Position { own, .. }) = self.locate(&Caller::Root, &last.own).await? else {
+        let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
         if (1..=own.version).all(|version| self.is_recorded(&own, Record::Withdrawn(version))) {
@@ -153,7 +153,7 @@ impl Queue {
     /// Removes a key that stays first in its queue for [`UNCLAIMED_MAX`], unless a call writes it after `last`.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_known = false;
-        while let Some(position) = self.locate(&Caller::Root, last).await?
+        while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
             // The records may expire while the key waits.
@@ -161,7 +161,7 @@ impl Queue {
             let is_first = position.before.is_none();
             tokio::select! {
                 biased;
-                changed = self.wait_for_change(&Caller::Root, position, false) => changed?,
+                changed = self.wait_for_change(&Principal::Root, position, false) => changed?,
                 () = tokio::time::sleep(UNCLAIMED_MAX), if is_first => {
                     if !are_known {
                         break;
@@ -178,7 +178,7 @@ impl Queue {
     async fn remove(&self, kv: &KeyValue) -> Result<bool, V3Error> {
         let written = Operand::Mod(kv.mod_revision);
         let removal = only_if(kv.key.clone(), written, delete(kv.key.clone()));
-        let (result, _) = self.service.execute(&Caller::Root, removal).await?;
+        let (result, _) = self.service.execute(&Principal::Root, removal).await?;
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 

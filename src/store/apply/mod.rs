@@ -6,6 +6,7 @@ mod compare;
 mod create;
 mod delete;
 mod expire;
+mod hosts;
 mod membership;
 mod once;
 mod permits;
@@ -71,7 +72,7 @@ impl Store {
     }
 
     /// Applies an entry of any cluster version, as [`Store::apply`] does. `term` is the entry's. The result of a v3 command is
-    /// dropped; [`Store::apply_v3`] returns it.
+    /// dropped; [`Store::apply_v3_entry`] returns it.
     pub(crate) fn apply_entry(
         &mut self,
         entry: &LogEntry,
@@ -87,7 +88,7 @@ impl Store {
                     .transpose()
             }
             LogEntry::V3 { stamp, id, command } => {
-                self.apply_v3(*stamp, *id, term, command);
+                self.apply_v3_entry(*stamp, *id, term, command);
                 Ok(None)
             }
             LogEntry::Renewals {
@@ -103,6 +104,12 @@ impl Store {
                     self.change_permits(change);
                 }
                 Ok(None)
+            }
+            LogEntry::Hosts { stamp, id, change } => {
+                let is_new = self.begin_entry(*stamp, *id);
+                is_new
+                    .then(|| self.apply_host_change(change).map(Outcome::from))
+                    .transpose()
             }
             LogEntry::ClientUrls {
                 stamp,

@@ -147,17 +147,17 @@ pub(crate) fn rules(reader: &mut Reader<'_>) -> Result<Rules, Malformed> {
     Ok(rules)
 }
 
-fn put_named(out: &mut Vec<u8>, kind: u8, name: &str) {
+pub(super) fn put_named(out: &mut Vec<u8>, kind: u8, name: &str) {
     out.push(kind);
     put_bytes(out, name.as_bytes());
 }
 
-fn put_permissions(out: &mut Vec<u8>, permissions: &Permissions) {
+pub(super) fn put_permissions(out: &mut Vec<u8>, permissions: &Permissions) {
     put_texts(out, &permissions.read);
     put_texts(out, &permissions.write);
 }
 
-fn permissions(reader: &mut Reader<'_>) -> Result<Permissions, Malformed> {
+pub(super) fn permissions(reader: &mut Reader<'_>) -> Result<Permissions, Malformed> {
     Ok(Permissions {
         read: texts(reader)?,
         write: texts(reader)?,
@@ -183,14 +183,18 @@ fn texts(reader: &mut Reader<'_>) -> Result<BTreeSet<String>, Malformed> {
     Ok(texts)
 }
 
-fn text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+pub(super) fn text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     reader.text().map(str::to_owned)
 }
 
 /// Equal rules have one encoding.
 const OUT_OF_ORDER: Malformed = Malformed("users, roles or permissions are out of order");
 
-fn insert_last<T>(map: &mut BTreeMap<String, T>, name: String, value: T) -> Result<(), Malformed> {
+pub(super) fn insert_last<T>(
+    map: &mut BTreeMap<String, T>,
+    name: String,
+    value: T,
+) -> Result<(), Malformed> {
     if map.last_key_value().is_some_and(|(last, _)| *last >= name) {
         return Err(OUT_OF_ORDER);
     }

@@ -5,9 +5,9 @@
 
 pub(super) mod access_codec;
 pub(super) mod field_codec;
+pub(super) mod host_codec;
 pub(super) mod member_codec;
 pub(super) mod transaction_codec;
-pub(super) mod v3_entry;
 
 use bytes::Bytes;
 
@@ -21,6 +21,8 @@ use super::{
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
+use host_codec::decode_host_change;
+pub(crate) use host_codec::encode_host_change;
 use member_codec::{decode_client_urls, decode_permit_change};
 pub(crate) use member_codec::{encode_client_urls, encode_permit_change};
 use transaction_codec::{put_transaction, transaction};
@@ -82,6 +84,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         | LogEntry::V3 { .. }
         | LogEntry::Renewals { .. }
         | LogEntry::Permits { .. }
+        | LogEntry::Hosts { .. }
         | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
     }
 }
@@ -114,6 +117,9 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
                 urls,
             })
         }
+        [kind::CHANGE_HOSTS, fields @ ..] => {
+            decode_host_change(fields).map(|change| LogEntry::Hosts { stamp, id, change })
+        }
         [kind::CHANGE_PERMITS, fields @ ..] => {
             decode_permit_change(fields).map(|change| LogEntry::Permits { stamp, id, change })
         }
@@ -130,6 +136,7 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
     match body {
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
+        [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),

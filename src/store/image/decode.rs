@@ -11,6 +11,7 @@ use super::idempotency::{receipt, request};
 use super::outline::{NodeTally, Outline};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
+use crate::store::codec::host_codec::hosts;
 use crate::store::codec::member_codec::{permits, read_client_urls};
 use crate::store::encoding::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
@@ -207,6 +208,9 @@ impl Decoder {
                 if self.store.version >= ClusterVersion::V4 {
                     self.store.permits = permits(&mut reader)?;
                     read_client_urls(&mut reader, &mut self.store.members)?;
+                    if reader.left() > 0 {
+                        self.store.hosts = hosts(&mut reader)?;
+                    }
                 }
                 after_receipts(receipts, requests, nodes)
             }

@@ -9,6 +9,7 @@ use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
 use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::put_rules;
+use crate::store::codec::host_codec::put_hosts;
 use crate::store::codec::member_codec::{put_client_urls, put_permits};
 use crate::store::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
@@ -154,5 +155,8 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
     if store.version >= ClusterVersion::V4 {
         put_permits(out, &store.permits);
         put_client_urls(out, &store.members);
+    }
+    if store.hosts.is_managed {
+        put_hosts(out, &store.hosts);
     }
 }

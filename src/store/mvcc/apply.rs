@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    Command, Error, KeyRange, LeaseId, Op, OpResult, Operation, Permission, Reply, Revision,
+    Error, KeyRange, LeaseId, Op, OpResult, Operation, Permission, Reply, Revision, Submission,
 };
-use crate::access::{Caller, GUEST, ROOT};
+use crate::access::{GUEST, Principal, ROOT};
 use crate::cluster::ClusterVersion;
 use crate::store::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
 
@@ -15,13 +15,12 @@ const GRANT_KEY_BYTES_MAX: usize = 4096;
 
 impl Store {
     /// Applies a v3 entry of `term`. Returns `None` if its id was applied before.
-    #[doc(hidden)]
-    pub fn apply_v3(
+    pub(crate) fn apply_v3_entry(
         &mut self,
         stamp: ClusterTime,
         id: Option<CommandId>,
         term: u64,
-        command: &Command,
+        command: &Submission,
     ) -> Option<Result<Reply, Error>> {
         self.begin_entry(stamp, id).then(|| {
             if self.has_v3() {
@@ -37,8 +36,7 @@ impl Store {
     /// # Errors
     ///
     /// As for the same operation in the log; [`Error::PermissionDenied`] for a put or a deletion.
-    #[doc(hidden)]
-    pub fn read_v3(&self, caller: &Caller, op: &Op) -> Result<OpResult, Error> {
+    pub(crate) fn read_v3_for(&self, caller: &Principal, op: &Op) -> Result<OpResult, Error> {
         if !self.permits(&self.rights(caller)?, op) || !op.is_read_only() {
             return Err(Error::PermissionDenied);
         }
@@ -137,7 +135,7 @@ impl Store {
         }
     }
 
-    fn set_permission(
+    pub(in crate::store) fn set_permission(
         &mut self,
         role: &str,
         range: &KeyRange,

@@ -2,7 +2,7 @@
 
 use super::Permission::{Read, Write};
 use super::{Error, LeaseId, Op, Operation, Permission};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::access::ranges::Rights;
 use crate::cluster::ClusterVersion;
 use crate::store::Store;
@@ -13,12 +13,16 @@ impl Store {
     /// # Errors
     ///
     /// - [`Error::NotEnabled`]: the cluster version is too low.
+    /// - [`Error::PermissionDenied`]: the caller is a host that was revoked.
     /// - [`Error::UserEmpty`], [`Error::InvalidToken`]: access control is on, and the caller is no current user.
-    pub(crate) fn rights(&self, caller: &Caller) -> Result<Rights<'_>, Error> {
+    pub(crate) fn rights(&self, caller: &Principal) -> Result<Rights<'_>, Error> {
         if !self.has_v3() {
             return Err(Error::NotEnabled);
         }
-        let rights = |caller: &Caller| Ok(self.v3.grants.rights(&self.access, caller)?);
+        if !self.hosts.admits(caller) {
+            return Err(Error::PermissionDenied);
+        }
+        let rights = |caller: &Principal| Ok(self.v3.grants.rights(&self.access, caller)?);
         let Some(name) = caller.certified_name() else {
             return rights(caller);
         };
@@ -27,7 +31,7 @@ impl Store {
         }
         // As in etcd, such a name has no roles until a user gets it.
         match self.access.users.get(name) {
-            Some(user) => rights(&Caller::User {
+            Some(user) => rights(&Principal::User {
                 name: name.to_owned(),
                 password: user.password_number,
             }),
@@ -36,7 +40,7 @@ impl Store {
     }
 
     /// Fails unless `caller` may carry out `operation`.
-    pub(crate) fn authorize(&self, caller: &Caller, operation: &Operation) -> Result<(), Error> {
+    pub(crate) fn authorize(&self, caller: &Principal, operation: &Operation) -> Result<(), Error> {
         let rights = self.rights(caller)?;
         let is_permitted = rights.is_all()
             || match operation {

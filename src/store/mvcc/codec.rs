@@ -1,12 +1,15 @@
 //! The encoding of v3 commands in the log and between members.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{
-    Command, Compare, Delete, KeyRange, Op, Operand, Operation, Permission, Put, Range, Relation,
-    SortOrder, SortTarget, Txn,
+    Compare, Delete, KeyRange, Op, Operand, Operation, Permission, Put, Range, Relation, SortOrder,
+    SortTarget, Submission, Txn,
 };
-use crate::access::Caller;
+use crate::access::Principal;
+use crate::access::hosts::{HostIdentity, KeyId};
 use crate::store::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
 };
@@ -31,7 +34,7 @@ mod kind {
 }
 
 /// Encodes the body of a command.
-pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
+pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let out = &mut body;
     out.push(encoding::kind::V3);
@@ -67,34 +70,43 @@ pub fn encode(caller: &Caller, operation: &Operation) -> Bytes {
 }
 
 /// Decodes the body of a command, which has to end with the reader's bytes.
-pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Command, Malformed> {
+pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Submission, Malformed> {
     reader.byte()?;
     let caller = caller(&mut reader)?;
     let operation = operation(&mut reader)?;
     reader.end()?;
-    Ok(Command { caller, operation })
+    Ok(Submission { caller, operation })
 }
 
-pub(super) fn put_caller(out: &mut Vec<u8>, caller: &Caller) {
+pub(super) fn put_caller(out: &mut Vec<u8>, caller: &Principal) {
     match caller {
-        Caller::Anonymous => out.push(0),
-        Caller::Root => out.push(1),
-        Caller::User { name, password } => {
+        Principal::Anonymous => out.push(0),
+        Principal::Root => out.push(1),
+        Principal::User { name, password } => {
             out.push(2);
             put_bytes(out, name.as_bytes());
             put_number(out, *password);
         }
+        Principal::Host(host) => {
+            out.push(3);
+            out.extend_from_slice(&host.key.0);
+            put_bytes(out, host.role.as_bytes());
+        }
     }
 }
 
-pub(super) fn caller(reader: &mut Reader<'_>) -> Result<Caller, Malformed> {
+pub(super) fn caller(reader: &mut Reader<'_>) -> Result<Principal, Malformed> {
     Ok(match reader.byte()? {
-        0 => Caller::Anonymous,
-        1 => Caller::Root,
-        2 => Caller::User {
+        0 => Principal::Anonymous,
+        1 => Principal::Root,
+        2 => Principal::User {
             name: reader.text()?.to_owned(),
             password: reader.number()?,
         },
+        3 => Principal::Host(Arc::new(HostIdentity {
+            key: KeyId(reader.array()?),
+            role: reader.text()?.to_owned(),
+        })),
         _ => return Err(Malformed("unknown kind of caller")),
     })
 }

@@ -6,20 +6,20 @@ use bytes::Bytes;
 
 use super::range::LONG_KEYS;
 use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision};
-use crate::access::Caller;
+use crate::access::Principal;
 use crate::cluster::MemberId;
 
 /// An operation in the log. It is authorized when it is applied, so a member that is behind cannot allow it by old rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Command {
-    pub caller: Caller,
-    pub operation: Operation,
+pub(crate) struct Submission {
+    pub(crate) caller: Principal,
+    pub(crate) operation: Operation,
 }
 
 /// The renewals that a client has sent on one stream, as one entry. Leases that have ended are passed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewals {
-    pub(crate) caller: Caller,
+    pub(crate) caller: Principal,
     pub(crate) leases: Vec<LeaseId>,
 }
 

@@ -32,12 +32,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 pub use crate::access::ranges::{KeyRange, Permission};
-pub use crate::store::codec::v3_entry::decode_entry;
-pub use codec::encode;
-pub(crate) use command::Renewals;
-pub use command::{
-    Command, Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Reply, Txn,
-};
+pub use crate::compat::caller::{Command, decode_entry, encode};
+pub(crate) use codec::encode_for;
+pub use command::{Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Reply, Txn};
+pub(crate) use command::{Renewals, Submission};
 pub use error::Error;
 pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;

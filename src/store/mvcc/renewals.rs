@@ -44,7 +44,7 @@ impl Store {
         is_permitted.then_some(()).ok_or(Error::PermissionDenied)
     }
 
-    /// Applies an entry of `term`, as [`Store::apply_v3`] does.
+    /// Applies an entry of `term`, as [`Store::apply_v3_entry`] does.
     pub(crate) fn apply_renewals(
         &mut self,
         stamp: ClusterTime,

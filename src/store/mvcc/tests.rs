@@ -48,7 +48,7 @@ impl Run {
 
     /// Renews leases in one entry, by way of its encoding.
     fn renew(&mut self, caller: &Caller, leases: &[LeaseId]) -> Result<(), Error> {
-        let (caller, leases) = (caller.clone(), leases.to_vec());
+        let (caller, leases) = (caller.to_principal(), leases.to_vec());
         let sent = Renewals { caller, leases };
         let entry = store::codec::entry(self.now, None, &sent.encode());
         let Ok(LogEntry::Renewals {

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::children_after;
 use super::node::Node;
-use crate::access::{Caller, Need, Rules};
+use crate::access::{Need, Principal, Rules};
 use crate::store::{ClusterTime, NodeView, Path};
 
 /// Number of a directory's nodes that are looked up at once.
@@ -19,7 +19,7 @@ pub(crate) struct Shown {
     /// Hidden ones too.
     pub(crate) hidden: bool,
     /// Only those that this caller may read.
-    pub(crate) caller: Option<(Arc<Rules>, Caller)>,
+    pub(crate) caller: Option<(Arc<Rules>, Principal)>,
 }
 
 /// One step of a listing. The nodes below a node come between its beginning and its end.
@@ -171,8 +171,9 @@ impl OpenNode {
 impl Shown {
     /// Whether a listing shows the node at `path`, and what is below it.
     fn includes(&self, path: &Path) -> bool {
-        let may_read =
-            |(rules, caller): &(Arc<Rules>, Caller)| rules.may(caller, Need::Read, path.text());
+        let may_read = |(rules, caller): &(Arc<Rules>, Principal)| {
+            rules.allows(caller, Need::Read, path.text())
+        };
         (self.hidden || !path.is_hidden()) && self.caller.as_ref().is_none_or(may_read)
     }
 }

@@ -1,6 +1,6 @@
 //! The events that a watcher waits for.
 
-use crate::access::{Caller, Need, Rules};
+use crate::access::{Need, Principal, Rules};
 use crate::store::{Event, Path};
 
 /// The events that a watcher waits for.
@@ -25,10 +25,10 @@ impl Interest {
     /// Whether `caller` may see an event that matches. The rights for the keys below a directory are enough for an event of
     /// that directory, unless it replaced a key: then the event has the key's value. A watched key that was removed together
     /// with a directory above is an event of that directory.
-    pub fn is_readable_by(&self, caller: &Caller, rules: &Rules, event: &Event) -> bool {
-        let may_read = |path: &Path| rules.may(caller, Need::Read, path.text());
+    pub(crate) fn is_visible_to(&self, caller: &Principal, rules: &Rules, event: &Event) -> bool {
+        let may_read = |path: &Path| rules.allows(caller, Need::Read, path.text());
         let may_list =
-            |path: &Path| may_read(path) || rules.may_below(caller, Need::Read, path.text());
+            |path: &Path| may_read(path) || rules.allows_below(caller, Need::Read, path.text());
         let before = event.prev_node.as_ref();
         let has_value = before.is_some_and(|before| before.value.is_some());
         may_read(&event.node.path)

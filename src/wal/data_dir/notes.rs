@@ -19,14 +19,35 @@ pub enum Note {
 }
 
 /// All files, and the names under which they are written.
-pub(crate) const NOTE_FILES: [&str; 6] = [
+pub(crate) const NOTE_FILES: [&str; 8] = [
     "standby",
     "standby.tmp",
     "members",
     "members.tmp",
     "forced",
     "forced.tmp",
+    ENROLMENT_FILE,
+    ENROLMENT_FILE_NEXT,
 ];
+
+/// The key and the CAs of an enrolled worker, and the name under which they are written.
+pub(crate) const ENROLMENT_FILE: &str = "enrolment";
+const ENROLMENT_FILE_NEXT: &str = "enrolment.tmp";
+
+/// Reads the record of a worker's enrolment; none if there is none.
+pub(crate) fn load_enrolment<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, StorageError> {
+    read_file(disk, ENROLMENT_FILE, BYTES_MAX).map_err(StorageError::io(
+        disk,
+        "read",
+        ENROLMENT_FILE,
+    ))
+}
+
+/// Replaces that record durably.
+pub(crate) fn save_enrolment<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
+    let replaced = replace(disk, ENROLMENT_FILE, ENROLMENT_FILE_NEXT, bytes);
+    replaced.map_err(StorageError::io(disk, "write", ENROLMENT_FILE))
+}
 
 /// The record of a takeover from etcd, and the name under which it is written. It outlasts the member.
 pub(crate) const TAKEOVER_FILE: &str = "takeover";

@@ -1,0 +1,260 @@
+//! The hosts that are enrolled with managed TLS, and the revoked tokens. Hosts have a namespace of their own, apart from users.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use imbl::{OrdMap, OrdSet};
+
+pub(crate) use super::caller::{HostIdentity, KeyId};
+use super::{Permissions, Principal};
+use crate::cluster::join_token::ShortId;
+
+/// The largest number of hosts, and of revoked tokens.
+pub(crate) const HOSTS_MAX: usize = 10_000;
+
+/// The number of earlier keys that a host's record keeps refusing.
+const DISPLACED_MAX: usize = 16;
+
+/// The longest name of a host, as in DNS.
+const NAME_BYTES_MAX: usize = 253;
+
+/// The facts that an enrolment records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Enrolment {
+    pub(crate) identity: HostIdentity,
+    /// The token of a worker; none for a client that an administrator added.
+    pub(crate) token: Option<ShortId>,
+    /// The CAs that the host has. Members that have none of them refuse it.
+    pub(crate) cas: BTreeSet<ShortId>,
+}
+
+/// The record of a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) enrolment: Enrolment,
+    pub(crate) is_revoked: bool,
+    /// The keys of its earlier installations, the oldest first.
+    pub(crate) displaced: Vec<KeyId>,
+}
+
+/// The replicated state of managed TLS.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hosts {
+    /// Whether [`HostChange::Secure`] was applied.
+    pub(crate) is_managed: bool,
+    /// The number of times that a key has lost its rights.
+    pub(crate) withdrawals: u64,
+    pub(crate) revoked_tokens: OrdSet<ShortId>,
+    by_name: OrdMap<String, Host>,
+    /// The host of each key, current or displaced.
+    names: OrdMap<KeyId, String>,
+}
+
+/// A change of the hosts, as it is in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum HostChange {
+    /// Enables access control, takes all rights from `guest`, and creates those of the roles that are missing. Acts once.
+    Secure(BTreeMap<String, Permissions>),
+    /// Adds a host, or updates the one with the same key or with the key `replaces`.
+    Enrol {
+        name: String,
+        enrolment: Enrolment,
+        replaces: Option<KeyId>,
+    },
+    /// Records the CAs of the host with this key.
+    Confirm(KeyId, BTreeSet<ShortId>),
+    /// Refuses a host's name and key.
+    Revoke(String),
+    /// Removes a host.
+    Forget(String),
+    /// Refuses further enrolments with a token.
+    RevokeToken(ShortId),
+}
+
+/// The reason for refusing a host, or a change of the hosts.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HostRefusal {
+    #[error("this cluster does not use managed TLS: start its members with -tls managed")]
+    NotManaged,
+    #[error(
+        "the name of a host must have 1 to {NAME_BYTES_MAX} ASCII letters, digits and - _ . @, and begin with a letter or a digit"
+    )]
+    InvalidName,
+    #[error(
+        "{0} is a member: give the host another name, or remove the member with etcdctl member remove"
+    )]
+    Member(String),
+    #[error("there is no host {0}")]
+    UnknownHost(String),
+    #[error(
+        "this key is not enrolled: a worker needs a join token, and another client a certificate from etcdctl host add"
+    )]
+    UnknownKey,
+    #[error("the role {0} does not exist: create it with etcdctl role add")]
+    UnknownRole(String),
+    #[error("the host {0} was revoked; etcdctl host forget lets it enrol again")]
+    Revoked(String),
+    #[error("the join token {0} was revoked: make another with etcdctl token new")]
+    RevokedToken(ShortId),
+    #[error(
+        "another installation has taken over the name {0}: give this host another name, or run etcdctl host forget"
+    )]
+    Displaced(String),
+    #[error("this key is enrolled as {0}")]
+    OtherName(String),
+    #[error(
+        "the name {0} is taken by another key: choose another name, or run etcdctl host forget"
+    )]
+    NameTaken(String),
+    #[error(
+        "the cluster has reached its limit of {HOSTS_MAX} hosts or revoked tokens; etcdctl host forget removes a host"
+    )]
+    TooMany,
+}
+
+impl Hosts {
+    /// Returns the hosts, by name.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &Host)> {
+        self.by_name.iter()
+    }
+
+    /// Returns the host with this name.
+    pub(crate) fn get(&self, name: &str) -> Option<&Host> {
+        self.by_name.get(name)
+    }
+
+    /// Returns the name and the enrolment of the host with this key, unless the key is refused.
+    pub(crate) fn find(&self, key: KeyId) -> Result<(&str, &Enrolment), HostRefusal> {
+        let name = self.names.get(&key).ok_or(HostRefusal::UnknownKey)?;
+        let host = self.by_name.get(name).ok_or(HostRefusal::UnknownKey)?;
+        if host.is_revoked {
+            Err(HostRefusal::Revoked(name.clone()))
+        } else if host.enrolment.identity.key != key {
+            Err(HostRefusal::Displaced(name.clone()))
+        } else {
+            Ok((name, &host.enrolment))
+        }
+    }
+
+    /// Returns false for a host that has lost its key or its role since it connected, and true for all other callers.
+    pub(crate) fn admits(&self, caller: &Principal) -> bool {
+        let Principal::Host(host) = caller else {
+            return true;
+        };
+        (self.find(host.key)).is_ok_and(|(_, enrolment)| enrolment.identity == **host)
+    }
+
+    /// Carries out [`HostChange::Enrol`]. A worker passes its name only to a worker with the same role.
+    pub(crate) fn enrol(
+        &mut self,
+        name: &str,
+        new: &Enrolment,
+        replaces: Option<KeyId>,
+    ) -> Result<(), HostRefusal> {
+        check_name(name)?;
+        match self.find(new.identity.key) {
+            Ok((own, _)) if own != name => return Err(HostRefusal::OtherName(own.to_owned())),
+            Ok(_) | Err(HostRefusal::UnknownKey) => {}
+            Err(refusal) => return Err(refusal),
+        }
+        if let Some(token) = new.token.filter(|id| self.revoked_tokens.contains(id)) {
+            return Err(HostRefusal::RevokedToken(token));
+        }
+        let mut displaced = Vec::new();
+        if let Some(host) = self.by_name.get(name) {
+            let (old, is_worker) = (&host.enrolment.identity, host.enrolment.token.is_some());
+            if host.is_revoked {
+                return Err(HostRefusal::Revoked(name.to_owned()));
+            }
+            let is_reinstalled = old.key != new.identity.key;
+            let may_replace =
+                is_worker && replaces == Some(old.key) && old.role == new.identity.role;
+            if is_worker != new.token.is_some() || is_reinstalled && !may_replace {
+                return Err(HostRefusal::NameTaken(name.to_owned()));
+            }
+            displaced.clone_from(&host.displaced);
+            displaced.extend(is_reinstalled.then_some(old.key));
+            self.withdrawals += u64::from(*old != new.identity);
+            if displaced.len() > DISPLACED_MAX {
+                self.names.remove(&displaced.remove(0));
+            }
+        } else if self.by_name.len() >= HOSTS_MAX {
+            return Err(HostRefusal::TooMany);
+        }
+        let host = Host {
+            enrolment: new.clone(),
+            is_revoked: false,
+            displaced,
+        };
+        self.insert(name.to_owned(), host);
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::Confirm`].
+    pub(crate) fn confirm(
+        &mut self,
+        key: KeyId,
+        cas: &BTreeSet<ShortId>,
+    ) -> Result<(), HostRefusal> {
+        let name = self.find(key)?.0.to_owned();
+        self.require(&name)?.enrolment.cas.clone_from(cas);
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::Revoke`].
+    pub(crate) fn revoke(&mut self, name: &str) -> Result<(), HostRefusal> {
+        self.require(name)?.is_revoked = true;
+        self.withdrawals += 1;
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::Forget`].
+    pub(crate) fn forget(&mut self, name: &str) -> Result<(), HostRefusal> {
+        let host = self.require(name)?.clone();
+        for key in host.keys() {
+            self.names.remove(&key);
+        }
+        self.by_name.remove(name);
+        self.withdrawals += 1;
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::RevokeToken`].
+    pub(crate) fn revoke_token(&mut self, id: ShortId) -> Result<(), HostRefusal> {
+        if self.revoked_tokens.len() >= HOSTS_MAX && !self.revoked_tokens.contains(&id) {
+            return Err(HostRefusal::TooMany);
+        }
+        self.revoked_tokens.insert(id);
+        Ok(())
+    }
+
+    /// Stores a record without any check.
+    pub(crate) fn insert(&mut self, name: String, host: Host) {
+        for key in host.keys() {
+            self.names.insert(key, name.clone());
+        }
+        self.by_name.insert(name, host);
+    }
+
+    fn require(&mut self, name: &str) -> Result<&mut Host, HostRefusal> {
+        check_name(name)?;
+        let host = self.by_name.get_mut(name);
+        host.ok_or_else(|| HostRefusal::UnknownHost(name.to_owned()))
+    }
+}
+
+impl Host {
+    fn keys(&self) -> impl Iterator<Item = KeyId> {
+        let current = self.enrolment.identity.key;
+        self.displaced.iter().copied().chain([current])
+    }
+}
+
+/// Checks the name of a host. Holders of tokens choose names, which operators then see and type.
+pub(crate) fn check_name(name: &str) -> Result<(), HostRefusal> {
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
+    is_valid.then_some(()).ok_or(HostRefusal::InvalidName)
+}

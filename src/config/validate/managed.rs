@@ -1,0 +1,86 @@
+//! The options of managed TLS, and those that they exclude.
+
+use super::Merged;
+use super::member::MemberConfig;
+use crate::config::errors::ConfigError;
+use crate::config::table::OptionId;
+use crate::config::values::tls_policy::Managed;
+use crate::config::values::{invalid, parse_bool};
+
+impl Merged {
+    /// Parses the options.
+    pub(super) fn managed(&self) -> Result<Managed, ConfigError> {
+        let is_on = self.get(OptionId::Tls, |text| match text.trim() {
+            "managed" => Ok(true),
+            "" | "off" => Ok(false),
+            other if parse_bool(other) == Ok(false) => Ok(false),
+            _ => invalid(
+                "is not a mode of TLS",
+                "managed; for your own certificates, -cert-file and -key-file",
+            ),
+        })?;
+        Ok(Managed {
+            is_on: is_on.unwrap_or(false),
+            roles_file: self.file(OptionId::RolesFile)?,
+            token_file: self.file(OptionId::JoinTokenFile)?,
+        })
+    }
+
+    /// Checks that each of them can be honoured together with the other options.
+    pub(crate) fn check_managed(&self, config: &MemberConfig) -> Result<(), ConfigError> {
+        let Managed {
+            is_on,
+            roles_file,
+            token_file,
+        } = &config.managed;
+        let is_worker = config.proxy.is_some();
+        let (is_member, has_token) = (*is_on && !is_worker, token_file.is_some());
+        let (tls, token) = (OptionId::Tls, OptionId::JoinTokenFile);
+        let (with_files, one) = (
+            "cannot be combined with certificates from files",
+            "one of the two",
+        );
+        let conflicts = [
+            (
+                is_member && (config.client_tls.is_some() || config.peer_tls.is_some()),
+                tls,
+                with_files,
+                one,
+            ),
+            (
+                is_member && config.peer_open_join,
+                tls,
+                "cannot be combined with -peer-open-join",
+                one,
+            ),
+            (
+                is_member && config.is_etcd3,
+                tls,
+                "is not available with the URL options or the data directory of etcd 3",
+                "-addr and -peer-addr, or certificates from files",
+            ),
+            (
+                has_token && config.peer_tls.is_some(),
+                token,
+                with_files,
+                one,
+            ),
+            (
+                has_token && !is_worker,
+                token,
+                "is only for workers",
+                "-proxy on; a member joins with -peer-secret-file",
+            ),
+            (
+                roles_file.is_some() && !is_member,
+                OptionId::RolesFile,
+                "is only for members with -tls managed",
+                "both or neither",
+            ),
+        ];
+        match conflicts.into_iter().find(|(is_conflict, ..)| *is_conflict) {
+            Some((_, option, what, expected)) => self.require(option, |_| invalid(what, expected)),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! `etcdctl host`: the workers and clients that are enrolled with managed TLS.
+
+use std::fs::DirBuilder;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use clap::{ArgMatches, Command};
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::certificates::{CA, CERTIFICATE, KEY};
+use super::{auth, browser};
+use crate::access::hosts::check_name;
+use crate::client::{Answer, Body, Request};
+use crate::ctl::session::Session;
+use crate::ctl::terminal::table;
+use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::host::atomic_file::{self, PRIVATE};
+use crate::membership::enrolment::{HostList, Issued, NewClient, Verdict};
+use crate::net::managed::HostKey;
+use crate::user_file;
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    let name = || auth::name("NAME", "Name of the host.");
+    Command::new("host")
+        .about("List, add or revoke the hosts of a cluster with -tls managed.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl host list")
+        .subcommands([
+            Command::new("list")
+                .about("List the enrolled workers and clients.")
+                .after_help("Example: etcdctl host list"),
+            Command::new("add")
+                .about("Enrol a client, and write its key, its certificate and the CA certificates.")
+                .after_help(
+                    "Example: etcdctl host add alice --role root --browser\n\
+                     Writes etcd.key, etcd.cert and etcd.ca. A key that is there is kept: repeat the command while the secret is \
+                     replaced, to get the new CA.",
+                )
+                .args([
+                    name(),
+                    args::option("role", "ROLE", "Role of the client.").required(true),
+                    args::option("dir", "DIR", "Directory for the files (default: NAME)."),
+                    args::switch("browser", "Also write etcd.p12, the PKCS#12 file that browsers import. Needs openssl."),
+                ]),
+            Command::new("revoke")
+                .about("End the connections of a host, and refuse its name and its key.")
+                .after_help(
+                    "Example: etcdctl host revoke w1\n\
+                     Its token can still enrol another name: see etcdctl token revoke.",
+                )
+                .arg(name()),
+            Command::new("forget")
+                .about("Remove a host. With a valid token it can enrol again.")
+                .after_help("Example: etcdctl host forget w1")
+                .arg(name()),
+        ])
+}
+
+/// Runs a subcommand.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let Some((verb, matches)) = matches.subcommand() else {
+        return Err(Exit::usage("host: expected list, add, revoke or forget"));
+    };
+    let name = auth::read_name(matches);
+    if verb != "list" {
+        check_name(name).map_err(|refusal| Exit::usage(refusal.to_string()))?;
+    }
+    session::run(global, async |session| match verb {
+        "add" => add(session, name, matches).await,
+        "revoke" => revoke(session, name).await,
+        "forget" => {
+            send(session, Method::DELETE, &format!("hosts/{name}"), None).await?;
+            auth::print_done(session, &format!("Host {name} forgotten"))
+        }
+        _ => print_list(session).await,
+    })
+}
+
+/// Fetches the enrolled hosts.
+pub(in crate::ctl) async fn list(session: &Session) -> Result<HostList, Exit> {
+    auth::parse(&send(session, Method::GET, "hosts", None).await?)
+}
+
+/// Sends a request to `path` below `/v2`, and fails unless it succeeds.
+pub(super) async fn send(
+    session: &Session,
+    method: Method,
+    path: &str,
+    json: Option<Value>,
+) -> Result<Answer, Exit> {
+    let request = Request {
+        method,
+        body: json.map(|json| Body::Json(json.to_string().into())),
+        ..Request::page(&format!("/v2/{path}"))
+    };
+    let answer = session.client.send(&request).await?;
+    if answer.is_success() {
+        return Ok(answer);
+    }
+    let verdict: Verdict = serde_json::from_slice(&answer.body).unwrap_or_default();
+    Err(verdict
+        .message
+        .map_or_else(|| Exit::from_answer(&answer), Exit::refused))
+}
+
+async fn print_list(session: &Session) -> Result<(), Exit> {
+    let list = list(session).await?;
+    let rows = list.hosts.iter().map(|host| {
+        let token = match &host.token {
+            Some(id) if list.revoked_tokens.contains(id) => format!("{id} (revoked)"),
+            Some(id) => id.clone(),
+            None => "-".to_owned(),
+        };
+        let state = if host.revoked { "revoked" } else { "enrolled" };
+        [
+            host.name.clone(),
+            host.role.clone(),
+            state.to_owned(),
+            token,
+        ]
+    });
+    let text = table::aligned(
+        ["HOST", "ROLE", "STATE", "TOKEN"],
+        &rows.collect::<Vec<_>>(),
+    );
+    Ok(session.output.print_result(&text, &json!(list))?)
+}
+
+async fn revoke(session: &Session, name: &str) -> Result<(), Exit> {
+    send(session, Method::PUT, &format!("hosts/{name}/revoked"), None).await?;
+    // The revocation is done, also if it was that of this caller.
+    let token = list(session).await.ok().and_then(|list| {
+        let token = list.hosts.into_iter().find(|host| host.name == name)?.token;
+        token.filter(|id| !list.revoked_tokens.contains(id))
+    });
+    let rest = token.map(|id| {
+        format!("; its token can enrol another name until you run etcdctl token revoke {id}")
+    });
+    auth::print_done(
+        session,
+        &format!("Host {name} revoked{}", rest.unwrap_or_default()),
+    )
+}
+
+async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), Exit> {
+    let directory = Path::new(args::text(matches, "dir").unwrap_or(name));
+    let failed = |file: &str, error: io::Error| {
+        Exit::usage(format!("{}: {error}", directory.join(file).display()))
+    };
+    let client = NewClient {
+        role: args::text(matches, "role").unwrap_or_default().to_owned(),
+        key: open_key(directory)
+            .map_err(|error| failed(KEY, error))?
+            .public()
+            .to_string(),
+    };
+    let answer = send(
+        session,
+        Method::PUT,
+        &format!("hosts/{name}"),
+        Some(json!(client)),
+    )
+    .await?;
+    let Issued { certificate, ca } = auth::parse(&answer)?;
+    for (file, pem) in [(CERTIFICATE, certificate), (CA, ca)] {
+        atomic_file::write(&directory.join(file), pem.as_bytes(), PRIVATE)
+            .map_err(|error| failed(file, error))?;
+    }
+    if matches.get_flag("browser") || browser::path(directory).exists() {
+        browser::export(directory, name)?;
+    }
+    auth::print_done(
+        session,
+        &format!(
+            "Host {name} enrolled; its files are in {}",
+            directory.display()
+        ),
+    )
+}
+
+/// Reads the key in a directory, or makes both. The key is on disk before it is enrolled.
+fn open_key(directory: &Path) -> io::Result<HostKey> {
+    let path = directory.join(KEY);
+    match user_file::read(&path, user_file::SIZE_MAX) {
+        Ok(pem) => HostKey::from_pem(&pem)
+            .ok_or_else(|| io::Error::other("not a P-256 key in PKCS#8; use another --dir")),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let key = HostKey::generate().map_err(io::Error::other)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory)?;
+            atomic_file::write(&path, key.to_pem().as_bytes(), PRIVATE)?;
+            Ok(key)
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,142 @@
+//! `etcdctl token new` and `etcdctl token revoke`.
+
+use std::path::Path;
+
+use clap::{Arg, ArgMatches, Command};
+use hyper::Method;
+use jiff::Timestamp;
+use ring::rand::{SystemRandom, generate};
+use serde_json::json;
+
+use super::{auth, host};
+use crate::access::{Change, Permissions, ROOT, Rules};
+use crate::cluster::join_token::{Claims, ShortId};
+use crate::cluster::secret::Secret;
+use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::host::stderr;
+use crate::membership::secrets::{self, SecretsError};
+use crate::net::managed::Ca;
+use crate::user_file;
+
+const EXAMPLE: &str = "\
+Example: etcdctl token new --secret-file fleet.secret --role worker
+A token reads oxetcd1.ID.DATA. Give it to workers as -join-token-file, or as the credential etcd.join-token. Whoever has it \
+can enrol any free name with its role, until it expires or is revoked.";
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    let id = |text: &str| {
+        ShortId::parse(text).ok_or("expected the 16 hex digits between the dots of a token")
+    };
+    Command::new("token")
+        .about("Create or revoke the tokens with which workers enrol.")
+        .subcommand_required(true)
+        .after_help(EXAMPLE)
+        .subcommands([
+            Command::new("new")
+                .about("Print a new join token. Needs no cluster.")
+                .after_help(EXAMPLE)
+                .args([
+                    args::option("role", "ROLE", "Role of the hosts that enrol with it.")
+                        .required(true),
+                    args::option(
+                        "secret-file",
+                        "FILE",
+                        "File with the secret of the cluster; its first secret is used.",
+                    )
+                    .default_value("/etc/credstore/etcd.peer-secret"),
+                    args::number(
+                        "ttl",
+                        "SECONDS",
+                        "Time after which it enrols no more hosts, in seconds (default: no limit).",
+                    ),
+                ]),
+            Command::new("revoke")
+                .about("Stop further enrolments with a token. Its hosts stay enrolled.")
+                .after_help("Example: etcdctl token revoke 6f1c0b7e52d9a384")
+                .arg(
+                    Arg::new("id")
+                        .value_name("ID")
+                        .value_parser(id)
+                        .required(true)
+                        .help("Id of the token, as in etcdctl host list."),
+                ),
+        ])
+}
+
+/// Makes or revokes a token.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    match matches.subcommand() {
+        Some(("new", matches)) => create(global, matches),
+        Some((_, matches)) => revoke(global, matches),
+        None => Err(Exit::usage("token: expected new or revoke")),
+    }
+}
+
+fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let role = args::text(matches, "role").unwrap_or_default().to_owned();
+    if role == ROOT {
+        return Err(Exit::usage(
+            "--role: a join token cannot give the role root; use etcdctl host add",
+        ));
+    }
+    let (name, permissions) = (role.clone(), Permissions::default());
+    let valid = Rules::default().apply(&Change::CreateRole { name, permissions });
+    valid.map_err(|refusal| Exit::usage(format!("--role: {refusal}")))?;
+    let secret = read_secret(Path::new(
+        args::text(matches, "secret-file").unwrap_or_default(),
+    ))?;
+    let now = Timestamp::now().as_second().unsigned_abs();
+    let id = generate(&SystemRandom::new())
+        .map_err(|_| Exit::usage("the system has no random numbers"))?;
+    let claims = Claims {
+        id: ShortId(id.expose()),
+        ca: Ca::derive(&secret)
+            .map_err(|error| Exit::usage(error.to_string()))?
+            .key,
+        expiry: args::read_number(matches, "ttl")
+            .filter(|ttl| *ttl > 0)
+            .map(|ttl| now.saturating_add(ttl)),
+        role,
+    };
+    let token = claims.clone().sign(&secret).to_text();
+    let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry });
+    Ok(global.output.print_result(&format!("{token}\n"), &json)?)
+}
+
+/// Reads the current secret. A file that a shell has just made for all to read gets a warning.
+fn read_secret(path: &Path) -> Result<Secret, Exit> {
+    let text = match secrets::read_private(path) {
+        Err(error @ SecretsError::OpenToAll(_)) => {
+            stderr::line(format_args!("warning: {error}"));
+            user_file::read(path, user_file::SIZE_MAX)
+                .map_err(|error| SecretsError::Unreadable(path.to_owned(), error))
+        }
+        read => read,
+    };
+    let all = text.and_then(|text| secrets::parse(path, &text));
+    let all = all.map_err(|error| Exit::usage(format!("--secret-file: {error}")))?;
+    let first = all.into_iter().next().filter(Secret::looks_random);
+    first.ok_or_else(|| {
+        Exit::usage("--secret-file: the secret is not random: make one with etcdctl secret new")
+    })
+}
+
+fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let id = matches
+        .get_one::<ShortId>("id")
+        .map(ShortId::to_string)
+        .unwrap_or_default();
+    session::run(global, async |session| {
+        host::send(session, Method::PUT, &format!("tokens/{id}/revoked"), None).await?;
+        let mut hosts = host::list(session).await?.hosts;
+        hosts.retain(|host| host.token.as_ref() == Some(&id) && !host.revoked);
+        let names: Vec<_> = hosts.into_iter().map(|host| host.name).collect();
+        let rest = if names.is_empty() {
+            "no enrolled host has used it".to_owned()
+        } else {
+            format!("its hosts stay enrolled: {}", names.join(", "))
+        };
+        auth::print_done(session, &format!("Token {id} revoked; {rest}"))
+    })
+}

@@ -1,0 +1,34 @@
+//! Enrolled hosts as callers.
+
+use std::sync::Arc;
+
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::Extensions;
+
+use super::caller::is_via_proxy;
+use crate::access::Principal;
+use crate::access::hosts::HostIdentity;
+
+/// The header with which a worker marks the requests of root at its socket. It removes it from all requests that it gets.
+pub(crate) const AS_HOST: (HeaderName, HeaderValue) = (
+    HeaderName::from_static("x-oxetcd-as-host"),
+    HeaderValue::from_static("true"),
+);
+
+/// The host at the other end of a connection, as an extension of each of its requests.
+#[derive(Clone)]
+pub(crate) struct EnrolledHost {
+    pub(crate) identity: Arc<HostIdentity>,
+    pub(super) is_worker: bool,
+}
+
+/// Returns the caller of a request that has no credentials: the host of its connection, unless a worker only forwards it.
+pub(in crate::http) fn identify_host(
+    extensions: &Extensions,
+    headers: &HeaderMap,
+) -> Option<Principal> {
+    let host = extensions.get::<EnrolledHost>()?;
+    let is_own = !is_via_proxy(headers) || host.is_worker && headers.contains_key(AS_HOST.0);
+    is_own.then(|| Principal::Host(host.identity.clone()))
+}

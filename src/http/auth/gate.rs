@@ -1,0 +1,106 @@
+//! The gate of a port with managed TLS. The handshake proves only that a client has the key of its certificate; here that
+//! key decides, once for each connection, what the connection reaches.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::{Method, Request};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+use super::denied::Denied;
+use super::enrolled::EnrolledHost;
+use crate::access::hosts::{HostIdentity, HostRefusal, KeyId};
+use crate::http::reply::{self, Reply};
+use crate::http::{ApiState, Endpoint, ListenerOptions, Port, Source, v2};
+use crate::membership::enrolment::ENROLMENT_PATH;
+use crate::net::managed::{MemberTls, identify_key};
+use crate::service::hosts::HostError;
+
+/// The longest wait for an enrolment that another member has just committed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The limits of a connection that is not enrolled.
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
+const STRANGER_BODY_BYTES_MAX: usize = 4096;
+
+/// Restricts the endpoint and the options of a connection with this certificate. Returns the host, if it is an enrolled one.
+///
+/// Only a member's certificate at the peer port is passed on to handlers: the names in any other are the client's own choice.
+pub(in crate::http) async fn admit(
+    tls: &MemberTls,
+    certificate: Option<&CertificateDer<'_>>,
+    is_peer_port: bool,
+    (endpoint, options): (&mut Endpoint, &mut ListenerOptions),
+) -> Option<(Arc<ApiState>, Arc<HostIdentity>)> {
+    if is_peer_port && certificate.is_some_and(|own| tls.is_member(own)) {
+        return None;
+    }
+    options.ignores_common_names = true;
+    let key = certificate.and_then(identify_key);
+    if let (Endpoint::Member(_, api), Some(key)) = (&*endpoint, key) {
+        if api.service.find_host(key).is_err() {
+            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
+        }
+        if let Ok((_, enrolment)) = api.service.find_host(key) {
+            let identity = Arc::new(enrolment.identity);
+            options.host = Some(EnrolledHost {
+                identity: identity.clone(),
+                is_worker: enrolment.token.is_some(),
+            });
+            return Some((api.clone(), identity));
+        }
+    }
+    *options = ListenerOptions {
+        ignores_common_names: true,
+        ..ListenerOptions::default()
+    };
+    *endpoint = restrict(endpoint.clone(), key);
+    None
+}
+
+/// Returns an endpoint that has only enrolment, and one request for each connection.
+fn restrict(endpoint: Endpoint, key: Option<KeyId>) -> Endpoint {
+    let mut policy = endpoint.policy().clone();
+    policy.limits.read = STRANGER_TIMEOUT;
+    policy.limits.value_bytes = STRANGER_BODY_BYTES_MAX;
+    Endpoint::Service(
+        Arc::new(policy),
+        Arc::new(move |source, request| {
+            let endpoint = endpoint.clone();
+            Box::pin(async move {
+                let mut reply = respond(&endpoint, key, source, request).await;
+                reply
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
+                reply
+            })
+        }),
+    )
+}
+
+async fn respond(
+    endpoint: &Endpoint,
+    key: Option<KeyId>,
+    source: &Source,
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let api = match endpoint {
+        Endpoint::Member(_, api) => api,
+        // It has no list of hosts.
+        Endpoint::Standby(Port::Client, standby) => return standby.redirect(request),
+        Endpoint::Standby(..) | Endpoint::Service(..) => return reply::leaderless(0),
+    };
+    let error = match key {
+        Some(key) if request.method() == Method::POST && request.uri().path() == ENROLMENT_PATH => {
+            return v2::hosts::check_in(api, key, source, request).await;
+        }
+        Some(key) => api.service.find_host(key).err(),
+        None => None,
+    };
+    let error = error.unwrap_or(HostError::Refused(HostRefusal::UnknownKey));
+    let denied = Denied::Enrolment(error.to_string());
+    denied.log(source, request);
+    reply::denied_message(&denied)
+}

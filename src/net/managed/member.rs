@@ -1,0 +1,161 @@
+//! The certificates of a member.
+//!
+//! While a secret is replaced, a member has a certificate from each CA. The CAs do not sign each other: that certificate would
+//! be public, and would let the holder of the old secret pass under the new CA for ever.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
+
+use super::ca::{Ca, HostKey};
+use super::verify::{AnyKey, Members};
+use crate::cluster::join_token::{JoinToken, P256Key};
+use crate::cluster::secret::Secret;
+use crate::net::certificate::server_name;
+use crate::net::tls::{Connector, Error, provider};
+
+/// The managed TLS of a member or a standby, for both ports and for requests to other members.
+pub(crate) struct MemberTls {
+    /// The host names and addresses in its certificates.
+    hosts: Vec<String>,
+    current: RwLock<Arc<Keys>>,
+    /// The connector for the peer ports of other members.
+    pub(crate) connector: Connector,
+}
+
+/// Everything that is derived from the secrets, each list in their order.
+struct Keys {
+    secrets: Vec<Secret>,
+    cas: Vec<Ca>,
+    certificates: Vec<Arc<CertifiedKey>>,
+    members: Arc<Members>,
+}
+
+impl MemberTls {
+    /// Makes a key and its certificates. Those of `hosts` that cannot be in a certificate are left out.
+    pub(crate) fn open(
+        secrets: Vec<Secret>,
+        hosts: impl IntoIterator<Item = String>,
+    ) -> Result<Arc<Self>, Error> {
+        let valid = hosts.into_iter().flat_map(|host| server_name(&host));
+        let mut hosts: Vec<String> = valid.map(|name| name.to_str().into_owned()).collect();
+        hosts.sort();
+        hosts.dedup();
+        let connector = Connector::default();
+        Ok(Arc::new(Self {
+            current: RwLock::new(Keys::derive(secrets, &hosts, &connector)?),
+            hosts,
+            connector,
+        }))
+    }
+
+    /// Uses these secrets for new connections. After an error the old ones stay.
+    pub(crate) fn replace(&self, secrets: Vec<Secret>) -> Result<(), Error> {
+        let keys = Keys::derive(secrets, &self.hosts, &self.connector)?;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        Ok(())
+    }
+
+    /// Returns the keys of the CAs, the current one first.
+    pub(crate) fn cas(&self) -> Vec<P256Key> {
+        self.keys().cas.iter().map(|ca| ca.key).collect()
+    }
+
+    /// Returns whether a token was made from one of the secrets.
+    pub(crate) fn verifies(&self, token: &JoinToken) -> bool {
+        self.keys()
+            .secrets
+            .iter()
+            .any(|secret| token.is_signed_by(secret))
+    }
+
+    /// Returns whether a certificate is that of a holder of one of the secrets.
+    pub(crate) fn is_member(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.keys().members.include(certificate)
+    }
+
+    /// Returns the certificate of a client and those of all CAs, as PEM.
+    pub(crate) fn issue(&self, name: &str, key: &P256Key) -> Result<(String, String), Error> {
+        let cas = &self.keys().cas;
+        let all = cas.iter().map(Ca::to_pem).collect::<Result<_, _>>()?;
+        Ok((cas[0].issue_to_client(name, key)?, all))
+    }
+
+    /// Returns the settings of a port.
+    pub(in crate::net) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, Error> {
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(Error::library)?
+            .with_client_cert_verifier(AnyKey::new())
+            .with_cert_resolver(self.clone());
+        // A resumed session would outlive its CA.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(config)
+    }
+
+    fn keys(&self) -> Arc<Keys> {
+        self.current
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+impl Keys {
+    /// Derives the keys, and has `connector` use them.
+    fn derive(
+        secrets: Vec<Secret>,
+        hosts: &[String],
+        connector: &Connector,
+    ) -> Result<Arc<Self>, Error> {
+        if secrets.is_empty() || !secrets.iter().all(Secret::looks_random) {
+            return Err(Error::library(
+                "the secret is not random: make one with etcdctl secret new",
+            ));
+        }
+        let key = HostKey::generate()?;
+        let cas = secrets
+            .iter()
+            .map(Ca::derive)
+            .collect::<Result<Vec<_>, _>>()?;
+        let certificates = cas.iter().map(|ca| ca.issue_to_member(&key, hosts));
+        let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
+        let keys: Vec<_> = cas.iter().map(|ca| ca.key).collect();
+        let members = Members::new(
+            &keys,
+            "it does not use -tls managed with a secret of this host",
+        );
+        connector.use_managed(certificates[0].clone(), members.clone())?;
+        Ok(Arc::new(Self {
+            secrets,
+            cas,
+            certificates,
+            members,
+        }))
+    }
+}
+
+impl ResolvesServerCert for MemberTls {
+    /// Chooses the first certificate from a CA that the client names (RFC 8446, 4.2.4), or else the first.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let (keys, wanted) = (
+            self.keys(),
+            hello.certificate_authorities().unwrap_or_default(),
+        );
+        let mut names = keys.members.names.iter();
+        let chosen = names.position(|name| wanted.iter().any(|one| one.as_ref() == name.as_ref()));
+        keys.certificates.get(chosen.unwrap_or(0)).cloned()
+    }
+}
+
+/// Without the secrets.
+impl fmt::Debug for MemberTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MemberTls(..)")
+    }
+}

@@ -1,0 +1,82 @@
+//! The path from the links of a member to its driver.
+
+use std::sync::Arc;
+use std::thread;
+
+use tracing::error;
+
+use crate::bootstrap::local::load_store;
+use crate::consensus::message::{Body, Message, RaftKind};
+use crate::consensus::{DriverInput, InputSender};
+use crate::store::{HistoryLimits, Store};
+use crate::transport::{Inbox, Report};
+use crate::wal::{RealDisk, StorageError};
+
+/// Turn what peers send into inputs of the driver. A snapshot, which is on disk by now, is first read, on another
+/// thread.
+pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
+    Arc::new(move |news| {
+        let input = match news {
+            Report::Received(received) => {
+                let (message, room) = received.into_parts();
+                if is_snapshot(&message) {
+                    let (inputs, disk) = (inputs.clone(), disk.clone());
+                    thread::spawn(move || match read_snapshot(&disk, &message, limits) {
+                        Ok(store) => {
+                            let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
+                            drop(room);
+                        }
+                        Err(SnapshotError::Storage(error)) if !error.is_missing() => {
+                            let _ = inputs.send(DriverInput::DiskFailed(error));
+                        }
+                        // The file is missing if a newer snapshot was received meanwhile.
+                        Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
+                    });
+                    return;
+                }
+                DriverInput::Message(message, Some(room))
+            }
+            Report::Unreachable(member) => DriverInput::Unreachable(member),
+            Report::AddressChanged { from, peer_url } => {
+                DriverInput::AddressChanged(from, peer_url)
+            }
+            Report::Removed(by) => DriverInput::Removed(by),
+            Report::IsCopy { by, sentence } => DriverInput::IsCopy(by, sentence),
+            Report::SnapshotDamaged(index) => DriverInput::SnapshotDamaged(index),
+            Report::SnapshotSent {
+                to,
+                delivered,
+                index: _,
+            } => DriverInput::SnapshotSent(to, delivered),
+        };
+        // A driver that has ended takes no inputs.
+        let _ = inputs.send(input);
+    })
+}
+
+fn is_snapshot(message: &Message) -> bool {
+    matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot)
+}
+
+/// An unusable snapshot from the leader.
+#[derive(Debug, thiserror::Error)]
+enum SnapshotError {
+    /// The message does not describe a snapshot.
+    #[error("the message does not describe a snapshot")]
+    NoSnapshot,
+    /// Its file cannot be read or decoded.
+    #[error("{0}")]
+    Storage(StorageError),
+}
+
+fn read_snapshot(
+    disk: &RealDisk,
+    message: &Message,
+    limits: HistoryLimits,
+) -> Result<Store, SnapshotError> {
+    let Body::Raft(raft) = &message.body else {
+        return Err(SnapshotError::NoSnapshot);
+    };
+    let meta = raft.snapshot.as_ref().ok_or(SnapshotError::NoSnapshot)?;
+    load_store(disk, meta, limits).map_err(SnapshotError::Storage)
+}

@@ -1,0 +1,120 @@
+//! The start with managed TLS: a member's certificates and the first rules of its cluster, and a worker's token.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::info;
+
+use crate::access::Permissions;
+use crate::access::hosts::{HostChange, HostRefusal};
+use crate::cluster::join_token::JoinToken;
+use crate::config::{MemberConfig, hostname, roles};
+use crate::host::{Failure, systemd};
+use crate::membership::Secrets;
+use crate::membership::secrets::read_private;
+use crate::net::managed::MemberTls;
+use crate::service::Service;
+use crate::service::hosts::HostError;
+use crate::user_file;
+use crate::yaml::read::read;
+use crate::yaml::report::Report;
+
+/// The time between two attempts to secure the cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The managed TLS of a member or a standby.
+#[derive(Clone)]
+pub(super) struct ManagedTls {
+    pub(super) tls: Arc<MemberTls>,
+    roles: Arc<BTreeMap<String, Permissions>>,
+}
+
+impl ManagedTls {
+    /// Derives the certificates and reads the roles; none without `-tls managed`, and for a worker.
+    pub(super) fn open(config: &MemberConfig, secrets: &Secrets) -> Result<Option<Self>, Failure> {
+        if !config.managed.is_on || config.proxy.is_some() {
+            return Ok(None);
+        }
+        let failed = |why: &str| Failure::Options(format!("-tls managed: {why}"));
+        let secrets = secrets.current();
+        if secrets.is_empty() {
+            return Err(failed(
+                "there is no secret: put one from etcdctl secret new into -peer-secret-file, or the credential etcd.peer-secret",
+            ));
+        }
+        let ports = [&config.client, &config.peer].into_iter().chain(&config.v3);
+        let hosts = ports
+            .map(|port| port.advertised.host.clone())
+            .chain(["localhost", "127.0.0.1", "::1"].map(String::from))
+            .chain(hostname())
+            .chain(config.allowed_hosts.iter().cloned());
+        let roles = config.managed.roles_file.as_deref().map(read_roles);
+        Ok(Some(Self {
+            tls: MemberTls::open(secrets, hosts).map_err(|error| failed(&error.to_string()))?,
+            roles: Arc::new(roles.transpose()?.unwrap_or_default()),
+        }))
+    }
+
+    /// Waits until this member has applied the first rules, and proposes them if the cluster has none. It is safe to cancel.
+    pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
+        let is_secured = || service.hosts().is_managed;
+        while !is_secured() {
+            systemd::status("waiting for a leader, to turn on access control");
+            if service.barrier().await.is_ok() && !is_secured() {
+                match service
+                    .change_hosts(&HostChange::Secure((*self.roles).clone()))
+                    .await
+                {
+                    Ok(()) => info!(
+                        roles = self.roles.len(),
+                        "managed TLS turned on, with access control"
+                    ),
+                    Err(HostError::Refused(HostRefusal::NotManaged)) => {
+                        return Err(Failure::Options(
+                            "-tls managed needs cluster version 4: upgrade all members without it, and run etcdctl \
+                             cluster-version raise first"
+                                .to_owned(),
+                        ));
+                    }
+                    Err(_) => {}
+                }
+            }
+            if !is_secured() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_roles(path: &Path) -> Result<BTreeMap<String, Permissions>, Failure> {
+    let failed = |why: &str| Failure::Options(format!("-roles-file: {}", why.trim_end()));
+    let name = path.display().to_string();
+    let text = user_file::read(path, user_file::SIZE_MAX);
+    let text = text.map_err(|error| failed(&format!("cannot read {name}: {error}")))?;
+    let mut report = Report::default();
+    let roles = read(&text, &mut report).map(|node| roles::read(&node, &mut report));
+    roles
+        .filter(|_| report.is_clean())
+        .ok_or_else(|| failed(&report.to_text(&name)))
+}
+
+/// Reads the token of `-join-token-file`.
+pub(super) fn read_token(config: &MemberConfig) -> Result<Option<JoinToken>, Failure> {
+    let Some(path) = &config.managed.token_file else {
+        return Ok(None);
+    };
+    let failed = |why: String| Failure::Options(format!("-join-token-file: {why}"));
+    let text = read_private(path).map_err(|error| failed(error.to_string()))?;
+    // An editor may have wrapped the line.
+    let words = text
+        .lines()
+        .map(user_file::strip_comment)
+        .flat_map(str::split_whitespace);
+    let token = JoinToken::parse(&words.collect::<String>());
+    token
+        .map(Some)
+        .map_err(|error| failed(format!("{}: {error}", path.display())))
+}

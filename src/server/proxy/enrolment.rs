@@ -1,0 +1,319 @@
+//! The enrolment of a worker. It checks in for as long as it runs: that enrols it, also again after a restore, tells the
+//! leader that its name is in use, and brings it the CAs of new secrets.
+
+use std::io;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::Request;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::tracker::list_registered;
+use crate::access::hosts::check_name;
+use crate::bootstrap::TokenDirectory;
+use crate::cluster::Address;
+use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
+use crate::config::MemberConfig;
+use crate::host::Failure;
+use crate::host::log_limit::RepeatFilter;
+use crate::http::proxy::Route;
+use crate::membership::client::list_reasons;
+use crate::membership::enrolment::{CheckIn, ENROLMENT_PATH, Verdict};
+use crate::net::http::Connection;
+use crate::net::managed::HostKey;
+use crate::net::pool::Pool;
+use crate::net::tls::{self, Connector};
+use crate::net::{ConnectOptions, ProxyRule};
+use crate::server::managed::read_token;
+use crate::transport::http::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT};
+use crate::transport::timeouts::scaled;
+use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
+
+/// The time between two check-ins, and the same while the worker is refused or has no route.
+const INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timeout for one check-in: longer than a member waits for its cluster.
+const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The number of the format of the record in the data directory.
+const FORMAT: u64 = 1;
+
+/// The identity of a worker, and its task.
+pub(super) struct Enrolment {
+    /// The connector for all connections to members.
+    pub(super) tls: Connector,
+    disk: RealDisk,
+    record: Record,
+    token: Option<JoinToken>,
+    peers: Vec<Address>,
+    discovery: Option<TokenDirectory>,
+    /// The connections to the member in use and to the leader.
+    pool: Pool,
+    refusal: watch::Sender<Option<String>>,
+}
+
+/// The content of the file in the data directory.
+struct Record {
+    name: String,
+    key: HostKey,
+    /// The CAs that it trusts.
+    cas: Vec<P256Key>,
+    /// The last token. Each pins its CA only once: the members may have dropped that CA since.
+    token: Option<ShortId>,
+}
+
+impl Enrolment {
+    /// Loads the identity, or makes one. Returns none for a worker that has no token and never had one.
+    pub(super) fn open(config: &MemberConfig, disk: RealDisk) -> Result<Option<Self>, Failure> {
+        let token = read_token(config)?;
+        let stored = load_enrolment(&disk)?.map(|bytes| {
+            Record::decode(&bytes).ok_or_else(|| {
+                Failure::Directory(format!(
+                    "{} is damaged, or of a later release: remove it, and this worker enrols again with its join token",
+                    config.data_dir.join(ENROLMENT_FILE).display()
+                ))
+            })
+        });
+        let stored = stored.transpose()?;
+        if stored.is_none() && token.is_none() {
+            let why =
+                "-tls managed: a worker needs -join-token-file, or the credential etcd.join-token";
+            return if config.managed.is_on {
+                Err(Failure::Options(why.to_owned()))
+            } else {
+                Ok(None)
+            };
+        }
+        let failed = |error: tls::Error| Failure::Other(error.to_string());
+        let mut record = match stored {
+            // As for a member, a new host name changes nothing.
+            Some(stored) if stored.name == config.name || !config.name_chosen => stored,
+            // Another name is another host, such as a copy of an image.
+            stored => Record {
+                name: config.name.clone(),
+                key: HostKey::generate().map_err(failed)?,
+                token: stored.as_ref().and_then(|old| old.token),
+                cas: stored.map_or_else(Vec::new, |old| old.cas),
+            },
+        };
+        check_name(&record.name).map_err(|error| Failure::Options(format!("-name: {error}")))?;
+        if let Some(JoinToken { claims, .. }) = &token
+            && record.token.replace(claims.id) != Some(claims.id)
+            && !record.cas.contains(&claims.ca)
+        {
+            // The others may be of a stolen secret, whose holder must not get this token.
+            record.cas = vec![claims.ca];
+        }
+        let encoded = record.encode();
+        if load_enrolment(&disk)?.as_ref() != Some(&encoded) {
+            save_enrolment(&disk, &encoded)?;
+        }
+        let tls = Connector::required();
+        record
+            .key
+            .configure(&tls, &record.name, &record.cas)
+            .map_err(failed)?;
+        Ok(Some(Self {
+            tls,
+            disk,
+            record,
+            token,
+            peers: config.peers.clone(),
+            discovery: crate::server::tls::token_directory(config)?,
+            pool: Pool::new(2, 2 * INTERVAL),
+            refusal: watch::Sender::new(Some("not enrolled yet".to_owned())),
+        }))
+    }
+
+    /// Returns the reason why the last check-in failed, now and later.
+    pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
+        self.refusal.subscribe()
+    }
+
+    /// Checks in for ever.
+    pub(super) async fn run(mut self, mut route: watch::Receiver<Route>) {
+        let mut warnings = RepeatFilter::default();
+        loop {
+            let members = route.borrow().members.clone();
+            let verdict = self.check_in(members).await;
+            let mut is_done = !verdict.cas.is_empty();
+            if is_done {
+                if self.refusal.send_replace(None).is_some() {
+                    info!(name = self.record.name, "enrolled");
+                }
+                let mut warning = verdict
+                    .message
+                    .map(|why| format!("the new join token is not used: {why}"));
+                match self.trust(&verdict.cas) {
+                    // The members learn of a change by the next check-in.
+                    Ok(has_changed) => is_done = !has_changed,
+                    Err(error) => {
+                        warning = Some(format!("the CAs of the members are not recorded: {error}"))
+                    }
+                }
+                if let Some(warning) = warning.filter(|warning| warnings.is_new(warning)) {
+                    warn!("{warning}");
+                }
+            } else {
+                self.refusal.send_replace(verdict.message);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            if is_done {
+                let lost = async { route.wait_for(|route| route.fault.is_some()).await.is_ok() };
+                let _ = timeout(INTERVAL - RETRY_INTERVAL, lost).await;
+            }
+        }
+    }
+
+    /// Returns the verdict of the leader, or else of any member, or else the reasons why none responded.
+    async fn check_in(&self, members: Vec<Address>) -> Verdict {
+        let known = members.into_iter().chain(self.peers.clone());
+        let mut reasons = Vec::new();
+        let mut verdict = self.ask_any(known.collect(), &mut reasons).await;
+        if let (None, Some(tokens)) = (&verdict, &self.discovery) {
+            let registered = list_registered(tokens).await.unwrap_or_else(|error| {
+                reasons.push((tokens.url().service.clone(), error));
+                Vec::new()
+            });
+            verdict = self.ask_any(registered, &mut reasons).await;
+        }
+        let Some(mut verdict) = verdict else {
+            reasons.sort_by(|one, other| one.0.cmp(&other.0));
+            return Verdict {
+                message: Some(format!(
+                    "no member accepts this worker: {}",
+                    list_reasons(&reasons)
+                )),
+                ..Verdict::default()
+            };
+        };
+        if let Some(Ok(leader)) = verdict.leader.as_deref().map(Address::parse) {
+            verdict = self
+                .ask_any(vec![leader], &mut reasons)
+                .await
+                .unwrap_or(verdict);
+        }
+        if verdict.cas.is_empty() {
+            verdict.message = Some(format!(
+                "enrolment refused: {}",
+                verdict.message.unwrap_or_default()
+            ));
+        }
+        verdict
+    }
+
+    /// Asks one address after the other, except those that have failed, until a member decides.
+    async fn ask_any(
+        &self,
+        addresses: Vec<Address>,
+        reasons: &mut Vec<(Address, io::Error)>,
+    ) -> Option<Verdict> {
+        for address in addresses {
+            if reasons
+                .iter()
+                .any(|(failed, _)| failed.is_same_endpoint(&address))
+            {
+                continue;
+            }
+            match timeout(scaled(TIMEOUT), self.ask(&address))
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+            {
+                Ok(verdict) => return Some(verdict),
+                Err(error) => reasons.push((address, error)),
+            }
+        }
+        None
+    }
+
+    /// Sends one check-in. The token is sent only after the handshake has shown that the server is a member.
+    async fn ask(&self, address: &Address) -> io::Result<Verdict> {
+        let options = ConnectOptions {
+            timeout: scaled(CONNECT_TIMEOUT),
+            keepalive: None,
+        };
+        let mut connection = match self.pool.take(address) {
+            Some(connection) => connection,
+            None => Connection::open(address, &self.tls, &ProxyRule::Direct, options).await?,
+        };
+        let body = serde_json::to_vec(&CheckIn {
+            name: self.record.name.clone(),
+            token: self.token.as_ref().map(JoinToken::to_text),
+            cas: self
+                .record
+                .cas
+                .iter()
+                .map(|ca| ca.id().to_string())
+                .collect(),
+        })?;
+        let request = Request::post(ENROLMENT_PATH).body(Full::from(body));
+        let response = connection.send(request.map_err(io::Error::other)?).await;
+        let (head, body) = response.map_err(io::Error::other)?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let body = body.map_err(io::Error::other)?.to_bytes();
+        self.pool.release(connection);
+        let verdict: Verdict = serde_json::from_slice(&body).unwrap_or_default();
+        if head.status.is_success() || head.status.is_client_error() {
+            return Ok(verdict);
+        }
+        Err(io::Error::other(
+            verdict
+                .message
+                .unwrap_or_else(|| "it is not a member".to_owned()),
+        ))
+    }
+
+    /// Trusts these CAs and no others, once they are on disk. Returns whether that is a change.
+    fn trust(&mut self, keys: &[String]) -> io::Result<bool> {
+        let cas: Option<Vec<_>> = keys.iter().map(|key| P256Key::parse(key)).collect();
+        let cas = cas.ok_or(io::ErrorKind::InvalidData)?;
+        let record = &mut self.record;
+        if cas.len() == record.cas.len() && cas.iter().all(|ca| record.cas.contains(ca)) {
+            return Ok(false);
+        }
+        let old = std::mem::replace(&mut record.cas, cas);
+        if let Err(error) = save_enrolment(&self.disk, &record.encode()) {
+            record.cas = old;
+            return Err(io::Error::other(error));
+        }
+        record
+            .key
+            .configure(&self.tls, &record.name, &record.cas)
+            .map_err(io::Error::other)?;
+        info!(count = record.cas.len(), "CAs of the members recorded");
+        Ok(true)
+    }
+}
+
+impl Record {
+    fn encode(&self) -> Vec<u8> {
+        let record = json!({
+            "format": FORMAT,
+            "name": self.name,
+            "key": self.key.to_pem(),
+            "cas": self.cas.iter().map(P256Key::to_string).collect::<Vec<_>>(),
+            "token": self.token.map(|id| id.to_string()),
+        });
+        format!("{record}\n").into_bytes()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let record: Value = serde_json::from_slice(bytes).ok()?;
+        let cas = record["cas"]
+            .as_array()
+            .filter(|cas| !cas.is_empty() && record["format"] == FORMAT)?;
+        Some(Self {
+            name: record["name"].as_str()?.to_owned(),
+            key: HostKey::from_pem(record["key"].as_str()?)?,
+            cas: cas
+                .iter()
+                .map(|ca| P256Key::parse(ca.as_str()?))
+                .collect::<Option<_>>()?,
+            token: Some(ShortId::parse(record["token"].as_str()?)?),
+        })
+    }
+}

@@ -1,0 +1,400 @@
+//! Enrolment and revocation of hosts. Callers of [`Service::add_client`] and [`Service::change_hosts`] need
+//! [`Need::ChangeCluster`](crate::access::Need), which is checked when they are identified.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tracing::info;
+
+use super::{Refused, Service};
+use crate::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId};
+use crate::access::{Principal, ROOT};
+use crate::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
+use crate::consensus::{Role, wall_clock};
+use crate::net::managed::MemberTls;
+use crate::net::tls;
+use crate::store::codec::encode_host_change;
+
+/// The time for which the leader must have heard nothing from a host before another key gets its name.
+const SILENCE: Duration = Duration::from_secs(60);
+
+/// The rate at which a member writes enrolments to the log: a burst, and then one in each interval.
+const BURST: u32 = 500;
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The longest time between the loss of a key's rights and the end of its connections. Its requests fail at once.
+const CLOSE_DELAY: Duration = Duration::from_millis(200);
+
+/// The state of managed TLS that is not replicated.
+pub(super) struct Registrar {
+    tls: Arc<MemberTls>,
+    activity: Mutex<Activity>,
+    /// The number of withdrawals, and the CAs: when they change, connections check their keys again.
+    epoch: watch::Sender<(u64, Vec<P256Key>)>,
+}
+
+/// The recent requests of hosts.
+#[derive(Default)]
+struct Activity {
+    /// The last check-in of each key, or the first request for its name.
+    heard: BTreeMap<KeyId, Instant>,
+    /// The time at which a whole burst is allowed again.
+    rested: Option<Instant>,
+}
+
+/// A worker's request to be enrolled, or to stay so.
+pub(crate) struct Application {
+    /// The key that it has proved in the handshake.
+    pub(crate) key: KeyId,
+    pub(crate) name: String,
+    pub(crate) token: Option<String>,
+    pub(crate) cas: BTreeSet<ShortId>,
+}
+
+/// The failure of an operation on hosts.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HostError {
+    #[error(transparent)]
+    Refused(#[from] HostRefusal),
+    #[error(transparent)]
+    InvalidToken(#[from] InvalidToken),
+    #[error(
+        "the join token was not made from a secret of this cluster, or was altered: make another with etcdctl token new"
+    )]
+    ForeignToken,
+    #[error("the join token {0} has expired: make another with etcdctl token new")]
+    ExpiredToken(ShortId),
+    #[error("a join token cannot give the role root")]
+    RootToken,
+    #[error(
+        "the host {0} has no CA of the current secrets: give a worker a new join token, or repeat etcdctl host add for a client"
+    )]
+    LacksCa(String),
+    #[error(
+        "the name {0} is in use; it passes to this host once the leader has heard nothing from the other for {seconds} s",
+        seconds = SILENCE.as_secs()
+    )]
+    NameInUse(String),
+    #[error("too many enrolments; try again")]
+    TooFast,
+    /// Another change was committed first.
+    #[error("{0}")]
+    Overtaken(String),
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+    #[error("cluster unavailable: {0:?}")]
+    Unavailable(Refused),
+}
+
+impl From<Refused> for HostError {
+    fn from(refused: Refused) -> Self {
+        Self::Unavailable(refused)
+    }
+}
+
+impl Registrar {
+    pub(super) fn new(tls: Arc<MemberTls>) -> Self {
+        Self {
+            tls,
+            activity: Mutex::default(),
+            epoch: watch::Sender::default(),
+        }
+    }
+
+    fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Activity {
+    /// Returns whether this member, which has led for `led`, has heard nothing from a key for [`SILENCE`].
+    fn is_silent(&mut self, key: KeyId, led: Duration, now: Instant) -> bool {
+        // A host that another member has just enrolled is not known here yet.
+        let heard = *self.heard.entry(key).or_insert(now);
+        now.duration_since(heard).min(led) >= SILENCE
+    }
+
+    /// Counts an enrolment, unless it would exceed the rate.
+    fn take_turn(&mut self, now: Instant) -> bool {
+        let rested = self.rested.map_or(now, |rested| rested.max(now)) + INTERVAL;
+        let is_allowed = rested - now <= BURST * INTERVAL;
+        if is_allowed {
+            self.rested = Some(rested);
+        }
+        is_allowed
+    }
+}
+
+impl Service {
+    /// Returns the hosts as this member has applied them.
+    pub(crate) fn hosts(&self) -> Hosts {
+        self.applied().store.hosts().clone()
+    }
+
+    /// Returns whether the rights with which a host connected have not been withdrawn.
+    pub(crate) fn admits(&self, caller: &Principal) -> bool {
+        self.applied().store.hosts().admits(caller)
+    }
+
+    /// Returns the CAs of this member, the current one first; none without managed TLS.
+    pub(crate) fn cas(&self) -> Vec<P256Key> {
+        self.registrar()
+            .map(|own| own.tls.cas())
+            .unwrap_or_default()
+    }
+
+    /// Returns the client URL of the leader, if that is another member.
+    pub(crate) fn find_other_leader(&self) -> Option<String> {
+        let applied = self.applied();
+        let status = applied.raft_status;
+        let leader = status.leader.filter(|_| status.role != Role::Leader)?;
+        Some(applied.store.member(leader)?.client_url.clone())
+    }
+
+    /// Returns the name and the enrolment of the host with this key, if this member may serve it.
+    pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
+        let hosts = self.hosts();
+        let (name, enrolment) = hosts.find(key)?;
+        if !self.cas().iter().any(|ca| enrolment.cas.contains(&ca.id())) {
+            return Err(HostError::LacksCa(name.to_owned()));
+        }
+        Ok((name.to_owned(), enrolment.clone()))
+    }
+
+    /// Waits until the connections of a host must end.
+    pub(crate) async fn wait_for_withdrawal(&self, host: &HostIdentity) {
+        let Ok(registrar) = self.registrar() else {
+            return;
+        };
+        let mut epoch = registrar.epoch.subscribe();
+        while self
+            .find_host(host.key)
+            .is_ok_and(|(_, now)| now.identity == *host)
+            && epoch.changed().await.is_ok()
+        {}
+    }
+
+    /// Wakes [`Service::wait_for_withdrawal`] after each withdrawal and each change of the secrets. Ends at once without managed TLS.
+    pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
+        while let Ok(registrar) = self.registrar() {
+            let hosts = self.hosts();
+            let epoch = (hosts.withdrawals, registrar.tls.cas());
+            if *registrar.epoch.borrow() != epoch {
+                registrar.epoch.send_replace(epoch);
+                registrar
+                    .activity()
+                    .heard
+                    .retain(|key, _| hosts.find(*key).is_ok());
+            }
+            drop(hosts);
+            tokio::time::sleep(CLOSE_DELAY).await;
+        }
+    }
+
+    /// Enrols a worker, or notes that an enrolled host is alive. Such a host needs no valid token; if it has a new one that is
+    /// refused, the reason is returned.
+    pub(crate) async fn check_in(
+        &self,
+        application: &Application,
+    ) -> Result<Option<HostError>, HostError> {
+        let Application {
+            key,
+            name,
+            token,
+            cas,
+        } = application;
+        let known = match self.find_host(*key) {
+            Ok((own, _)) if own != *name => return Err(HostRefusal::OtherName(own).into()),
+            Ok((_, known)) => known,
+            Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
+                if token.is_some() =>
+            {
+                return self.enrol(application).await.map(|()| None);
+            }
+            Err(error) => return Err(error),
+        };
+        self.registrar()?
+            .activity()
+            .heard
+            .insert(*key, Instant::now());
+        let id = token
+            .as_deref()
+            .map(|text| JoinToken::parse(text).map(|token| token.claims.id).ok());
+        let mut warning = None;
+        if id.is_some_and(|id| id != known.token) {
+            match self.enrol(application).await {
+                Ok(()) => return Ok(None),
+                Err(error) => warning = Some(error),
+            }
+        }
+        if known.cas != *cas {
+            self.take_turn()?;
+            self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
+        }
+        Ok(warning)
+    }
+
+    async fn enrol(&self, application: &Application) -> Result<(), HostError> {
+        let Application {
+            key,
+            name,
+            token,
+            cas,
+        } = application;
+        let Claims { id, role, .. } =
+            self.verify_join_token(token.as_deref().unwrap_or_default())?;
+        // It also confirms that this member still leads, if it believes so.
+        self.barrier().await?;
+        let holder = self
+            .hosts()
+            .get(name)
+            .map(|host| host.enrolment.identity.key);
+        let replaces = holder.filter(|holder| holder != key);
+        let change = HostChange::Enrol {
+            name: name.clone(),
+            enrolment: Enrolment {
+                identity: HostIdentity { key: *key, role },
+                token: Some(id),
+                cas: cas.clone(),
+            },
+            replaces,
+        };
+        self.try_change(&change)?;
+        if let Some(holder) = replaces {
+            let led = self.find_time_as_leader();
+            if !self
+                .registrar()?
+                .activity()
+                .is_silent(holder, led, Instant::now())
+            {
+                return Err(HostError::NameInUse(name.clone()));
+            }
+        }
+        self.take_turn()?;
+        self.commit(&change).await?;
+        info!(name, token = %id, is_reinstalled = replaces.is_some(), "host enrolled");
+        Ok(())
+    }
+
+    /// Enrols a client with the current CAs. Returns its certificate and those of the CAs, as PEM.
+    pub(crate) async fn add_client(
+        &self,
+        name: &str,
+        role: String,
+        key: &P256Key,
+    ) -> Result<(String, String), HostError> {
+        let tls = &self.registrar()?.tls;
+        let change = HostChange::Enrol {
+            name: name.to_owned(),
+            enrolment: Enrolment {
+                identity: HostIdentity {
+                    key: key.into(),
+                    role,
+                },
+                token: None,
+                cas: tls.cas().iter().map(P256Key::id).collect(),
+            },
+            replaces: None,
+        };
+        self.change_hosts(&change).await?;
+        Ok(tls.issue(name, key)?)
+    }
+
+    /// Commits a change, unless it is refused in this member's state.
+    pub(crate) async fn change_hosts(&self, change: &HostChange) -> Result<(), HostError> {
+        self.try_change(change)?;
+        self.commit(change).await
+    }
+
+    /// Applies a change to a clone of the store. That gives a typed refusal, and keeps the command from a cluster whose version
+    /// is too low for it.
+    fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
+        let mut trial = self.applied().store.clone();
+        trial.change_hosts(change)
+    }
+
+    async fn commit(&self, change: &HostChange) -> Result<(), HostError> {
+        let written = self
+            .handle
+            .write_encoded(encode_host_change(change))
+            .await?;
+        written
+            .result
+            .map(drop)
+            .map_err(|error| HostError::Overtaken(error.cause))
+    }
+
+    fn verify_join_token(&self, text: &str) -> Result<Claims, HostError> {
+        let token = JoinToken::parse(text)?;
+        if !self.registrar()?.tls.verifies(&token) {
+            return Err(HostError::ForeignToken);
+        }
+        let (claims, now) = (token.claims, wall_clock().as_nanos() / 1_000_000_000);
+        if claims.expiry.is_some_and(|expiry| expiry <= now) {
+            return Err(HostError::ExpiredToken(claims.id));
+        }
+        if claims.role == ROOT {
+            return Err(HostError::RootToken);
+        }
+        Ok(claims)
+    }
+
+    /// Returns for how long this member has led; zero if it does not.
+    fn find_time_as_leader(&self) -> Duration {
+        let applied = self.applied();
+        match applied.raft_status.role {
+            Role::Leader => applied
+                .origin
+                .elapsed()
+                .saturating_sub(applied.raft_status.led_since),
+            Role::Follower | Role::Candidate => Duration::ZERO,
+        }
+    }
+
+    fn take_turn(&self) -> Result<(), HostError> {
+        let is_allowed = self.registrar()?.activity().take_turn(Instant::now());
+        is_allowed.then_some(()).ok_or(HostError::TooFast)
+    }
+
+    fn registrar(&self) -> Result<&Registrar, HostRefusal> {
+        self.registrar.as_ref().ok_or(HostRefusal::NotManaged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_counts_only_while_this_member_leads_and_listens() {
+        let (mut activity, key, start) = (Activity::default(), KeyId([1; 32]), Instant::now());
+        let (long, second) = (10 * SILENCE, Duration::from_secs(1));
+        assert!(!activity.is_silent(key, long, start), "never heard of");
+        assert!(!activity.is_silent(key, long, start + SILENCE - second));
+        assert!(activity.is_silent(key, long, start + SILENCE));
+        assert!(
+            !activity.is_silent(key, SILENCE - second, start + long),
+            "a new leader"
+        );
+        assert!(
+            !activity.is_silent(key, Duration::ZERO, start + long),
+            "a follower"
+        );
+        activity.heard.insert(key, start + long - second);
+        assert!(
+            !activity.is_silent(key, long, start + long),
+            "it has checked in"
+        );
+    }
+
+    #[test]
+    fn enrolments_have_a_burst_and_a_rate() {
+        let (mut activity, start) = (Activity::default(), Instant::now());
+        let mut count = |now| (0..2 * BURST).filter(|_| activity.take_turn(now)).count();
+        assert_eq!(count(start), 500);
+        assert_eq!(count(start + Duration::from_secs(1)), 10);
+        assert_eq!(count(start + Duration::from_secs(3600)), 500);
+    }
+}

@@ -1,0 +1,107 @@
+//! Enrolled hosts, and the first rules of a cluster with managed TLS.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::access::hosts::{HostChange, HostRefusal};
+use crate::access::ranges::{KeyRange, Permission};
+use crate::access::{Change, GUEST, NO_PASSWORD, Permissions, ROOT};
+use crate::cluster::ClusterVersion;
+use crate::store::{Action, Code, Error, Event, Store};
+
+impl Store {
+    /// Applies a change of the hosts from the log. The event is only the response; the index stays.
+    pub(super) fn apply_host_change(&mut self, change: &HostChange) -> Result<Event, Error> {
+        self.change_hosts(change).map_err(|refusal| Error {
+            code: Code::TestFailed,
+            cause: refusal.to_string(),
+            index: self.index,
+        })?;
+        Ok(self.answer_without_change(Action::Update))
+    }
+
+    /// Carries out a change of the hosts, or changes nothing.
+    pub(crate) fn change_hosts(&mut self, change: &HostChange) -> Result<(), HostRefusal> {
+        let withdrawals = self.hosts.withdrawals;
+        match change {
+            _ if self.version < ClusterVersion::V4 => return Err(HostRefusal::NotManaged),
+            HostChange::Secure(_) if self.hosts.is_managed => {}
+            HostChange::Secure(roles) => self.secure(roles),
+            _ if !self.hosts.is_managed => return Err(HostRefusal::NotManaged),
+            HostChange::Enrol { name, .. }
+            | HostChange::Revoke(name)
+            | HostChange::Forget(name)
+                if self.hosts.get(name).is_none()
+                    && self.members().any(|one| one.name == *name) =>
+            {
+                return Err(HostRefusal::Member(name.clone()));
+            }
+            HostChange::Enrol {
+                name,
+                enrolment,
+                replaces,
+            } => {
+                let role = &enrolment.identity.role;
+                if role != ROOT && !self.access.roles.contains_key(role) {
+                    return Err(HostRefusal::UnknownRole(role.clone()));
+                }
+                self.hosts.enrol(name, enrolment, *replaces)?;
+            }
+            HostChange::Confirm(key, cas) => self.hosts.confirm(*key, cas)?,
+            HostChange::Revoke(name) => self.hosts.revoke(name)?,
+            HostChange::Forget(name) => self.hosts.forget(name)?,
+            HostChange::RevokeToken(id) => self.hosts.revoke_token(*id)?,
+        }
+        if self.hosts.withdrawals != withdrawals {
+            self.update_access_hash();
+        }
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::Secure`]. A step that is refused was done before: such a user or role stays as it is.
+    fn secure(&mut self, roles: &BTreeMap<String, Permissions>) {
+        let root = Change::CreateUser {
+            name: ROOT.to_owned(),
+            password: NO_PASSWORD.to_owned(),
+            roles: [].into(),
+        };
+        let rules = Arc::make_mut(&mut self.access);
+        let _ = rules.apply_at(self.version, &root);
+        let guest = roles.get(GUEST).cloned().unwrap_or_default();
+        rules.roles.insert(GUEST.to_owned(), guest);
+        rules.enabled = true;
+        for (name, permissions) in roles {
+            let role = Change::CreateRole {
+                name: name.clone(),
+                permissions: permissions.clone(),
+            };
+            if Arc::make_mut(&mut self.access)
+                .apply_at(self.version, &role)
+                .is_ok()
+            {
+                self.grant_as_ranges(name, permissions);
+            }
+        }
+        self.hosts.is_managed = true;
+        self.update_access_hash();
+    }
+
+    /// Grants a role the v3 keys that its patterns match.
+    fn grant_as_ranges(&mut self, role: &str, Permissions { read, write }: &Permissions) {
+        for pattern in read.union(write) {
+            let range = match pattern.strip_suffix('*') {
+                Some(prefix) => KeyRange::prefix(prefix.as_bytes()),
+                None => KeyRange::single(Bytes::copy_from_slice(pattern.as_bytes())),
+            };
+            let permission = match (read.contains(pattern), write.contains(pattern)) {
+                (true, true) => Permission::ReadWrite,
+                (true, false) => Permission::Read,
+                (false, _) => Permission::Write,
+            };
+            // The file of roles has lower limits than ranges have.
+            let _ = self.set_permission(role, &range, Some(permission));
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Enrolled hosts, and the first rules of managed TLS.
+
+use data_encoding::HEXLOWER;
+
+use super::*;
+use crate::access::hosts::{Enrolment, HOSTS_MAX, HostChange, HostIdentity, HostRefusal, KeyId};
+use crate::access::{Change, GUEST, Need, Permissions, Principal};
+use crate::cluster::join_token::ShortId;
+use crate::store::mvcc::{Op, Operation, Put};
+
+const TOKEN: ShortId = ShortId([7; 8]);
+
+fn key(number: usize) -> KeyId {
+    let mut bytes = [0; 32];
+    bytes[..8].copy_from_slice(&(number as u64).to_le_bytes());
+    KeyId(bytes)
+}
+
+fn identity(number: usize, role: &str) -> HostIdentity {
+    let (key, role) = (key(number), role.to_owned());
+    HostIdentity { key, role }
+}
+
+fn enrol(name: &str, number: usize, role: &str, replaces: Option<usize>) -> HostChange {
+    HostChange::Enrol {
+        name: name.to_owned(),
+        enrolment: Enrolment {
+            identity: identity(number, role),
+            token: Some(TOKEN),
+            cas: [ShortId([9; 8])].into(),
+        },
+        replaces: replaces.map(key),
+    }
+}
+
+fn secure() -> HostChange {
+    HostChange::Secure(
+        ["a", "b"]
+            .map(|role| (role.to_owned(), Permissions::all()))
+            .into(),
+    )
+}
+
+/// Applies changes through their log entries.
+fn apply(store: &mut Store, changes: &[HostChange]) {
+    for change in changes {
+        let body = codec::encode_host_change(change);
+        assert!(codec::is_forwardable(&body));
+        let entry =
+            codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, &body)).expect("valid");
+        store
+            .apply_entry(&entry, 1, &mut Vec::new())
+            .expect("allowed");
+    }
+}
+
+fn secured(changes: &[HostChange]) -> Store {
+    let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+    apply(&mut store, &[secure()]);
+    apply(&mut store, changes);
+    store
+}
+
+fn all_changes() -> [HostChange; 7] {
+    [
+        enrol("w1", 1, "a", None),
+        enrol("w1", 2, "a", Some(1)),
+        enrol("w2", 3, "b", None),
+        HostChange::Confirm(key(2), [ShortId([8; 8]), ShortId([9; 8])].into()),
+        HostChange::Revoke("w1".to_owned()),
+        HostChange::Forget("w2".to_owned()),
+        HostChange::RevokeToken(TOKEN),
+    ]
+}
+
+#[test]
+fn securing_needs_version_4_and_acts_once() {
+    let mut old = Store::new(HistoryLimits::default());
+    assert_eq!(old.change_hosts(&secure()), Err(HostRefusal::NotManaged));
+    let mut run = Run::new();
+    run.store = secured(&[]);
+    let rules = run.store.access();
+    assert!(rules.enabled && rules.roles[GUEST].is_empty());
+    assert!(!rules.allows(&Principal::Anonymous, Need::Read, "/a"));
+    run.done(Command::ChangeAccess(Change::RemoveRole("a".to_owned())));
+    run.done(Command::ChangeAccess(Change::Disable));
+    let hash = run.store.hash();
+    apply(&mut run.store, &[secure()]);
+    assert_eq!(run.store.hash(), hash);
+}
+
+#[test]
+fn a_reinstalled_host_displaces_only_the_expected_key_of_its_role() {
+    let mut store = secured(&[enrol("w1", 1, "a", None)]);
+    let taken = Err(HostRefusal::NameTaken("w1".to_owned()));
+    for (role, replaces) in [("a", None), ("a", Some(3)), ("b", Some(1))] {
+        assert_eq!(store.change_hosts(&enrol("w1", 2, role, replaces)), taken);
+    }
+    apply(&mut store, &[enrol("w1", 2, "a", Some(1))]);
+    let displaced = Err(HostRefusal::Displaced("w1".to_owned()));
+    for name in ["w1", "w2"] {
+        assert_eq!(store.change_hosts(&enrol(name, 1, "a", Some(2))), displaced);
+    }
+    apply(
+        &mut store,
+        &[
+            HostChange::Forget("w1".to_owned()),
+            enrol("w1", 1, "a", None),
+        ],
+    );
+}
+
+#[test]
+fn a_write_in_the_log_behind_a_revocation_is_refused() {
+    let mut store = secured(&[enrol("w1", 1, "a", None)]);
+    let put = Put {
+        key: Bytes::from_static(b"/a"),
+        ..Put::default()
+    };
+    let caller = Principal::Host(Arc::new(identity(1, "a")));
+    let body = mvcc::encode_for(&caller, &Operation::Kv(Op::Put(put)));
+    let v3 = codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, &body)).expect("valid");
+    let v2 = Stamped {
+        stamp: ClusterTime::ZERO,
+        id: None,
+        command: Command::Checked {
+            check: Check {
+                rules: store.access_hash(),
+                absent: Absent::Nothing,
+            },
+            command: Box::new(set("/a", "1")),
+        },
+    };
+    for (change, is_allowed) in [
+        (enrol("w2", 2, "a", None), true),
+        (HostChange::Revoke("w1".to_owned()), false),
+    ] {
+        apply(&mut store, &[change]);
+        let revision = store.keyspace().revision();
+        store
+            .apply_entry(&v3, 1, &mut Vec::new())
+            .expect("no v2 error");
+        assert_eq!(store.keyspace().revision() > revision, is_allowed);
+        assert_eq!(store.apply(&v2, &mut Vec::new()).is_ok(), is_allowed);
+    }
+}
+
+#[test]
+fn the_number_of_hosts_is_limited() {
+    let mut store = secured(&[]);
+    let mut add = |number| store.change_hosts(&enrol(&format!("w{number}"), number, "a", None));
+    (0..HOSTS_MAX).try_for_each(&mut add).expect("allowed");
+    assert_eq!(
+        (add(HOSTS_MAX), add(0)),
+        (Err(HostRefusal::TooMany), Ok(()))
+    );
+}
+
+#[test]
+fn hosts_are_in_the_hash_and_keep_their_bytes() {
+    let mut store = secured(&[]);
+    for change in all_changes() {
+        let hash = store.hash();
+        apply(&mut store, &[change]);
+        assert_ne!(store.hash(), hash);
+    }
+    // The commands, and the image after them.
+    let commands = [secure()].into_iter().chain(all_changes());
+    let image = image::encode(&store).collect::<Vec<_>>().concat();
+    let parts = commands
+        .map(|change| codec::encode_host_change(&change).to_vec())
+        .chain([image.clone()]);
+    let text: String = parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").collect();
+    assert_eq!(
+        text,
+        include_str!("../../../tests/data/cluster-version-4/hosts.hex")
+    );
+    let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
+    assert_eq!(
+        (decoded.hosts(), decoded.access_hash()),
+        (store.hosts(), store.access_hash())
+    );
+}

@@ -18,6 +18,12 @@ pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 /// The directory of the files that `etcd-announce@.service` reads.
 pub(super) const ANNOUNCE_DIRECTORY: &str = "/etc/etcd/announce.d/";
 
+/// The directory from which systemd passes credentials to services.
+pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
+
+/// The name and the digest of each credential that earlier runs wrote. It lasts as long as these do.
+pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
+
 /// Exists while a run changes the host. If a run ends early, the next one finds it.
 pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 

@@ -40,14 +40,14 @@ pub enum Outcome {
 
 /// Makes a plan of a document. `None`, with an error in the report, if the document is rejected.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
-    prepare_with(bytes, context, "", report)
+    prepare_with(bytes, context, ["", ""], report)
 }
 
-/// Does the same as [`prepare`], on a host that has this text in its record of announced services.
+/// Does the same as [`prepare`], on a host that has these texts in its records of announced services and of credentials.
 pub(super) fn prepare_with(
     bytes: &[u8],
     context: &Context,
-    announced: &str,
+    [announced, credentials]: [&str; 2],
     report: &mut Report,
 ) -> Option<Outcome> {
     let document = match form::detect(bytes, report)? {
@@ -70,6 +70,7 @@ pub(super) fn prepare_with(
         .as_deref()
         .map(|wanted| Announcements { wanted, earlier });
     let mut plan = plan::plan_with(&checked, announcements.as_ref(), &context.host.accounts);
+    plan.add_credentials(&merged.document.credentials, credentials);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());

@@ -10,6 +10,7 @@ use crate::cloud_config::report::{Report, quoted};
 use crate::cloud_config::substitute::{HOSTNAME, find_misspelled, unknown_hostname};
 use crate::cluster::peer_address;
 use crate::config::invalid_variables::find_invalid_variables;
+use crate::config::sources::credentials::PEER_SECRET;
 use crate::host::systemd::sandbox;
 
 pub(super) fn environments(
@@ -69,6 +70,7 @@ fn note_missing_proof(document: &Document, report: &mut Report) {
         .filter(|peers| peers.value.split(',').any(is_remote));
     if let Some(peers) = peers.or(values.get("ETCD_PEERS_FILE"))
         && !proofs.iter().any(is_set)
+        && !document.credentials.contains_key(PEER_SECRET)
         && !paths.any(|path| path.value.ends_with("/etcd.peer-secret"))
     {
         let message = "joining by peers needs the same secret in /etc/credstore/etcd.peer-secret on all hosts (etcdctl \

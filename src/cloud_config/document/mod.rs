@@ -3,6 +3,7 @@
 //! A value of the wrong kind and an unknown key are ignored with a warning; the rest is used.
 
 mod announce;
+mod credentials;
 mod etcd2;
 mod files;
 mod hooks;
@@ -12,6 +13,7 @@ mod variables;
 
 pub use super::node::Located;
 pub(super) use announce::Announcement;
+pub(super) use credentials::Credentials;
 pub use files::FileEntry;
 pub use hooks::{Hook, Setting};
 pub use units::{DropIn, Unit};
@@ -44,6 +46,8 @@ pub struct Document {
     pub(super) etcd2_report: Report,
     /// Whether `etcd` has the options of `coreos.etcd2`.
     pub(super) is_etcd2: bool,
+    /// The secret, the join token and the roles.
+    pub(super) credentials: Credentials,
     /// `coreos.fleet`
     pub fleet: Variables,
     /// `coreos.flannel`
@@ -80,6 +84,7 @@ const COREOS: &[&str] = &[
     "announce",
     "etcd",
     "etcd2",
+    "etcd_roles",
     "exec_watch",
     "flannel",
     "fleet",
@@ -187,6 +192,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
         }
     }
     document.use_etcd2(report);
+    credentials::warn_if_unused(&document, report);
     document
 }
 
@@ -230,7 +236,8 @@ impl Document {
 
     fn read_coreos(&mut self, entry: &Entry<'_>, report: &mut Report) {
         match entry.name.as_str() {
-            "etcd" => variables::etcd(entry.value, &mut self.etcd, report),
+            "etcd" => variables::etcd(entry.value, &mut self.etcd, &mut self.credentials, report),
+            "etcd_roles" => credentials::read_roles(entry, &mut self.credentials, report),
             "etcd2" => etcd2::parse(entry, &mut self.etcd2, &mut self.etcd2_report),
             "fleet" => variables::fleet(entry.value, &mut self.fleet, report),
             "flannel" => variables::flannel(entry.value, &mut self.flannel, report),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::credentials::{self, Credentials};
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
@@ -108,9 +109,18 @@ const LOCKSMITH: &[(&str, &str)] = &[
     ("window_length", "REBOOT_WINDOW_LENGTH"),
 ];
 
-pub(super) fn etcd(node: &Node, variables: &mut Variables, report: &mut Report) {
+pub(super) fn etcd(
+    node: &Node,
+    variables: &mut Variables,
+    credentials: &mut Credentials,
+    report: &mut Report,
+) {
     let options = etcd_options();
-    let names: Vec<&str> = options.iter().map(|one| one.key.as_str()).collect();
+    let names: Vec<&str> = options
+        .iter()
+        .map(|one| one.key.as_str())
+        .chain(credentials::KEYS)
+        .collect();
     for mut entry in node.entries("coreos.etcd", report) {
         variables.is_set |= matches!(entry.value.value, Value::Scalar { .. });
         if let Some((old, name)) = OLD_OPTIONS.iter().find(|(old, _)| *old == entry.name) {
@@ -120,7 +130,9 @@ pub(super) fn etcd(node: &Node, variables: &mut Variables, report: &mut Report) 
             );
             entry.name = String::from(*name);
         }
-        if let Some(option) = options.iter().find(|one| one.key == entry.name) {
+        if credentials::KEYS.contains(&entry.name.as_str()) {
+            credentials::read_secret(&entry, credentials, report);
+        } else if let Some(option) = options.iter().find(|one| one.key == entry.name) {
             if option.ignored {
                 let message = format!("{} is accepted but has no effect", entry.name);
                 report.note(entry.position, message);

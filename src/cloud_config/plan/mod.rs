@@ -1,6 +1,7 @@
 //! Makes a plan of a checked document: the files to write and the commands to run; pure.
 
 mod announce;
+mod credentials;
 mod environment;
 mod files;
 mod hooks;

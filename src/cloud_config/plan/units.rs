@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::step::{Enable, File, Notify, Plan, Service, Step};
+use super::step::{Enable, Notify, Plan, Service, Step};
 use crate::cloud_config::check::Unit;
 use crate::cloud_config::{paths, quote};
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
@@ -85,13 +85,7 @@ impl Plan {
     fn write_secrets(&mut self, path: String, values: &[(&String, &String)], service: &str) {
         let line = |(name, value): &(&String, &String)| quote::file_line(name, value) + "\n";
         let text: String = values.iter().map(line).collect();
-        self.steps.push(Step::Write(File {
-            path,
-            content: text.into_bytes(),
-            mode: 0o600,
-            owner: None,
-            notify: Notify::Service(String::from(service)),
-        }));
+        self.write_private(path, &text, Notify::Service(String::from(service)));
     }
 }
 

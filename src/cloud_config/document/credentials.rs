@@ -1,0 +1,88 @@
+//! The parts of a document that become credentials of `etcd.service`: `secret`, `join-token` and `coreos.etcd-roles`. No
+//! finding quotes a secret.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+
+use super::Document;
+use crate::cloud_config::node::{Entry, Located, Value};
+use crate::cloud_config::report::Report;
+use crate::cluster::join_token::JoinToken;
+use crate::cluster::secret::Secret;
+use crate::config::roles;
+use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
+
+/// The text of each credential, by name.
+pub(in crate::cloud_config) type Credentials = BTreeMap<&'static str, Located<String>>;
+
+/// The keys of `coreos.etcd` that are no variables.
+pub(super) const KEYS: [&str; 2] = ["secret", "join_token"];
+
+/// Reads one of [`KEYS`]. A value that etcd refuses is written too, so that its status has the reason.
+pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
+    let what = format!("coreos.etcd.{}", entry.written);
+    let is_secret = entry.name == "secret";
+    let lines: Option<Vec<&str>> = match &entry.value.value {
+        Value::List(items) if is_secret => items.iter().map(|item| item.scalar()).collect(),
+        Value::Scalar { text, .. } => Some(vec![text]),
+        Value::List(_) | Value::Null | Value::Bytes(_) | Value::Invalid(_) | Value::Map(_) => None,
+    };
+    let Some(text) = lines.map(|lines| lines.join("\n")) else {
+        return report.error(entry.position, format!("{what} is not text"));
+    };
+    let (name, problem) = if is_secret {
+        (
+            PEER_SECRET,
+            Secret::parse_list(&text)
+                .err()
+                .map(|error| error.to_string()),
+        )
+    } else {
+        let token = JoinToken::parse(&text.split_whitespace().collect::<String>());
+        (JOIN_TOKEN, token.err().map(|error| error.to_string()))
+    };
+    if let Some(problem) = problem {
+        report.no_start(entry.position, format!("{what}: {problem}"));
+    }
+    let (value, position) = (format!("{}\n", text.trim_end()), entry.position);
+    credentials.insert(name, Located { value, position });
+}
+
+/// Reads `coreos.etcd-roles`. The cluster takes its roles only once, so no part of them is ignored.
+pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
+    let mut findings = Report::default();
+    let roles = roles::read(entry.value, &mut findings).into_iter();
+    if !findings.is_clean() && !findings.has_errors() {
+        report.error(
+            entry.position,
+            "coreos.etcd-roles cannot be applied as it is written",
+        );
+    }
+    report.append(findings);
+    let roles = roles.map(|(name, role)| (name, json!({ "read": role.read, "write": role.write })));
+    let (value, position) = (format!("{:#}\n", roles.collect::<Json>()), entry.position);
+    credentials.insert(ROLES, Located { value, position });
+}
+
+/// Warns of a credential without the option that it needs. The image may set that option.
+pub(super) fn warn_if_unused(document: &Document, report: &mut Report) {
+    for (credential, variable, message) in [
+        (
+            ROLES,
+            "ETCD_TLS",
+            "coreos.etcd-roles needs tls: managed in coreos.etcd",
+        ),
+        (
+            JOIN_TOKEN,
+            "ETCD_PROXY",
+            "coreos.etcd.join-token is for workers, and needs proxy: on",
+        ),
+    ] {
+        if let Some(given) = document.credentials.get(credential)
+            && !document.etcd.values.contains_key(variable)
+        {
+            report.warning(given.position, message);
+        }
+    }
+}

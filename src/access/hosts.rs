@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 253;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Enrolment {
     pub(crate) identity: HostIdentity,
-    /// The token of a worker; none for a client that an administrator added.
+    /// The token that enrolled a worker's key; none for a client that an administrator added.
     pub(crate) token: Option<ShortId>,
     /// The CAs that the host has. Members that have none of them refuse it.
     pub(crate) cas: BTreeSet<ShortId>,
@@ -102,6 +102,10 @@ pub(crate) enum HostRefusal {
     #[error("this key is enrolled as {0}")]
     OtherName(String),
     #[error(
+        "this host is enrolled with the role {0}: etcdctl host forget lets it enrol with another"
+    )]
+    OtherRole(String),
+    #[error(
         "the name {0} is taken by another key: choose another name, or run etcdctl host forget"
     )]
     NameTaken(String),
@@ -143,7 +147,8 @@ impl Hosts {
         (self.find(host.key)).is_ok_and(|(_, enrolment)| enrolment.identity == **host)
     }
 
-    /// Carries out [`HostChange::Enrol`]. A worker passes its name only to a worker with the same role.
+    /// Carries out [`HostChange::Enrol`]. A worker passes its name only to a worker with the same role. Its key keeps the
+    /// role and the token that enrolled it, so that a leaked token can be traced to all its hosts.
     pub(crate) fn enrol(
         &mut self,
         name: &str,
@@ -159,7 +164,7 @@ impl Hosts {
         if let Some(token) = new.token.filter(|id| self.revoked_tokens.contains(id)) {
             return Err(HostRefusal::RevokedToken(token));
         }
-        let mut displaced = Vec::new();
+        let (mut enrolment, mut displaced) = (new.clone(), Vec::new());
         if let Some(host) = self.by_name.get(name) {
             let (old, is_worker) = (&host.enrolment.identity, host.enrolment.token.is_some());
             if host.is_revoked {
@@ -171,6 +176,12 @@ impl Hosts {
             if is_worker != new.token.is_some() || is_reinstalled && !may_replace {
                 return Err(HostRefusal::NameTaken(name.to_owned()));
             }
+            if is_worker && !is_reinstalled {
+                if old.role != new.identity.role {
+                    return Err(HostRefusal::OtherRole(old.role.clone()));
+                }
+                enrolment.token = host.enrolment.token;
+            }
             displaced.clone_from(&host.displaced);
             displaced.extend(is_reinstalled.then_some(old.key));
             self.withdrawals += u64::from(*old != new.identity);
@@ -181,7 +192,7 @@ impl Hosts {
             return Err(HostRefusal::TooMany);
         }
         let host = Host {
-            enrolment: new.clone(),
+            enrolment,
             is_revoked: false,
             displaced,
         };

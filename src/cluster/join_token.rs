@@ -114,6 +114,13 @@ impl JoinToken {
         Self::decode(rest).ok_or(InvalidToken::Damaged)
     }
 
+    /// Returns whether a text begins as a token does, even if the rest is damaged.
+    pub(crate) fn resembles(text: &str) -> bool {
+        let rest = text.trim_start().strip_prefix(PREFIX);
+        let parts = rest.and_then(|rest| rest.split_once('.'));
+        parts.is_some_and(|(id, _)| ShortId::parse(id).is_some())
+    }
+
     fn decode(text: &str) -> Option<Self> {
         let (id, data) = text.split_once('.')?;
         let data = BASE64URL_NOPAD.decode(data.as_bytes()).ok()?;

@@ -56,11 +56,19 @@ impl Secrets {
     ///
     /// [`SecretsError`]; the previous secrets stay in use.
     pub fn reload(&self) -> Result<(), SecretsError> {
-        if let Some(file) = self.file.as_deref() {
-            let new = read(file)?;
-            *self.current.write().unwrap_or_else(PoisonError::into_inner) = new;
-        }
-        Ok(())
+        self.read_again().map(|new| self.replace(new))
+    }
+
+    /// Returns the secrets that are in the file now, without using them; empty without a file.
+    pub(crate) fn read_again(&self) -> Result<Vec<Secret>, SecretsError> {
+        self.file
+            .as_deref()
+            .map_or(Ok(Vec::new()), |file| read(file))
+    }
+
+    /// Uses these secrets from now on.
+    pub(crate) fn replace(&self, new: Vec<Secret>) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = new;
     }
 
     /// Returns the secrets, the current one first; empty without a file.

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::access::Permissions;
 use crate::access::hosts::{HostChange, HostRefusal};
+use crate::bootstrap::PreparedMember;
 use crate::cluster::join_token::JoinToken;
 use crate::config::{MemberConfig, hostname, roles};
 use crate::host::{Failure, systemd};
@@ -17,7 +18,9 @@ use crate::membership::secrets::read_private;
 use crate::net::managed::MemberTls;
 use crate::service::Service;
 use crate::service::hosts::HostError;
+use crate::store::codec::is_host_change;
 use crate::user_file;
+use crate::wal::EntryKind;
 use crate::yaml::read::read;
 use crate::yaml::report::Report;
 
@@ -86,6 +89,34 @@ impl ManagedTls {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns whether the snapshot or the log of a member shows that its cluster uses managed TLS.
+pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
+    let mut entries = prepared.recovered.entries.iter();
+    prepared.store.hosts().is_managed
+        || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
+}
+
+/// Checks the options of a member whose cluster uses managed TLS. A lost drop-in must not open its ports.
+pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
+    if config.managed.is_on || config.managed.is_declined {
+        return Ok(());
+    }
+    Err(Failure::Options(
+        "this cluster uses managed TLS: start this member with -tls managed and the cluster's secret, or with -tls off to \
+         serve hosts that are not enrolled"
+            .to_owned(),
+    ))
+}
+
+/// Warns if a member whose cluster uses managed TLS serves without it.
+pub(super) fn warn_if_declined(config: &MemberConfig) {
+    if config.managed.is_declined {
+        warn!(
+            "-tls off: this cluster uses managed TLS, but this member serves hosts that are not enrolled"
+        );
     }
 }
 

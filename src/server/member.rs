@@ -370,7 +370,7 @@ impl Member {
 }
 
 /// What a host may show this member to join. The token is the one by which this member came to its cluster, whatever the
-/// options name now. It is revoked by a secret in a file and options without a token.
+/// options name now. It is revoked by managed TLS, or by a secret in a file and options without a token.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -379,7 +379,8 @@ fn admission_policy(
     let token = directory
         .credentials()
         .and_then(|credentials| credentials.token.clone());
-    let is_revoked = config.discovery.is_none() && !access.secrets.current().is_empty();
+    let is_revoked =
+        config.managed.is_on || config.discovery.is_none() && !access.secrets.current().is_empty();
     AdmissionPolicy {
         secrets: access.secrets.clone(),
         token: token.filter(|_| !is_revoked),

@@ -297,6 +297,9 @@ impl Server {
     }
 
     fn start_member(&self, prepared: PreparedMember) -> Result<Member, Failure> {
+        if managed::is_recorded(&prepared) {
+            managed::check_kept(&self.config)?;
+        }
         let (access, managed) = (&self.tls.access, self.tls.managed.clone());
         Member::start(
             &self.config,
@@ -310,6 +313,13 @@ impl Server {
 
     /// Serve clients: the entries that they need are applied.
     fn serve_clients(&mut self) -> Result<(), Failure> {
+        // A member that has just joined learns it only now.
+        if let Role::Member(member) | Role::Joining(member, _) = &self.role
+            && member.handle().applied().store.hosts().is_managed
+        {
+            managed::check_kept(&self.config)?;
+            managed::warn_if_declined(&self.config);
+        }
         if let Some(takeover) = &mut self.takeover {
             takeover.complete()?;
         }

@@ -79,7 +79,8 @@ impl Tls {
         let managed = ManagedTls::open(config, &secrets)?;
         let (client, peer, pages) = match &managed {
             Some(ManagedTls { tls, .. }) => {
-                let both = Acceptor::of_managed(tls).map_err(invalid("for clients"))?;
+                let both =
+                    Acceptor::of_managed(tls, for_clients).map_err(invalid("for clients"))?;
                 (Some(both.clone()), Some(both), tls.connector.clone())
             }
             None => (
@@ -88,6 +89,8 @@ impl Tls {
                 pages,
             ),
         };
+        // Workers have the discovery URL too, so with managed TLS it only finds addresses.
+        let discovery = config.discovery.as_ref().filter(|_| managed.is_none());
         Ok(Self {
             client,
             peer,
@@ -96,7 +99,7 @@ impl Tls {
                 port: PeerPort::new(links),
                 pages,
                 secrets,
-                token: config.discovery.as_ref().and_then(DiscoveryUrl::secret),
+                token: discovery.and_then(DiscoveryUrl::secret),
             },
             has_peer_files: config.peer_tls.is_some(),
         })
@@ -126,15 +129,14 @@ impl Tls {
     /// [`Failure::Options`]: the first file that cannot be read or is not valid; all of the old ones stay in effect.
     pub fn reload(&self) -> Result<bool, Failure> {
         let prepared = self.prepare()?;
-        let secrets = &self.access.secrets;
-        secrets
-            .reload()
-            .map_err(|error| Failure::Options(error.to_string()))?;
+        let secrets = self.access.secrets.read_again();
+        let secrets = secrets.map_err(|error| Failure::Options(error.to_string()))?;
         if let Some(ManagedTls { tls, .. }) = &self.managed {
-            tls.replace(secrets.current())
+            tls.replace(secrets.clone())
                 .map_err(|error| Failure::Options(error.to_string()))?;
         }
-        let is_configured = !prepared.is_empty() || !secrets.current().is_empty();
+        let is_configured = !prepared.is_empty() || !secrets.is_empty();
+        self.access.secrets.replace(secrets);
         prepared.into_iter().for_each(Prepared::apply);
         Ok(is_configured)
     }

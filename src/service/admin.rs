@@ -1,7 +1,7 @@
 //! Operations for callers with [`Need::ChangeCluster`](crate::access::Need), which is checked when they are identified.
 
 use super::{Refused, Service, ServiceError};
-use crate::access::{Change, Rules};
+use crate::access::{Change, Refusal, Rules};
 use crate::cluster::MemberId;
 use crate::consensus::Backup;
 use crate::store::{Alarm, AlarmChange, Command};
@@ -9,6 +9,12 @@ use crate::store::{Alarm, AlarmChange, Command};
 impl Service {
     /// Commits a change of users or roles. Returns whether it created one.
     pub(crate) async fn change_access(&self, change: Change) -> Result<bool, ServiceError> {
+        if matches!(change, Change::Disable) && self.registrar.is_some() {
+            return Err(ServiceError::Access(Refusal::Invalid(
+                "access control cannot be disabled with -tls managed, since every join token would give all keys: grant rights \
+                 to a role, or to guest",
+            )));
+        }
         // A trial gives the typed refusal; the store reports only its text.
         let version = self.applied().store.version();
         let created = Rules::clone(&self.rules())

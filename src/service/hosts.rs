@@ -20,9 +20,17 @@ use crate::store::codec::encode_host_change;
 /// The time for which the leader must have heard nothing from a host before another key gets its name.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// The rate at which a member writes enrolments to the log: a burst, and then one in each interval.
-const BURST: u32 = 500;
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The rate at which a member writes new keys to the log.
+const ENROLMENTS: Rate = Rate {
+    burst: 500,
+    interval: Duration::from_millis(100),
+};
+
+/// The rate at which it writes the changes of one enrolled key, so that no host can use up that of the others.
+const UPDATES: Rate = Rate {
+    burst: 16,
+    interval: Duration::from_secs(10),
+};
 
 /// The longest time between the loss of a key's rights and the end of its connections. Its requests fail at once.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
@@ -40,8 +48,14 @@ pub(super) struct Registrar {
 struct Activity {
     /// The last check-in of each key, or the first request for its name.
     heard: BTreeMap<KeyId, Instant>,
-    /// The time at which a whole burst is allowed again.
-    rested: Option<Instant>,
+    /// The time at which a whole burst is allowed again: for each enrolled key, and for all new ones together.
+    rested: BTreeMap<Option<KeyId>, Instant>,
+}
+
+/// A rate limit: a burst, and then one in each interval.
+struct Rate {
+    burst: u32,
+    interval: Duration,
 }
 
 /// A worker's request to be enrolled, or to stay so.
@@ -77,7 +91,7 @@ pub(crate) enum HostError {
         seconds = SILENCE.as_secs()
     )]
     NameInUse(String),
-    #[error("too many enrolments; try again")]
+    #[error("too many enrolments, or changes of this host; try again")]
     TooFast,
     /// Another change was committed first.
     #[error("{0}")]
@@ -116,12 +130,14 @@ impl Activity {
         now.duration_since(heard).min(led) >= SILENCE
     }
 
-    /// Counts an enrolment, unless it would exceed the rate.
-    fn take_turn(&mut self, now: Instant) -> bool {
-        let rested = self.rested.map_or(now, |rested| rested.max(now)) + INTERVAL;
-        let is_allowed = rested - now <= BURST * INTERVAL;
+    /// Counts a change of an enrolled key, or else a new key, unless it would exceed the rate.
+    fn take_turn(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
+        let Rate { burst, interval } = enrolled.map_or(ENROLMENTS, |_| UPDATES);
+        let rested = self.rested.entry(enrolled).or_insert(now);
+        let next = now.max(*rested) + interval;
+        let is_allowed = next - now <= burst * interval;
         if is_allowed {
-            self.rested = Some(rested);
+            *rested = next;
         }
         is_allowed
     }
@@ -183,18 +199,18 @@ impl Service {
             let epoch = (hosts.withdrawals, registrar.tls.cas());
             if *registrar.epoch.borrow() != epoch {
                 registrar.epoch.send_replace(epoch);
-                registrar
-                    .activity()
-                    .heard
-                    .retain(|key, _| hosts.find(*key).is_ok());
+                let mut activity = registrar.activity();
+                activity.heard.retain(|key, _| hosts.find(*key).is_ok());
+                let now = Instant::now();
+                activity.rested.retain(|_, rested| *rested > now);
             }
             drop(hosts);
             tokio::time::sleep(CLOSE_DELAY).await;
         }
     }
 
-    /// Enrols a worker, or notes that an enrolled host is alive. Such a host needs no valid token; if it has a new one that is
-    /// refused, the reason is returned.
+    /// Enrols a worker, or notes that an enrolled host is alive. Such a host needs no valid token; if it has a new one that
+    /// would be refused, the reason is returned.
     pub(crate) async fn check_in(
         &self,
         application: &Application,
@@ -219,21 +235,29 @@ impl Service {
             .activity()
             .heard
             .insert(*key, Instant::now());
-        let id = token
-            .as_deref()
-            .map(|text| JoinToken::parse(text).map(|token| token.claims.id).ok());
-        let mut warning = None;
-        if id.is_some_and(|id| id != known.token) {
-            match self.enrol(application).await {
-                Ok(()) => return Ok(None),
-                Err(error) => warning = Some(error),
-            }
-        }
         if known.cas != *cas {
-            self.take_turn()?;
+            self.take_turn(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
         }
-        Ok(warning)
+        let checked = token
+            .as_deref()
+            .map(|text| self.check_new_token(text, &known));
+        Ok(checked.and_then(Result::err))
+    }
+
+    /// Checks the token of an enrolled host, unless it is the one that enrolled it.
+    fn check_new_token(&self, text: &str, known: &Enrolment) -> Result<(), HostError> {
+        if Some(JoinToken::parse(text)?.claims.id) == known.token {
+            return Ok(());
+        }
+        let Claims { id, role, .. } = self.verify_join_token(text)?;
+        if self.hosts().revoked_tokens.contains(&id) {
+            Err(HostRefusal::RevokedToken(id).into())
+        } else if role == known.identity.role {
+            Ok(())
+        } else {
+            Err(HostRefusal::OtherRole(known.identity.role.clone()).into())
+        }
     }
 
     async fn enrol(&self, application: &Application) -> Result<(), HostError> {
@@ -272,7 +296,7 @@ impl Service {
                 return Err(HostError::NameInUse(name.clone()));
             }
         }
-        self.take_turn()?;
+        self.take_turn(holder.filter(|holder| holder == key))?;
         self.commit(&change).await?;
         info!(name, token = %id, is_reinstalled = replaces.is_some(), "host enrolled");
         Ok(())
@@ -353,8 +377,11 @@ impl Service {
         }
     }
 
-    fn take_turn(&self) -> Result<(), HostError> {
-        let is_allowed = self.registrar()?.activity().take_turn(Instant::now());
+    fn take_turn(&self, enrolled: Option<KeyId>) -> Result<(), HostError> {
+        let is_allowed = self
+            .registrar()?
+            .activity()
+            .take_turn(enrolled, Instant::now());
         is_allowed.then_some(()).ok_or(HostError::TooFast)
     }
 
@@ -392,9 +419,12 @@ mod tests {
     #[test]
     fn enrolments_have_a_burst_and_a_rate() {
         let (mut activity, start) = (Activity::default(), Instant::now());
-        let mut count = |now| (0..2 * BURST).filter(|_| activity.take_turn(now)).count();
-        assert_eq!(count(start), 500);
-        assert_eq!(count(start + Duration::from_secs(1)), 10);
-        assert_eq!(count(start + Duration::from_secs(3600)), 500);
+        let mut count = |key, now| (0..1000).filter(|_| activity.take_turn(key, now)).count();
+        for key in [1, 2] {
+            assert_eq!(count(Some(KeyId([key; 32])), start), 16);
+        }
+        assert_eq!(count(None, start), 500);
+        assert_eq!(count(None, start + Duration::from_secs(1)), 10);
+        assert_eq!(count(None, start + Duration::from_secs(3600)), 500);
     }
 }

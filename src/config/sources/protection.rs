@@ -1,5 +1,9 @@
 //! Recognizes unknown names that ask for protection. Ignoring one could leave a port open, so it stops the start.
 
+use std::path::Path;
+
+use crate::cluster::join_token::JoinToken;
+use crate::cluster::secret::Secret;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::etcd3::{Etcd3Option, Outcome};
@@ -81,6 +85,15 @@ pub(crate) fn describe(name: &str, value: &str) -> Option<String> {
     Some(format!(
         "is an unknown security option, which is never ignored{advice}"
     ))
+}
+
+/// Names the kind of secret that is the value of an option's variable, as when it is given in place of its file.
+pub(crate) fn find_secret(variable: &str, value: &str) -> Option<&'static str> {
+    if JoinToken::resembles(value) {
+        return Some("a join token");
+    }
+    let is_secret = variable.ends_with("_FILE") && Secret::parse_list(value).is_ok();
+    (is_secret && !Path::new(value).exists()).then_some("a secret")
 }
 
 /// Tells whether an option of etcd 3 asks for protection with this value.

@@ -180,7 +180,7 @@ ETCD_OPTIONS = [
          /version. Unless it is a loopback address, it listens on the hosts of -bind-addr."),
         Tls = value(&["tls"], &["ETCD_TLS"], "MODE", None, Client,
             "With managed, both ports use certificates that are derived from the secret of -peer-secret-file, access control \
-             is on, and only enrolled hosts are served (default: TLS as the certificate options say)."),
+             is on, and only enrolled hosts are served. With off, a member of such a cluster starts without that (default: TLS as the certificate options say)."),
         RolesFile = value(&["roles-file"], &["ETCD_ROLES_FILE"], "FILE", None, Client,
             "YAML file with the roles that a cluster gets when it first uses -tls managed (default: the systemd credential \
              etcd.roles, if it exists)."),

@@ -3,24 +3,43 @@
 use super::Merged;
 use super::member::MemberConfig;
 use crate::config::errors::ConfigError;
-use crate::config::table::OptionId;
-use crate::config::values::tls_policy::Managed;
+use crate::config::sources::protection;
+use crate::config::table::{ETCD_OPTIONS, OptionId};
+use crate::config::values::tls_policy::{Managed, TlsVersion};
 use crate::config::values::{invalid, parse_bool};
 
 impl Merged {
+    /// Checks that no value is a token or a secret, which later errors and the log would quote.
+    pub(super) fn check_for_secrets(&self) -> Result<(), ConfigError> {
+        for option in ETCD_OPTIONS {
+            if let Some((source, text)) = self.find(option.id)
+                && let Some(variable) = option.variables.first()
+                && let Some(kind) = protection::find_secret(variable, text)
+            {
+                return invalid(
+                    format!("is {kind}, which other users can read there"),
+                    "the path of a file with it, in -join-token-file or -peer-secret-file",
+                )
+                .map_err(|error| ConfigError::invalid(source.clone(), "...".to_owned(), error));
+            }
+        }
+        Ok(())
+    }
+
     /// Parses the options.
     pub(super) fn managed(&self) -> Result<Managed, ConfigError> {
         let is_on = self.get(OptionId::Tls, |text| match text.trim() {
-            "managed" => Ok(true),
-            "" | "off" => Ok(false),
-            other if parse_bool(other) == Ok(false) => Ok(false),
+            "managed" => Ok(Some(true)),
+            "" => Ok(None),
+            other if parse_bool(other) == Ok(false) => Ok(Some(false)),
             _ => invalid(
                 "is not a mode of TLS",
-                "managed; for your own certificates, -cert-file and -key-file",
+                "managed or off; for your own certificates, -cert-file and -key-file",
             ),
         })?;
         Ok(Managed {
-            is_on: is_on.unwrap_or(false),
+            is_on: is_on == Some(Some(true)),
+            is_declined: is_on == Some(Some(false)),
             roles_file: self.file(OptionId::RolesFile)?,
             token_file: self.file(OptionId::JoinTokenFile)?,
         })
@@ -32,6 +51,7 @@ impl Merged {
             is_on,
             roles_file,
             token_file,
+            ..
         } = &config.managed;
         let is_worker = config.proxy.is_some();
         let (is_member, has_token) = (*is_on && !is_worker, token_file.is_some());
@@ -58,6 +78,13 @@ impl Merged {
                 tls,
                 "is not available with the URL options or the data directory of etcd 3",
                 "-addr and -peer-addr, or certificates from files",
+            ),
+            (
+                (*is_on || has_token)
+                    && config.etcd3.client_tls.only_version == Some(TlsVersion::V12),
+                if *is_on { tls } else { token },
+                "needs TLS 1.3 between hosts",
+                "no -tls-max-version, or TLS1.3",
             ),
             (
                 has_token && config.peer_tls.is_some(),

@@ -35,6 +35,8 @@ pub(crate) struct TlsPolicy {
 pub(crate) struct Managed {
     /// Whether `-tls managed` is set. A worker then has to be enrolled; its own port does not change.
     pub(crate) is_on: bool,
+    /// Whether `-tls off` is set, without which a member of a managed cluster does not start unprotected.
+    pub(crate) is_declined: bool,
     pub(crate) roles_file: Option<PathBuf>,
     pub(crate) token_file: Option<PathBuf>,
 }

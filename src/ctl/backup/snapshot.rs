@@ -292,8 +292,8 @@ pub(in crate::ctl) fn restore_as(
     };
     if backup.is_managed() {
         stderr::line(
-            "warning: hosts and tokens that were revoked after this backup are valid again: check etcdctl host list once \
-             the member runs, and revoke them again",
+            "warning: hosts and tokens that were revoked after this backup are valid again: start the member with -tls \
+             managed and the secret, check etcdctl host list, and revoke them again",
         );
     }
     let v3 = backup.v3_summary();

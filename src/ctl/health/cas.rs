@@ -25,6 +25,17 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         return Vec::new();
     }
     let mut findings = Vec::new();
+    // A member without managed TLS may have disabled it.
+    if matches!(host::has_access_control(session).await, Ok(false)) {
+        let text =
+            "access control is disabled, so every host and every caller of a worker has all keys";
+        findings.push(finding(
+            Level::Problem,
+            CHECK,
+            text,
+            "run etcdctl auth enable",
+        ));
+    }
     let mut report = |level, names: Vec<&str>, what: &str, advice| {
         if !names.is_empty() {
             findings.push(finding(

@@ -84,6 +84,12 @@ pub(in crate::ctl) async fn list(session: &Session) -> Result<HostList, Exit> {
     auth::parse(&send(session, Method::GET, "hosts", None).await?)
 }
 
+/// Fetches whether access control is enabled.
+pub(in crate::ctl) async fn has_access_control(session: &Session) -> Result<bool, Exit> {
+    let state: Value = auth::parse(&send(session, Method::GET, "auth/enable", None).await?)?;
+    Ok(state["enabled"] == true)
+}
+
 /// Sends a request to `path` below `/v2`, and fails unless it succeeds.
 pub(super) async fn send(
     session: &Session,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
-use hyper::{Method, Request};
+use hyper::{Method, Request, Version};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
@@ -22,7 +22,7 @@ use crate::service::hosts::HostError;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The limits of a connection that is not enrolled.
-const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
 const STRANGER_BODY_BYTES_MAX: usize = 4096;
 
 /// Restricts the endpoint and the options of a connection with this certificate. Returns the host, if it is an enrolled one.
@@ -52,15 +52,21 @@ pub(in crate::http) async fn admit(
             return Some((api.clone(), identity));
         }
     }
+    let refusal = match &*endpoint {
+        Endpoint::Member(Port::Client, api) => Some(Arc::new(explain(api, key))),
+        // HTTP/2 is closed, and a client of gRPC uses another endpoint.
+        Endpoint::Member(..) | Endpoint::Standby(..) | Endpoint::Service(..) => None,
+    };
     *options = ListenerOptions {
         ignores_common_names: true,
+        refusal,
         ..ListenerOptions::default()
     };
     *endpoint = restrict(endpoint.clone(), key);
     None
 }
 
-/// Returns an endpoint that has only enrolment, and one request for each connection.
+/// Returns an endpoint that has only enrolment, and one request for each connection of HTTP/1.
 fn restrict(endpoint: Endpoint, key: Option<KeyId>) -> Endpoint {
     let mut policy = endpoint.policy().clone();
     policy.limits.read = STRANGER_TIMEOUT;
@@ -71,9 +77,10 @@ fn restrict(endpoint: Endpoint, key: Option<KeyId>) -> Endpoint {
             let endpoint = endpoint.clone();
             Box::pin(async move {
                 let mut reply = respond(&endpoint, key, source, request).await;
-                reply
-                    .headers_mut()
-                    .insert(CONNECTION, HeaderValue::from_static("close"));
+                if request.version() != Version::HTTP_2 {
+                    let close = HeaderValue::from_static("close");
+                    reply.headers_mut().insert(CONNECTION, close);
+                }
                 reply
             })
         }),
@@ -92,15 +99,20 @@ async fn respond(
         Endpoint::Standby(Port::Client, standby) => return standby.redirect(request),
         Endpoint::Standby(..) | Endpoint::Service(..) => return reply::leaderless(0),
     };
-    let error = match key {
-        Some(key) if request.method() == Method::POST && request.uri().path() == ENROLMENT_PATH => {
-            return v2::hosts::check_in(api, key, source, request).await;
-        }
-        Some(key) => api.service.find_host(key).err(),
-        None => None,
-    };
-    let error = error.unwrap_or(HostError::Refused(HostRefusal::UnknownKey));
-    let denied = Denied::Enrolment(error.to_string());
+    if let Some(key) = key
+        && request.method() == Method::POST
+        && request.uri().path() == ENROLMENT_PATH
+    {
+        return v2::hosts::check_in(api, key, source, request).await;
+    }
+    let denied = explain(api, key);
     denied.log(source, request);
     reply::denied_message(&denied)
+}
+
+/// Returns the reason why a connection with this key is not served.
+fn explain(api: &ApiState, key: Option<KeyId>) -> Denied {
+    let error = key.and_then(|key| api.service.find_host(key).err());
+    let error = error.unwrap_or(HostError::Refused(HostRefusal::UnknownKey));
+    Denied::Enrolment(error.to_string())
 }

@@ -23,7 +23,7 @@ const CLOSE: HeaderValue = HeaderValue::from_static("close");
 /// State shared by the requests of a connection.
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
-    source: Source,
+    pub(super) source: Source,
     /// The id of the cluster, for the responses.
     cluster: Option<HeaderValue>,
     /// The host that the first valid request was for.

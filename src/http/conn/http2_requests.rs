@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use super::activity::Activity;
 use super::connection::Connection;
 use crate::grpc::hold;
+use crate::http::auth::denied::Denied;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::v3::Session;
@@ -36,7 +37,8 @@ pub(super) enum ResponseBody {
 
 /// The handler of the requests of one connection.
 pub(super) struct Requests {
-    session: Session,
+    /// The state for calls, or the refusal of all of them.
+    session: Result<Session, Arc<Denied>>,
     pub(super) stalls: Stalls,
     connection: Arc<Connection>,
     client: Client,
@@ -46,7 +48,11 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(session: Session, connection: Arc<Connection>, client: Client) -> Self {
+    pub(super) fn new(
+        session: Result<Session, Arc<Denied>>,
+        connection: Arc<Connection>,
+        client: Client,
+    ) -> Self {
         Self {
             session,
             stalls: Stalls::default(),
@@ -59,12 +65,17 @@ impl Requests {
     /// Handles one request.
     pub(super) async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         self.connection.attach_host(&mut request);
-        match grpc::read_format(&request).filter(|_| self.may_call(&mut request)) {
-            Some(format) => grpc::respond(&self.session, &self.stalls, format, request)
+        let format = grpc::read_format(&request).filter(|_| self.may_call(&mut request));
+        match (format, &self.session) {
+            (Some(format), Ok(session)) => grpc::respond(session, &self.stalls, format, request)
                 .await
                 .map(ResponseBody::Grpc),
+            (Some(format), Err(denied)) => {
+                denied.log(&self.connection.source, &request);
+                grpc::deny(format, denied.to_string()).map(ResponseBody::Grpc)
+            }
             // Boxed, since the future of each call would include this one.
-            None => Box::pin(self.respond_to_plain(request))
+            (None, _) => Box::pin(self.respond_to_plain(request))
                 .await
                 .map(ResponseBody::Plain),
         }

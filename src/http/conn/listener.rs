@@ -6,6 +6,7 @@ use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
 
+use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
@@ -31,6 +32,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) proxy: Option<Arc<ProxyApi>>,
     /// The enrolled host at the other end; the gate sets it in the options of one connection.
     pub(crate) host: Option<EnrolledHost>,
+    /// The refusal of its gRPC calls, if the gate of a member's client port has found no such host.
+    pub(crate) refusal: Option<Arc<Denied>>,
 }
 
 impl ListenerOptions {

@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -256,7 +256,7 @@ pub(super) async fn serve_protocols<S>(
     source: Source,
     endpoint: Endpoint,
     client: Client,
-    options: ListenerOptions,
+    mut options: ListenerOptions,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -272,18 +272,27 @@ pub(super) async fn serve_protocols<S>(
         return;
     }
     let noted = activity.clone();
+    let refusal = options.refusal.take();
     let connection = Arc::new(Connection::new(endpoint, source, options));
     if socket.has_http2_preface()
-        && let Some(session) = connection.open_session(&activity)
+        && let Some(session) = connection
+            .open_session(&activity)
+            .map(Ok)
+            .or(refusal.map(Err))
     {
         let (stream, early) = socket.into_parts();
+        // A host that is enrolled later must connect again, to pass the gate.
+        let end = match &session {
+            Ok(_) => std::future::pending().boxed(),
+            Err(_) => tokio::time::sleep(gate::STRANGER_TIMEOUT).boxed(),
+        };
         let requests = Requests::new(session, connection, activity.client().clone());
         return Box::pin(http2::serve(
             Box::new(stream),
             early,
             requests,
             activity,
-            &mut interrupts,
+            &mut interrupts.take_until(end),
         ))
         .await;
     }

@@ -88,7 +88,12 @@ pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -
         E::NameInUse(_)
         | E::Overtaken(_)
         | E::Refused(
-            R::NotManaged | R::Member(_) | R::OtherName(_) | R::NameTaken(_) | R::TooMany,
+            R::NotManaged
+            | R::Member(_)
+            | R::OtherName(_)
+            | R::OtherRole(_)
+            | R::NameTaken(_)
+            | R::TooMany,
         ) => StatusCode::CONFLICT,
         E::ForeignToken
         | E::ExpiredToken(_)

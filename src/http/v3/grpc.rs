@@ -60,6 +60,15 @@ pub(in crate::http) async fn respond(
     response
 }
 
+/// Returns the response `PermissionDenied`.
+pub(in crate::http) fn deny(format: Format, reason: String) -> Response<GrpcBody> {
+    let mut response = Response::new(GrpcBody::End);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, content_type(format));
+    add_status(&Status::permission_denied(reason), headers);
+    response
+}
+
 /// Returns the format of the messages of a request; none if it is not gRPC.
 pub(in crate::http) fn read_format(request: &Request<Incoming>) -> Option<Format> {
     let kind = request.headers().get(CONTENT_TYPE)?.as_bytes();

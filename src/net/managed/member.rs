@@ -6,17 +6,18 @@
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
 
 use super::ca::{Ca, HostKey};
 use super::verify::{AnyKey, Members};
 use crate::cluster::join_token::{JoinToken, P256Key};
 use crate::cluster::secret::Secret;
 use crate::net::certificate::server_name;
-use crate::net::tls::{Connector, Error, provider};
+use crate::net::tls::{Connector, Error};
 
 /// The managed TLS of a member or a standby, for both ports and for requests to other members.
 pub(crate) struct MemberTls {
@@ -86,9 +87,13 @@ impl MemberTls {
     }
 
     /// Returns the settings of a port.
-    pub(in crate::net) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, Error> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
+    pub(in crate::net) fn server_config(
+        self: &Arc<Self>,
+        provider: Arc<CryptoProvider>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<ServerConfig, Error> {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)
             .map_err(Error::library)?
             .with_client_cert_verifier(AnyKey::new())
             .with_cert_resolver(self.clone());

@@ -87,9 +87,11 @@ impl Acceptor {
         })
     }
 
-    /// Serves with managed certificates.
-    pub(crate) fn of_managed(tls: &Arc<MemberTls>) -> Result<Self, Error> {
-        let current = Accepting::new(tls.server_config()?, None, generated::EXPIRY);
+    /// Serves with managed certificates, and the versions and cipher suites of `policy`.
+    pub(crate) fn of_managed(tls: &Arc<MemberTls>, policy: &TlsPolicy) -> Result<Self, Error> {
+        let (provider, versions) = protocols(policy);
+        let config = tls.server_config(provider, versions)?;
+        let current = Accepting::new(config, None, generated::EXPIRY);
         Ok(Self {
             files: None,
             policy: Arc::default(),

@@ -48,6 +48,9 @@ pub(super) struct Enrolment {
     pub(super) tls: Connector,
     disk: RealDisk,
     record: Record,
+    /// Whether the file has this record. A new name or token is saved only once a member has accepted the worker, so that
+    /// one start with a wrong one destroys nothing.
+    is_saved: bool,
     token: Option<JoinToken>,
     peers: Vec<Address>,
     discovery: Option<TokenDirectory>,
@@ -89,9 +92,16 @@ impl Enrolment {
             };
         }
         let failed = |error: tls::Error| Failure::Other(error.to_string());
+        let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
             // As for a member, a new host name changes nothing.
             Some(stored) if stored.name == config.name || !config.name_chosen => stored,
+            Some(stored) if token.is_none() => {
+                return Err(Failure::Options(format!(
+                    "-name: this worker is enrolled as {}; keep that name, or give it a join token to enrol as {}",
+                    stored.name, config.name
+                )));
+            }
             // Another name is another host, such as a copy of an image.
             stored => Record {
                 name: config.name.clone(),
@@ -103,13 +113,12 @@ impl Enrolment {
         check_name(&record.name).map_err(|error| Failure::Options(format!("-name: {error}")))?;
         if let Some(JoinToken { claims, .. }) = &token
             && record.token.replace(claims.id) != Some(claims.id)
-            && !record.cas.contains(&claims.ca)
         {
             // The others may be of a stolen secret, whose holder must not get this token.
             record.cas = vec![claims.ca];
         }
         let encoded = record.encode();
-        if load_enrolment(&disk)?.as_ref() != Some(&encoded) {
+        if saved.is_none() {
             save_enrolment(&disk, &encoded)?;
         }
         let tls = Connector::required();
@@ -121,6 +130,7 @@ impl Enrolment {
             tls,
             disk,
             record,
+            is_saved: saved.is_none_or(|saved| saved == encoded),
             token,
             peers: config.peers.clone(),
             discovery: crate::server::tls::token_directory(config)?,
@@ -139,23 +149,26 @@ impl Enrolment {
         let mut warnings = RepeatFilter::default();
         loop {
             let members = route.borrow().members.clone();
-            let verdict = self.check_in(members).await;
+            let (verdict, unheard) = self.check_in(members).await;
             let mut is_done = !verdict.cas.is_empty();
             if is_done {
                 if self.refusal.send_replace(None).is_some() {
                     info!(name = self.record.name, "enrolled");
                 }
-                let mut warning = verdict
+                let unused = verdict
                     .message
                     .map(|why| format!("the new join token is not used: {why}"));
+                let unheard = unheard.map(|why| {
+                    format!("cannot check in at the leader, so a host with a token of this role may take this name: {why}")
+                });
+                let mut problems: Vec<_> = unused.into_iter().chain(unheard).collect();
                 match self.trust(&verdict.cas) {
                     // The members learn of a change by the next check-in.
                     Ok(has_changed) => is_done = !has_changed,
-                    Err(error) => {
-                        warning = Some(format!("the CAs of the members are not recorded: {error}"))
-                    }
+                    Err(error) => problems.push(format!("the enrolment is not saved: {error}")),
                 }
-                if let Some(warning) = warning.filter(|warning| warnings.is_new(warning)) {
+                let warning = problems.join("; ");
+                if warnings.is_new(&warning) && !warning.is_empty() {
                     warn!("{warning}");
                 }
             } else {
@@ -169,8 +182,9 @@ impl Enrolment {
         }
     }
 
-    /// Returns the verdict of the leader, or else of any member, or else the reasons why none responded.
-    async fn check_in(&self, members: Vec<Address>) -> Verdict {
+    /// Returns the verdict of the leader, or else of any member, or else the reasons why none responded. With the verdict of
+    /// another member comes the reason why the leader gave none.
+    async fn check_in(&self, members: Vec<Address>) -> (Verdict, Option<String>) {
         let known = members.into_iter().chain(self.peers.clone());
         let mut reasons = Vec::new();
         let mut verdict = self.ask_any(known.collect(), &mut reasons).await;
@@ -183,19 +197,24 @@ impl Enrolment {
         }
         let Some(mut verdict) = verdict else {
             reasons.sort_by(|one, other| one.0.cmp(&other.0));
-            return Verdict {
+            let refusal = Verdict {
                 message: Some(format!(
                     "no member accepts this worker: {}",
                     list_reasons(&reasons)
                 )),
                 ..Verdict::default()
             };
+            return (refusal, None);
         };
+        let mut unheard = None;
         if let Some(Ok(leader)) = verdict.leader.as_deref().map(Address::parse) {
-            verdict = self
-                .ask_any(vec![leader], &mut reasons)
-                .await
-                .unwrap_or(verdict);
+            let decided = self.ask_any(vec![leader.clone()], &mut reasons).await;
+            if let Some(decided) = decided {
+                verdict = decided;
+            } else {
+                reasons.retain(|(address, _)| address.is_same_endpoint(&leader));
+                unheard = Some(list_reasons(&reasons));
+            }
         }
         if verdict.cas.is_empty() {
             verdict.message = Some(format!(
@@ -203,7 +222,7 @@ impl Enrolment {
                 verdict.message.unwrap_or_default()
             ));
         }
-        verdict
+        (verdict, unheard)
     }
 
     /// Asks one address after the other, except those that have failed, until a member decides.
@@ -267,12 +286,13 @@ impl Enrolment {
         ))
     }
 
-    /// Trusts these CAs and no others, once they are on disk. Returns whether that is a change.
+    /// Saves the record with these CAs, and then trusts no others. Returns whether they have changed.
     fn trust(&mut self, keys: &[String]) -> io::Result<bool> {
         let cas: Option<Vec<_>> = keys.iter().map(|key| P256Key::parse(key)).collect();
         let cas = cas.ok_or(io::ErrorKind::InvalidData)?;
         let record = &mut self.record;
-        if cas.len() == record.cas.len() && cas.iter().all(|ca| record.cas.contains(ca)) {
+        let is_same = cas.len() == record.cas.len() && cas.iter().all(|ca| record.cas.contains(ca));
+        if is_same && self.is_saved {
             return Ok(false);
         }
         let old = std::mem::replace(&mut record.cas, cas);
@@ -280,12 +300,13 @@ impl Enrolment {
             record.cas = old;
             return Err(io::Error::other(error));
         }
+        self.is_saved = true;
         record
             .key
             .configure(&self.tls, &record.name, &record.cas)
             .map_err(io::Error::other)?;
         info!(count = record.cas.len(), "CAs of the members recorded");
-        Ok(true)
+        Ok(!is_same)
     }
 }
 

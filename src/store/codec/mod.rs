@@ -144,6 +144,12 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
     }
 }
 
+/// Returns whether an entry changes the enrolled hosts, without decoding its fields.
+pub(crate) fn is_host_change(entry: &[u8]) -> bool {
+    let mut reader = Reader::new(entry);
+    head(&mut reader).is_ok() && reader.byte().is_ok_and(|byte| byte == kind::CHANGE_HOSTS)
+}
+
 /// Encodes the body of the command that raises the cluster version.
 pub(crate) fn encode_raise(raise: &VersionRaise) -> Bytes {
     let mut out = vec![kind::RAISE_VERSION];

@@ -111,6 +111,23 @@ fn a_reinstalled_host_displaces_only_the_expected_key_of_its_role() {
 }
 
 #[test]
+fn a_key_keeps_the_role_and_the_token_that_enrolled_it() {
+    let mut store = secured(&[enrol("w1", 1, "a", None)]);
+    let refusal = HostRefusal::OtherRole("a".to_owned());
+    assert_eq!(store.change_hosts(&enrol("w1", 1, "b", None)), Err(refusal));
+    let other = ShortId([6; 8]);
+    for (number, replaces, expected) in [(1, None, TOKEN), (2, Some(1), other)] {
+        let mut change = enrol("w1", number, "a", replaces);
+        if let HostChange::Enrol { enrolment, .. } = &mut change {
+            enrolment.token = Some(other);
+        }
+        apply(&mut store, &[change]);
+        let (_, enrolment) = store.hosts().find(key(number)).expect("enrolled");
+        assert_eq!(enrolment.token, Some(expected));
+    }
+}
+
+#[test]
 fn a_write_in_the_log_behind_a_revocation_is_refused() {
     let mut store = secured(&[enrol("w1", 1, "a", None)]);
     let put = Put {

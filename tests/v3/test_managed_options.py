@@ -1,0 +1,94 @@
+"""Managed TLS: turning it on and off, and the options that it honours or refuses. Needs root."""
+
+import ssl
+
+import pytest
+from fixture.fleet import Fleet, Host, connect, request, write_private
+from fixture.processes import run, wait_for
+
+
+def test_a_member_keeps_its_protection(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    [member], service = fleet.members, Host(fleet, "service").start().wait_until_served()
+    url = f"http://127.0.0.1:{service.port}/v2/keys/registry/token#{fleet.ctl('secret', 'new')[:32]}"
+    fleet.start_member(member, "-discovery", url, "-tls-min-version", "TLS1.3").wait_until_served()
+    with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
+        connect(member.port, newest=ssl.TLSVersion.TLSv1_2)
+    # Workers have this URL.
+    fleet.start_worker("w1", fleet.make_token(), "-peers=", "-discovery", url).wait_until_served()
+    fleet.check_join_is_refused(Host(fleet, "joiner").start("-discovery", url))
+    assert "cannot be disabled" in member.ctl("auth", "disable", status=1)
+    assert "cannot be disabled" in request(member.as_root(), "POST", "/v3/auth/disable", {})[1]
+    member.stop()
+
+    assert "this cluster uses managed TLS" in run(*member.command("-peer-secret-file", fleet.secret_file), status=78)
+    member.start("-tls", "off").wait_until_served().wait_for_log("serves hosts that are not enrolled")
+    member.ctl("auth", "disable")
+    member.stop()
+    fleet.start_member(member, "-cipher-suites", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256").wait_until_served()
+    with connect(member.port, newest=ssl.TLSVersion.TLSv1_2) as stream:
+        assert stream.cipher()[0] == "ECDHE-ECDSA-AES128-GCM-SHA256"
+    assert '"problem","check":"managed TLS","finding":"access control is disabled' in member.diagnose()
+    member.ctl("auth", "enable")
+    assert '"ok","check":"managed TLS"' in member.diagnose()
+
+
+def test_an_existing_cluster_turns_it_on(programs, processes):
+    fleet = Fleet(programs, processes, 3)
+    joining = ["-peers", fleet.peers, "-cluster-size", "3"]
+    for member in fleet.members:
+        member.start("-peer-secret-file", fleet.secret_file, *joining)
+    for member in fleet.members:
+        member.wait_until_served()
+    first = fleet.members[0]
+    wait_for(lambda: any("voters=3" in processes.read_log(member.label) for member in fleet.members), "three voters")
+    assert request(first.wait_until_served().as_guest(), "PUT", "/v2/keys/config/a", "value=kept")[0] == 201
+    assert "does not use managed TLS" in first.ctl("host", "revoke", "w1", status=4)
+    for member in fleet.members:
+        member.stop()
+        fleet.start_member(member, *joining).wait_until_served()
+    worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+    assert worker.ctl("get", "/config/a") == "kept\n"
+    assert request(worker.as_guest(), "GET", "/v2/keys/config/a")[0] == 401
+    wait_for(lambda: first.ctl("member", "list").count("https://") == 6, "all members advertise TLS")
+    first.ctl("config", "set", "activeSize", "5")
+    joiner = Host(fleet, "joiner").command("-peer-secret-file", fleet.secret_file, "-peers", fleet.peers)
+    assert "this cluster uses managed TLS" in run(*joiner, status=78)
+
+
+def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    token, count = fleet.make_token(), iter(range(100))
+
+    def file(text):
+        return write_private(fleet.folder / f"file{next(count)}", text)
+
+    managed, worker = ["-tls", "managed", "-peer-secret-file"], ["-proxy", "on", "-peers", fleet.peers]
+    member, readable = [*managed, fleet.secret_file], file(token)
+    readable.chmod(0o644)
+    cases = [
+        (["-tls", "true"], "is not a mode of TLS"),
+        (["-tls", "managed"], "there is no secret"),
+        ([*managed, file("hunter2")], "is not a secret of 64 hex digits"),
+        ([*managed, file("ab" * 32)], "the secret is not random"),
+        ([*member, "-cert-file", "a", "-key-file", "b"], "cannot be combined with certificates"),
+        ([*member, "-peer-open-join"], "cannot be combined with -peer-open-join"),
+        ([*member, "-roles-file", file("worker: {reads: [/a]}")], "expected read or write"),
+        ([*member, "-roles-file", file("worker: {read: /a}")], "a list"),
+        ([*member, "-roles-file", file("worker: {read: [/a/*/b]}")], "is not a pattern"),
+        ([*member, "-roles-file", file("root: {read: [/a]}")], "the role root cannot be changed"),
+        ([*member, "-tls-max-version", "TLS1.2"], "needs TLS 1.3"),
+        ([*worker, "-join-token-file", file(token), "-tls-max-version", "TLS1.2"], "needs TLS 1.3"),
+        ([*managed, fleet.secret.strip()], "is a secret"),
+        ([*worker, "-join-token-file", token], "is a join token"),
+        ([*worker, "-join-token-file", token[:80], "-print-config"], "is a join token"),
+        (["-roles-file", fleet.roles_file], "is only for members with -tls managed"),
+        (["-join-token-file", file(token)], "is only for workers"),
+        ([*worker, "-tls", "managed"], "a worker needs -join-token-file"),
+        ([*worker, "-join-token-file", file(token[:-3])], "is truncated or damaged"),
+        ([*worker, "-join-token-file", file(fleet.secret)], "this is not a join token"),
+        ([*worker, "-join-token-file", readable], "is open to all users"),
+    ]
+    for options, message in cases:
+        errors = run(*fleet.members[0].command(*options), status=78)
+        assert message in errors and token[30:60] not in errors and fleet.secret.strip() not in errors, options

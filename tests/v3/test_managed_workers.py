@@ -1,0 +1,62 @@
+"""Managed TLS: an enrolled worker with another token, another name, or no way to the leader. Needs root."""
+
+from fixture.fleet import Fleet, connect, request
+from fixture.ports import free_ports
+from fixture.processes import run, wait_for
+
+
+def test_an_enrolled_worker(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    token = fleet.make_token()
+    fleet.start_member(fleet.members[0]).wait_until_served()
+    worker = fleet.start_worker("w1", token).wait_until_served()
+    check_a_wrong_start_destroys_nothing(fleet, worker, token)
+    check_a_key_keeps_its_token_and_role(fleet, worker, token)
+    check_a_host_has_its_own_rate(fleet)
+    fleet.restart_worker(worker, fleet.make_token(), "-name", "renamed").wait_until_served()
+    wait_for(lambda: worker.read_enrolment()["name"] == "renamed", "an accepted name is saved")
+
+
+def check_a_wrong_start_destroys_nothing(fleet, worker, token):
+    before, foreign = worker.read_enrolment(), fleet.make_token(secret=fleet.ctl("secret", "new"))
+    fleet.restart_worker(worker, foreign).wait_for_status("the join token is of another cluster")
+    fleet.restart_worker(worker, token, "-name", "n1").wait_for_status("n1 is a member")
+    worker.stop()
+    assert "is enrolled as w1" in run(*worker.command("-proxy", "on", "-peers", fleet.peers, "-name", "w2"), status=78)
+    assert worker.read_enrolment() == before
+    fleet.restart_worker(worker, None).wait_until_served()
+
+
+def check_a_key_keeps_its_token_and_role(fleet, worker, token):
+    before, other = fleet.list_hosts(), fleet.make_token()
+    fleet.restart_worker(worker, other).wait_until_served()
+    wait_for(lambda: worker.read_enrolment()["token"] == other.split(".")[1], "a member has seen the token")
+    fleet.restart_worker(worker, fleet.make_token(role="reader")).wait_until_served()
+    worker.wait_for_log("the new join token is not used: this host is enrolled with the role worker")
+    assert fleet.list_hosts() == before
+    assert "stay enrolled: w1" in fleet.members[0].ctl("token", "revoke", token.split(".")[1])
+    fleet.members[0].ctl("host", "forget", "w1")
+    wait_for(lambda: fleet.list_hosts().get("w1", {}).get("role") == "reader", "it enrols with the new role")
+
+
+def check_a_host_has_its_own_rate(fleet):
+    files, [ca] = fleet.add_client("restless", "reader"), fleet.list_hosts()["w1"]["cas"]
+
+    def change_cas(number):
+        body = {"name": "restless", "cas": [ca, f"{number:016x}"]}
+        return request(connect(fleet.members[0].port, files), "POST", "/v2/enrolment", body)[0]
+
+    # Far below the burst of enrolments.
+    assert next((status for status in map(change_cas, range(100)) if status != 200), None) == 429
+
+
+def test_a_worker_warns_if_the_leader_cannot_hear_it(programs, processes):
+    fleet = Fleet(programs, processes, 2)
+    for member, closed in zip(fleet.members, free_ports(2), strict=True):
+        addresses = ["-addr", f"127.0.0.1:{closed}", "-bind-addr", f"127.0.0.1:{member.port}"]
+        fleet.start_member(member, *addresses, "-peers", fleet.peers, "-cluster-size", "2")
+    # One of them asks the follower.
+    for member in fleet.members:
+        fleet.start_worker(f"at-{member.label}", fleet.make_token(), "-peers", f"127.0.0.1:{member.peer_port}")
+    warning = "cannot check in at the leader, so a host with a token of this role may take this name"
+    wait_for(lambda: warning in processes.read_log("at-n1") + processes.read_log("at-n2"), "a worker warns")

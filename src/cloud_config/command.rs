@@ -13,7 +13,7 @@ use super::apply::{Error, Host};
 use super::document::Sections;
 use super::host_addresses;
 use super::merge::HostState;
-use super::paths::{ANNOUNCE_RECORD, CREDENTIAL_RECORD, ENVIRONMENT};
+use super::paths::ENVIRONMENT;
 use super::prepare::{Context, Outcome, prepare_with};
 use super::report::Report;
 use super::sources::{Loaded, Source};
@@ -246,14 +246,8 @@ impl Options {
             return fail(&error.to_string(), REJECTED);
         }
         let context = self.context(&host, &loaded, &mut report);
-        let records =
-            [ANNOUNCE_RECORD, CREDENTIAL_RECORD].map(|path| host.text(path).unwrap_or_default());
-        let outcome = prepare_with(
-            bytes,
-            &context,
-            records.each_ref().map(String::as_str),
-            &mut report,
-        );
+        let read_file = |path: &str| (!self.validate).then(|| host.text(path)).flatten();
+        let outcome = prepare_with(bytes, &context, &read_file, &mut report);
         if self.validate {
             return self.print(&loaded.name, &report);
         }

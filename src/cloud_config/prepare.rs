@@ -6,7 +6,7 @@ use super::document::{self, Document, Sections};
 use super::form::{self, Form};
 use super::merge::{HostState, Metadata};
 use super::node::Node;
-use super::paths::ENVIRONMENT;
+use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
 use super::plan::{self, Announcements, File, Notify, Plan, Step};
 use super::read;
 use super::report::Report;
@@ -40,14 +40,14 @@ pub enum Outcome {
 
 /// Makes a plan of a document. `None`, with an error in the report, if the document is rejected.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
-    prepare_with(bytes, context, ["", ""], report)
+    prepare_with(bytes, context, &|_| None, report)
 }
 
-/// Does the same as [`prepare`], on a host that has these texts in its records of announced services and of credentials.
+/// Does the same as [`prepare`], on a host whose records and credentials `read_file` returns by their paths.
 pub(super) fn prepare_with(
     bytes: &[u8],
     context: &Context,
-    [announced, credentials]: [&str; 2],
+    read_file: &dyn Fn(&str) -> Option<String>,
     report: &mut Report,
 ) -> Option<Outcome> {
     let document = match form::detect(bytes, report)? {
@@ -62,6 +62,7 @@ pub(super) fn prepare_with(
     let merged = document.merge(&context.metadata, &context.host);
     let wanted = check::announcements(&merged.document, report);
     let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
+    let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();
     let names = announced
         .lines()
         .filter(|name| check::is_service_name(name));
@@ -70,7 +71,7 @@ pub(super) fn prepare_with(
         .as_deref()
         .map(|wanted| Announcements { wanted, earlier });
     let mut plan = plan::plan_with(&checked, announcements.as_ref(), &context.host.accounts);
-    plan.add_credentials(&merged.document.credentials, credentials);
+    plan.add_credentials(&merged.document, read_file, report);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());

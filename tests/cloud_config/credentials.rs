@@ -10,7 +10,7 @@ use crate::command_line::{case, run, stderr_of};
 const SECRET: &str = "/etc/credstore/etcd.peer-secret";
 const DROP_IN: &str = "/run/systemd/system/etcd.service.d/20-cloudinit.conf";
 
-fn etcdctl(arguments: &[&str]) -> String {
+pub fn etcdctl(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
         .args(arguments)
         .output();
@@ -94,6 +94,52 @@ fn a_truncated_token_is_reported_and_left_for_etcd_to_refuse() {
         );
         let stored = fs::read_to_string(host.path("/etc/credstore/etcd.join-token"));
         assert_eq!(stored.expect("a file"), format!("{text}\n"));
+    }
+}
+
+#[test]
+fn a_credential_that_leaves_the_document_leaves_the_host() {
+    let host = Host::new(&case(""));
+    let [secret, other] = [(); 2].map(|()| etcdctl(&["secret", "new"]));
+    let member =
+        format!("etcd: {{tls: managed, secret: {secret}}}, etcd-roles: {{web: {{read: [/a]}}}}");
+    let worker = "etcd: {proxy: on, peers: [10.0.0.1:7001]}";
+    let find = || [SECRET, "/etc/credstore/etcd.roles"].map(|path| host.path(path).exists());
+    for (coreos, expected) in [
+        (&member[..], [true, true]),
+        ("units: []", [true, true]),
+        ("etcd: {tls: managed}", [true, false]),
+        (&member, [true, true]),
+        (worker, [false, false]),
+        (&member, [true, true]),
+    ] {
+        assert_eq!(apply(&host, coreos, &secret), "");
+        assert_eq!(find(), expected, "{coreos}");
+    }
+    fs::write(host.path(SECRET), other).expect("replaced");
+    assert!(apply(&host, worker, &secret).contains("was changed on this host"));
+    assert_eq!(find(), [true, false]);
+}
+
+#[test]
+fn a_secret_in_place_of_its_file_rejects_the_document_and_is_not_quoted() {
+    let secret = etcdctl(&["secret", "new"]);
+    for option in [
+        format!("peer-secret-file: {secret}"),
+        format!("join-token-file: oxetcd1.0123456789abcdef.{secret}"),
+    ] {
+        let host = Host::new(&case(""));
+        let output = run(
+            &host,
+            &format!("#cloud-config\ncoreos: {{etcd: {{{option}}}}}\n"),
+            &[],
+        );
+        let findings = stderr_of(&output);
+        assert!(
+            findings.contains("all users could read") && !findings.contains(&secret),
+            "{findings}"
+        );
+        assert!(!output.status.success() && !host.path(DROP_IN).exists());
     }
 }
 

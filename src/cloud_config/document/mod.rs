@@ -13,7 +13,7 @@ mod variables;
 
 pub use super::node::Located;
 pub(super) use announce::Announcement;
-pub(super) use credentials::Credentials;
+use credentials::Credentials;
 pub use files::FileEntry;
 pub use hooks::{Hook, Setting};
 pub use units::{DropIn, Unit};

@@ -137,6 +137,15 @@ pub(super) fn etcd(
                 let message = format!("{} is accepted but has no effect", entry.name);
                 report.note(entry.position, message);
             }
+            let text = entry.value.scalar().unwrap_or_default();
+            if let Some(kind) = protection::find_secret(&option.variable, text) {
+                let message = format!(
+                    "coreos.etcd.{} is {kind}, which all users could read in the drop-in; use the key join-token or secret",
+                    entry.written
+                );
+                report.error(entry.position, message);
+                continue;
+            }
             let value = value(&entry, "coreos.etcd", option.kind, report);
             variables.set(&option.variable, value, entry.position);
         } else if let Some(option) = etcd2::find(&entry.name) {

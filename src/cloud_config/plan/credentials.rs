@@ -6,29 +6,53 @@ use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
 use super::step::{File, Notify, Plan, Step};
-use crate::cloud_config::document::Credentials;
+use crate::cloud_config::document::Document;
 use crate::cloud_config::paths::{CREDENTIAL_RECORD, CREDENTIAL_STORE};
+use crate::cloud_config::report::{Position, Report};
+use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
+use crate::config::validate::proxy::parse_mode;
 
 const SERVICE: &str = "etcd.service";
 
 impl Plan {
-    /// Writes the credentials that differ from those in `record`, which earlier runs wrote. So the next boot does not undo
-    /// what an operator has put in their place.
+    /// Writes the credentials that differ from those that earlier runs wrote, and removes those that the document has dropped.
+    /// Neither undoes what an operator has put in their place.
     pub(in crate::cloud_config) fn add_credentials(
         &mut self,
-        credentials: &Credentials,
-        record: &str,
+        document: &Document,
+        read_file: &dyn Fn(&str) -> Option<String>,
+        report: &mut Report,
     ) {
+        let record = read_file(CREDENTIAL_RECORD).unwrap_or_default();
         let earlier = record.lines().filter_map(|line| line.split_once(' '));
         let mut digests: BTreeMap<_, _> = earlier
             .map(|(name, digest)| (name, digest.to_owned()))
             .collect();
-        let steps = self.steps.len();
-        for (name, text) in credentials {
-            let new = HEXLOWER.encode(digest(&SHA256, text.value.as_bytes()).as_ref());
+        let (steps, notify) = (self.steps.len(), || Notify::Service(SERVICE.to_owned()));
+        for (name, text) in &document.credentials {
+            let new = to_digest(&text.value);
             if digests.insert(name, new.clone()) != Some(new) {
-                let notify = Notify::Service(SERVICE.to_owned());
-                self.write_private(format!("{CREDENTIAL_STORE}{name}"), &text.value, notify);
+                self.write_private(format!("{CREDENTIAL_STORE}{name}"), &text.value, notify());
+            }
+        }
+        for name in [PEER_SECRET, JOIN_TOKEN, ROLES] {
+            let path = format!("{CREDENTIAL_STORE}{name}");
+            let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
+            let Some((position, written)) = find_drop(document, name).zip(digests.get(name)) else {
+                continue;
+            };
+            if self.steps.iter().any(is_written) {
+                continue;
+            }
+            if read_file(&path).is_some_and(|text| to_digest(&text) != *written) {
+                let message = format!(
+                    "{path} is no longer in the document, and stays because it was changed on this host; remove it"
+                );
+                report.warning(position, message);
+            } else {
+                digests.remove(name);
+                let notify = notify();
+                self.steps.push(Step::Remove { path, notify });
             }
         }
         if self.steps.len() > steps {
@@ -54,4 +78,21 @@ impl Plan {
             notify,
         }));
     }
+}
+
+/// Returns a position in `coreos.etcd` if the document drops a credential. One without that section drops none. A member keeps
+/// its secret, which an operator may take out of the user-data after the first boot.
+fn find_drop(document: &Document, name: &str) -> Option<Position> {
+    let values = &document.etcd.values;
+    let proxy = values.get("ETCD_PROXY");
+    let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(&mode.value), Ok(Some(_))));
+    let is_dropped = document.etcd.is_set
+        && !document.credentials.contains_key(name)
+        && (name != PEER_SECRET || is_worker);
+    let positions = values.values().map(|variable| variable.position);
+    positions.max().filter(|_| is_dropped)
+}
+
+fn to_digest(text: &str) -> String {
+    HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref())
 }

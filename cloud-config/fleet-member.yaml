@@ -1,12 +1,6 @@
 #cloud-config
 #
-# One of the three members of the fleet in docs/fleet.md, which also fills in the @WORDS@.
-
-write_files:
-  - {path: /etc/credstore/etcd.ca, permissions: "0600", content: "@CA@"}
-  - {path: /etc/credstore/etcd.cert, permissions: "0600", content: "@CERT@"}
-  - {path: /etc/credstore/etcd.key, permissions: "0600", content: "@KEY@"}
-  - {path: /etc/credstore/etcd.peer-secret, permissions: "0600", content: "@SECRET@"}
+# Each of the three members of the fleet in docs/fleet.md, which also fills in the secret.
 
 coreos:
   etcd:
@@ -15,6 +9,12 @@ coreos:
     peer-addr: $private_ipv4:7001
     peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
     cluster-size: 3
+    tls: managed
+    secret: "@SECRET@"
+  # The roles that join tokens can name. They are created once; later, use etcdctl role.
+  etcd-roles:
+    worker: {write: [/services/web/*, /locks/*]}
+    balancer: {read: [/services/*]}
   units:
     - name: etcd.service
       command: start

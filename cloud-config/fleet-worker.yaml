@@ -1,18 +1,9 @@
 #cloud-config
 #
-# A worker of the fleet in docs/fleet.md, which also fills in the @WORDS@. It runs an announced web service, and is a
+# A worker of the fleet in docs/fleet.md, which also fills in the token. It runs an announced web service, and is a
 # candidate for a job that runs on one host at a time.
 
 write_files:
-  # With these the proxy connects to the members. Its own port, on loopback, stays plain HTTP.
-  - {path: /etc/credstore/etcd.peer-ca, permissions: "0600", content: "@CA@"}
-  - {path: /etc/credstore/etcd.peer-cert, permissions: "0600", content: "@CERT@"}
-  - {path: /etc/credstore/etcd.peer-key, permissions: "0600", content: "@KEY@"}
-  - {path: /etc/etcd/password, permissions: "0600", content: "@SECRET@"}
-  - path: /etc/etcd/client.conf
-    content: |
-      username = "worker"
-      password_file = "/etc/etcd/password"
   - path: /opt/bin/job
     permissions: "0755"
     content: |
@@ -25,6 +16,7 @@ coreos:
     name: $hostname
     proxy: "on"
     peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
+    join-token: "@TOKEN@"
   announce:
     # Sets /services/web/HOSTNAME while web.service runs and responds.
     - unit: web.service

@@ -4,10 +4,23 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::credentials::etcdctl;
+
 #[test]
 fn all_examples_are_valid() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cloud-config");
     let readme = fs::read_to_string(folder.join("README.md")).expect("text");
+    let filled = tempfile::tempdir().expect("a folder");
+    let (secret, file) = (etcdctl(&["secret", "new"]), filled.path().join("secret"));
+    fs::write(&file, &secret).expect("a file");
+    let token = etcdctl(&[
+        "token",
+        "new",
+        "--role",
+        "a",
+        "--secret-file",
+        &file.to_string_lossy(),
+    ]);
     let mut seen = 0;
     for entry in fs::read_dir(&folder).expect("a folder") {
         let path = entry.expect("an entry").path();
@@ -28,14 +41,15 @@ fn all_examples_are_valid() {
             .lines()
             .find_map(|line| line.strip_prefix("etcd-cloudinit --validate "));
         let documented = line.expect("a command").replace("one-machine.yaml", &name);
-        let needs_cloud_init = fs::read_to_string(&path)
-            .expect("text")
-            .contains("\npackages:");
+        let text = fs::read_to_string(&path).expect("text");
+        let text = text.replace("@SECRET@", &secret).replace("@TOKEN@", &token);
+        fs::write(filled.path().join(&name), &text).expect("a file");
+        let needs_cloud_init = text.contains("\npackages:");
         let whole = (!needs_cloud_init).then(|| format!("--from-file {name}"));
         for options in whole.into_iter().chain([documented]) {
             let mut program = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
             program
-                .current_dir(&folder)
+                .current_dir(filled.path())
                 .arg("--validate")
                 .args(options.split(' '));
             let output = program.output().expect("the program runs");

@@ -16,18 +16,20 @@ fleet_shared() { echo "$HOSTS_STATE/h1/shared"; }
 fleet_job_host() { tail -n 1 "$(fleet_shared)/log"; }
 fleet_job_runs_on() { [ "$(fleet_job_host)" = "$1" ] && host_run "$1" pgrep -fx 'sleep infinity' >/dev/null; }
 
-# fleet_make_disks: create the six disks, with the user-data that the documentation makes.
+# fleet_make_disks COMMANDS NAME...: create the six disks, with the user-data of these names that the commands make.
 fleet_make_disks() {
   local number=0 role file work
+  HOSTS_BASE=$(hosts_cloud_base)
+  export HOSTS_BASE
   for role in 1 2 3 4 5 6; do install_on_disk "h$role"; done
   work=$(host_disk h1)/root
   for file in cloud-config/fleet-*.yaml; do
     sed "s/10\.0\.0\./$HOSTS_NET.1/g
       s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$file" >"$work/${file##*/}"
   done
-  chroot "$(host_disk h1)" sh -ec "cd /root; $(print_block docs/fleet.md "Make the user-data" 1)" >/dev/null
+  chroot "$(host_disk h1)" sh -ec "cd /root; $1" >/dev/null
   mkdir "$(fleet_shared)"
-  for role in n1 n2 n3 worker worker balancer; do
+  for role in "${@:2}"; do
     number=$((number + 1))
     rm "$(host_disk "h$number")/etc/credstore/etcd.peer-secret"
     seed "h$number" <"$work/$role.user-data"
@@ -47,20 +49,70 @@ fleet_crash_leader() {
   return 1
 }
 
-case_fleet() {
-  local host first second
-  HOSTS_BASE=$(hosts_cloud_base)
-  export HOSTS_BASE
-  fleet_make_disks
+# fleet_poll: try to write and to read at both ports of each member, without a certificate, and print each status.
+fleet_poll() {
+  local members
+  members="{http,https}://{$(host_address h1),$(host_address h2),$(host_address h3)}:{4001,7001}/v2/keys/open"
+  local try=(curl -skL --noproxy '*' -m 1 -o /dev/null -w '%{http_code} %{url}\n' "$members")
+  while sleep 0.2; do
+    "${try[@]}" -X PUT -d value=1 || true
+    "${try[@]}" || true
+  done
+}
+
+# fleet_check_rights: check the commands on the load balancer, and what guests and the load balancer may not do.
+fleet_check_rights() {
+  host_run h6 "set -e; $(print_block docs/fleet.md "Boot the hosts" 1)" >/dev/null
+  is 401 host_run h4 curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:4001/v2/keys/services/web
+  if host_run h6 etcdctl set /services/web/x 127.0.0.1:1 2>/dev/null; then fail "the load balancer may write"; fi
+}
+
+# fleet_check_hidden HOST CREDENTIAL: check that a credential is not in the journal, or in a file that all users can read.
+fleet_check_hidden() {
+  local file=/etc/credstore/$2
+  is 600 host_run "$1" stat -c %a "$file"
+  is "" host_run "$1" "journalctl -o export | grep -aFf $file
+    find /etc /run /var/lib/etcd* /var/log -type f -perm -o=r -exec grep -lsFf $file {} +; true"
+}
+
+case_fleet_pki() {
+  local host
+  fleet_make_disks "$(print_block docs/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
   for host in h1 h2 h3; do host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
-  host_run h1 "set -e; cd /root; $(print_block docs/fleet.md "Start the members" 1)" >/dev/null
-  for host in h4 h5 h6; do host_start "$host"; done
-  within 120 fleet_serves h4 h5
-  host_run h6 "set -e; $(print_block docs/fleet.md "Start workers and the load balancer" 1)" >/dev/null
+  host_run h1 "set -e; cd /root; $(print_block docs/fleet.md "With your own PKI" 2)" >/dev/null
+  for host in h4 h6; do host_start "$host"; done
+  within 120 fleet_serves h4
+  within 30 fleet_job_runs_on h4
   host_run h4 "curl -sk https://$(host_address h1):4001/version" && fail "a client without a certificate was served"
-  is 401 host_run h4 curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:4001/v2/keys/services/web
-  host_run h6 etcdctl set /services/web/x 127.0.0.1:1 2>/dev/null && fail "the load balancer may write"
+  fleet_check_rights
+}
+
+case_fleet() {
+  local host first second poller polls=$HOSTS_STATE/h1/polls
+  fleet_make_disks "$(print_block docs/fleet.md "Make the user-data" 1)" member member member worker worker balancer
+  fleet_poll >"$polls" &
+  poller=$!
+  # shellcheck disable=SC2064 # The variable is local.
+  trap "kill $poller" EXIT
+  for host in h4 h5 h6; do host_start "$host"; done
+  for host in h4 h5 h6; do
+    within 120 host_run "$host" 'systemctl show -P StatusText etcd | grep -q "no member accepts this worker"'
+  done
+  for host in h1 h2 h3; do host_start "$host"; done
+  within 120 fleet_serves h4 h5
+  for host in h1 h2 h3; do
+    within 120 has_voters "$host" 3
+    within 30 grep -q "^403 https://$(host_address "$host"):4001/" "$polls"
+  done
+  kill "$poller"
+  trap - EXIT
+  grep -E '^(2..|404) ' "$polls" && fail "an anonymous client was served"
+  host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
+  is "h4 worker h5 worker h6 balancer" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
+  fleet_check_rights
+  fleet_check_hidden h1 etcd.peer-secret
+  fleet_check_hidden h4 etcd.join-token
 
   host_run h4 systemctl stop web
   within 30 fleet_serves h5

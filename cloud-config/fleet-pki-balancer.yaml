@@ -1,0 +1,55 @@
+#cloud-config
+#
+# The load balancer of the fleet in docs/fleet.md, with your own PKI. That page fills in the @WORDS@. nginx follows the
+# web services that the workers announce.
+
+# The hook retries until nginx is installed.
+packages: [nginx-light]
+
+write_files:
+  # With these the proxy connects to the members. Its own port, on loopback, stays plain HTTP.
+  - {path: /etc/credstore/etcd.peer-ca, permissions: "0600", content: "@CA@"}
+  - {path: /etc/credstore/etcd.peer-cert, permissions: "0600", content: "@CERT@"}
+  - {path: /etc/credstore/etcd.peer-key, permissions: "0600", content: "@KEY@"}
+  - {path: /etc/etcd/password, permissions: "0600", content: "@SECRET@"}
+  - path: /etc/etcd/client.conf
+    content: |
+      username = "balancer"
+      password_file = "/etc/etcd/password"
+
+coreos:
+  etcd:
+    name: $hostname
+    proxy: readonly
+    peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
+  exec-watch:
+    - name: nginx
+      key: /services/web
+      templates:
+        - dest: /etc/nginx/nginx.conf
+          check: [nginx, -t, -q, -c, "{{path}}"]
+          inline: |
+            user www-data;
+            pid /run/nginx.pid;
+            events {}
+            http {
+              upstream web {
+                {%- for service in ls('/services/web') if service.value is address %}
+                server {{ service.value }};
+                {%- else %}
+                # nginx refuses an empty upstream.
+                server 127.0.0.1:1 down;
+                {%- endfor %}
+              }
+              server {
+                listen 80;
+                location / {
+                  proxy_pass http://web;
+                  proxy_connect_timeout 1s;
+                }
+              }
+            }
+      command: [systemctl, reload-or-restart, nginx]
+  units:
+    - name: etcd.service
+      command: start

@@ -88,7 +88,7 @@ export class History {
     if (later.length === 0) return;
     this.#last = later.at(-1).node.modifiedIndex;
     this.#count += later.length;
-    list.prepend(...later.slice(-SHOWN_MAX).reverse().map(createEntry));
+    list.prepend(...later.slice(-SHOWN_MAX).reverse().map(createEventEntry));
     while (list.children.length > SHOWN_MAX) list.lastChild.remove();
   }
 
@@ -101,18 +101,23 @@ export class History {
   }
 }
 
-function createEntry(event) {
+function createEventEntry(event) {
   const { action, node, prevNode } = event;
   const value = isRemoval(event) ? '' : node.value ?? '';
+  const describe = () => showDifference(prevNode?.value, isRemoval(event) ? undefined : node.value);
+  return createEntry(node.modifiedIndex, describeAction(action), isRemoval(event), value.slice(0, PREVIEW_MAX), describe);
+}
+
+/** Create an entry of a history; `describe` returns its content when it is first opened. */
+export function createEntry(index, action, removes, preview, describe) {
   const summary = element(
     'summary',
     {},
-    element('span', { class: 'number' }, String(node.modifiedIndex)),
-    element('span', { class: isRemoval(event) ? 'action removal' : 'action' }, describeAction(action)),
-    element('span', { class: 'preview' }, value.slice(0, PREVIEW_MAX)),
+    element('span', { class: 'number' }, String(index)),
+    element('span', { class: removes ? 'action removal' : 'action' }, action),
+    element('span', { class: 'preview' }, preview),
   );
   const details = element('details', {}, summary);
-  const showChange = () => details.append(showDifference(prevNode?.value, isRemoval(event) ? undefined : node.value));
-  details.addEventListener('toggle', showChange, { once: true });
+  details.addEventListener('toggle', () => details.append(describe()), { once: true });
   return element('li', {}, details);
 }

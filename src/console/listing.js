@@ -180,7 +180,14 @@ export class Listing {
     setText(value, (node.value ?? '').slice(0, PREVIEW_MAX));
     setText(ttl, remaining(node));
     setText(modified, String(node.modifiedIndex ?? ''));
+    fitColumn(modified, '--modified-length');
   }
+}
+
+/** Widen the column of a cell to its text; `property` is the length from which the style takes the width. */
+export function fitColumn(cell, property) {
+  const { style } = cell.closest('.tree');
+  if (cell.textContent.length > Number(style.getPropertyValue(property))) style.setProperty(property, cell.textContent.length);
 }
 
 /** The time until a node expires, as text; empty if it does not. */

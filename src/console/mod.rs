@@ -60,6 +60,8 @@ static FILES: &[File] = &[
     file!("v3/bytes.js", JAVASCRIPT),
     file!("v3/edit.js", JAVASCRIPT),
     file!("v3/elements.js", JAVASCRIPT),
+    file!("v3/history.js", JAVASCRIPT),
+    file!("v3/keys.js", JAVASCRIPT),
     file!("v3/listing.js", JAVASCRIPT),
     file!("v3/live.js", JAVASCRIPT),
     file!("v3/panel.js", JAVASCRIPT),

@@ -19,6 +19,12 @@ import { ApiError, send } from '../api.js';
 export const isDenied = (error) => error instanceof Error && /permission denied|user name is empty/.test(error.message);
 
 /**
+ * Returns whether a read failed because its revision is compacted.
+ * @param {unknown} error
+ */
+export const isCompacted = (error) => error instanceof Error && /revision has been compacted/.test(error.message);
+
+/**
  * Returns the message of anything that was thrown.
  * @param {unknown} error
  */
@@ -36,11 +42,12 @@ export function rangeOf(prefix) {
   return { from: prefix || '\0', to };
 }
 
-/** @type {(path: string, body: object, signal?: AbortSignal) => Promise<Response>} */
-const post = (path, body, signal) => send(`/v3/${path}`, { method: 'POST', body: JSON.stringify(body), signal });
+/** @type {(path: string, messages: object[], signal?: AbortSignal) => Promise<Response>} */
+const post = (path, messages, signal) => (
+  send(`/v3/${path}`, { method: 'POST', body: messages.map((message) => JSON.stringify(message)).join('\n'), signal }));
 
-/** @type {(path: string, body: object) => Promise<any>} */
-const call = async (path, body) => (await post(path, body)).json();
+/** @type {(path: string, body: object, signal?: AbortSignal) => Promise<any>} */
+const call = async (path, body, signal) => (await post(path, [body], signal)).json();
 
 /** @param {Range} range */
 const encodeRange = ({ from, to }) => ({ key: btoa(from), range_end: btoa(to) });
@@ -58,20 +65,24 @@ const toKeyValue = (json) => ({
 /**
  * Reads the first keys of a range, as this member has them. `count` is the number of all keys in the range.
  * @param {Range} range
- * @param {number} limit
+ * @param {{limit: number, revision?: bigint, keysOnly?: boolean, signal?: AbortSignal}} options
  * @returns {Promise<{keys: KeyValue[], count: number, revision: bigint}>}
  */
-export async function readRange(range, limit) {
-  const { kvs = [], count = 0, header } = await call('kv/range', { ...encodeRange(range), limit, serializable: true });
+export async function readRange(range, { limit, revision = 0n, keysOnly = false, signal }) {
+  const request = { ...encodeRange(range), limit, revision: String(revision), keys_only: keysOnly, serializable: true };
+  const { kvs = [], count = 0, header } = await call('kv/range', request, signal);
   return { keys: kvs.map(toKeyValue), count: Number(count), revision: BigInt(header.revision) };
 }
 
 /**
- * Reads a key; returns null if it does not exist.
+ * Reads a key at a revision; returns null if it did not exist.
  * @param {Bytes} key
+ * @param {bigint} revision
+ * @param {AbortSignal} [signal]
  * @returns {Promise<KeyValue | null>}
  */
-export const readKey = async (key) => (await readRange({ from: key, to: '' }, 1)).keys[0] ?? null;
+export const readKey = async (key, revision, signal) => (
+  (await readRange({ from: key, to: '' }, { limit: 1, revision, signal })).keys[0] ?? null);
 
 /**
  * Writes a key, or deletes it for null, if it is still as it was `seen` (null: absent). Returns the key as it is now.
@@ -131,8 +142,43 @@ export async function readLease(id, withKeys) {
  * @returns {Promise<{isCompacted: boolean}>}
  */
 export async function watch(range, { since, signal, opened, receive }) {
-  const response = await post('watch', { create_request: { ...encodeRange(range), start_revision: String(since) } }, signal);
-  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  const request = { create_request: { ...encodeRange(range), start_revision: String(since) } };
+  for await (const result of readWatch([request], signal)) {
+    if (result.compact_revision) return { isCompacted: true };
+    if (result.created) opened();
+    if (result.events) receive(result.events.map(toChange));
+  }
+  return { isCompacted: false };
+}
+
+/**
+ * Returns the revisions from `since` on at which a key was deleted, and whether some of that time is compacted.
+ * @param {Bytes} key
+ * @param {bigint} since
+ * @param {AbortSignal} signal
+ * @returns {Promise<{revisions: bigint[], isCompacted: boolean}>}
+ */
+export async function listDeletions(key, since, signal) {
+  const request = { create_request: { key: btoa(key), start_revision: String(since), filters: ['NOPUT'] } };
+  /** @type {bigint[]} */
+  const revisions = [];
+  for await (const { compact_revision: compacted, created, events } of readWatch([request, { progress_request: {} }], signal)) {
+    if (compacted) return { ...await listDeletions(key, BigInt(compacted), signal), isCompacted: true };
+    // The progress follows the last past event.
+    if (!created && !events) return { revisions, isCompacted: false };
+    for (const event of events ?? []) revisions.push(toChange(event).revision);
+  }
+  throw new ApiError('The member has ended the watch.');
+}
+
+/**
+ * Sends the requests of a watch stream, and yields its responses; throws when a watch is refused.
+ * @param {object[]} requests
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<any>}
+ */
+async function* readWatch(requests, signal) {
+  const reader = (await post('watch', requests, signal)).body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
   try {
     for (let read = await reader?.read(); read && !read.done; read = await reader?.read()) {
@@ -140,13 +186,10 @@ export async function watch(range, { since, signal, opened, receive }) {
       lines[0] = rest + lines[0];
       rest = lines.pop() ?? '';
       for (const { result, error } of lines.filter(Boolean).map((line) => JSON.parse(line))) {
-        if (result?.compact_revision) return { isCompacted: true };
-        if (error || result.canceled) throw new ApiError(error?.message ?? result.cancel_reason);
-        if (result.created) opened();
-        if (result.events) receive(result.events.map(toChange));
+        if (error || (result.canceled && !result.compact_revision)) throw new ApiError(error?.message ?? result.cancel_reason);
+        yield result;
       }
     }
-    return { isCompacted: false };
   } finally {
     reader?.cancel().catch(() => {});
   }

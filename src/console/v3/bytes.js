@@ -14,6 +14,9 @@ const CHARACTER = new RegExp([
 /** Characters that have no glyph, or change how the text around them is shown. */
 const INVISIBLE = /[\p{C}\p{Zl}\p{Zp}]/u;
 
+/** The length of the start of a value that a row shows. */
+const PREVIEW_MAX = 200;
+
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /**
@@ -75,3 +78,13 @@ export function fromEscaped(text) {
  * @param {Bytes} bytes
  */
 export const toDisplay = (bytes) => toText(bytes) ?? toEscaped(bytes, '\n');
+
+/**
+ * Returns the start of a value, for display in one line.
+ * @param {Bytes} bytes
+ */
+export function toPreview(bytes) {
+  // A character that the cut splits must not make the text look binary.
+  const start = bytes.length > PREVIEW_MAX ? bytes.slice(0, PREVIEW_MAX).replace(/[\xc0-\xff][\x80-\xbf]*$/, '') : bytes;
+  return toDisplay(start).replaceAll('\n', ' ');
+}

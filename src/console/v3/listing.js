@@ -2,34 +2,34 @@
 // One page of keys or of leases.
 
 import { formatCount, formatPlural, formatSeconds, setText } from '../dom.js';
-import { createRow, remaining } from '../listing.js';
+import { createRow, fitColumn, remaining } from '../listing.js';
 import { Rows } from '../rows.js';
-import { listLeases, readLease, readRange } from './api.js';
-import { toDisplay, toEscaped } from './bytes.js';
+import { listLeases, readLease } from './api.js';
+import { toEscaped, toPreview } from './bytes.js';
 import { part, typed } from './elements.js';
-import { formatLease, toHash, toRange } from './place.js';
+import { readPage } from './keys.js';
+import { formatLease, toHash } from './place.js';
 
 /**
  * @typedef {import('./place.js').Place} Place
- * @typedef {{key: string, href: string, cells: () => string[]}} Item
- * @typedef {{items: Item[], rest: number, revision: bigint}} Page `rest` counts from its first item to the end of the list.
+ * @typedef {{key: string, href: string, cells: () => string[], isFolder?: boolean, read?: import('./api.js').KeyValue}} Item
+ * @typedef {{items: Item[], next: string, following: number, revision: bigint}} Page
+ *   `next` is the start of the next page, and `following` counts the keys or leases from there on.
  */
 
-/** The rows of a page. Each lease costs a request. */
-const KEYS_MAX = 100;
+/** The leases of a page. Each costs a request. */
 const LEASES_MAX = 25;
 
-/** The length of the start of a value that a row shows. */
-const PREVIEW_MAX = 200;
+/** @type {Page} */
+const EMPTY = { items: [], next: '', following: 0, revision: 0n };
 
 const COLUMNS = { keys: ['Key', 'Value', 'Lease', 'Modified'], leases: ['Lease', 'Keys', 'Expires in', 'Granted'] };
 
 export class Listing {
   /** @type {Place} */
   #place = { list: 'keys' };
-  /** @type {Item[]} */
-  #items = [];
-  /** @type {string[]} The last item of each earlier page. */
+  #page = EMPTY;
+  /** @type {string[]} The start of each page after the first, up to this one. */
   #passed = [];
   #requests = 0;
   #rows = new Rows(part('rows'), {
@@ -44,7 +44,7 @@ export class Listing {
   /** @param {() => void} turned Called when another page is to be loaded. */
   constructor(turned) {
     part('previous').addEventListener('click', () => this.#turn(this.#passed.slice(0, -1), turned));
-    part('next').addEventListener('click', () => this.#turn([...this.#passed, this.#items.at(-1)?.key ?? ''], turned));
+    part('next').addEventListener('click', () => this.#turn([...this.#passed, this.#page.next], turned));
   }
 
   /**
@@ -56,7 +56,7 @@ export class Listing {
     this.#passed = [];
     this.#requests += 1;
     COLUMNS[place.list].forEach((title, index) => setText(part('columns').children[index], title));
-    this.#show([], 0);
+    this.#show(EMPTY);
     setText(part('count'), '');
   }
 
@@ -65,9 +65,9 @@ export class Listing {
     this.#requests += 1;
     const request = this.#requests;
     const read = this.#place.list === 'keys' ? readKeys : readLeases;
-    const { items, rest, revision } = await read(this.#place, this.#passed.at(-1));
-    if (request === this.#requests) this.#show(items, rest);
-    return revision;
+    const page = await read(this.#place, this.#passed.at(-1), this.#page.items);
+    if (request === this.#requests) this.#show(page);
+    return page.revision;
   }
 
   /**
@@ -92,36 +92,40 @@ export class Listing {
     turned();
   }
 
-  /** @type {(items: Item[], rest: number) => void} */
-  #show(items, rest) {
-    this.#items = items;
+  /** @param {Page} page */
+  #show(page) {
+    this.#page = page;
+    const [{ items, following }, { list, search }] = [page, this.#place];
     this.#rows.show(items);
-    const [isFirst, following] = [this.#passed.length === 0, rest - items.length];
-    const shown = formatPlural(items.length, this.#place.list === 'keys' ? 'key' : 'lease');
-    const page = `Page ${this.#passed.length + 1}: ${shown}${following > 0 ? `, ${formatCount(following)} more` : ''}`;
+    const [isFirst, folders] = [this.#passed.length === 0, items.filter(({ isFolder }) => isFolder).length];
+    const others = formatPlural(items.length - folders, list === 'keys' ? 'key' : 'lease');
+    const shown = `${folders > 0 ? `${formatPlural(folders, 'folder')}, ` : ''}${others}${search ? ' found' : ''}`;
+    const more = following > 0 ? `, ${formatCount(following)} more${search ? ' to search' : ''}` : '';
     part('pages').hidden = isFirst && following <= 0;
-    setText(part('count'), part('pages').hidden ? shown : page);
+    setText(part('count'), part('pages').hidden ? shown : `Page ${this.#passed.length + 1}: ${shown}${more}`);
     typed('previous', HTMLButtonElement).disabled = isFirst;
     typed('next', HTMLButtonElement).disabled = following <= 0;
   }
 }
 
-/** @type {(place: Place, after?: string) => Promise<Page>} */
-async function readKeys(place, after) {
-  const { from, to } = toRange(place);
-  const { keys, count, revision } = await readRange({ from: after === undefined ? from : `${after}\0`, to }, KEYS_MAX);
-  const items = keys.map(({ key, value, lease, modified }) => {
-    // A character that the cut splits must not make the text look binary.
-    const start = value.length > PREVIEW_MAX ? value.slice(0, PREVIEW_MAX).replace(/[\xc0-\xff][\x80-\xbf]*$/, '') : value;
-    const cells = [toEscaped(key), toDisplay(start).replaceAll('\n', ' '), formatLease(lease), String(modified)];
-    return { key, href: toHash({ ...place, key, lease: 0n }), cells: () => cells };
+/** @type {(place: Place, start: string | undefined, shown: Item[]) => Promise<Page>} */
+async function readKeys(place, start, shown) {
+  const { rows, ...page } = await readPage(place, start, shown.flatMap(({ read }) => read ?? []));
+  const items = rows.map(({ first, folder, count }) => {
+    if (count > 1) {
+      const cells = [toEscaped(folder), formatPlural(count, 'key'), '', ''];
+      return { key: folder, href: toHash({ list: 'keys', prefix: folder }), cells: () => cells, isFolder: true };
+    }
+    const { key, value, lease, modified } = first;
+    const cells = [toEscaped(key), toPreview(value), formatLease(lease), String(modified)];
+    return { key, href: toHash({ ...place, key, lease: 0n }), cells: () => cells, read: first };
   });
-  return { items, rest: count, revision };
+  return { ...page, items };
 }
 
-/** @type {(place: Place, after?: string) => Promise<Page>} */
-async function readLeases(_, after) {
-  const ids = (await listLeases()).filter((id) => after === undefined || id > BigInt(after));
+/** @type {(place: Place, start: string | undefined) => Promise<Page>} */
+async function readLeases(_, start) {
+  const ids = (await listLeases()).filter((id) => start === undefined || id >= BigInt(start));
   const leases = await Promise.all(ids.slice(0, LEASES_MAX).map((id) => readLease(id, true)));
   const items = leases.filter((lease) => lease !== null).map((lease) => {
     const keys = lease.keys?.slice(0, 10).map((key) => toEscaped(key)).join(', ') ?? '(no access)';
@@ -131,7 +135,7 @@ async function readLeases(_, after) {
       cells: () => [formatLease(lease.id), keys, remaining(lease), formatSeconds(Number(lease.granted))],
     };
   });
-  return { items, rest: ids.length - (leases.length - items.length), revision: 0n };
+  return { items, next: String(ids[LEASES_MAX] ?? ''), following: ids.length - leases.length, revision: 0n };
 }
 
 /** @type {(row: HTMLElement, item: Item) => void} */
@@ -141,4 +145,7 @@ function drawRow(row, item) {
   link?.setAttribute('href', item.href);
   link?.setAttribute('title', cells[0]);
   cells.forEach((text, index) => setText(index === 0 ? link : row.children[index], text));
+  row.classList.toggle('folder', Boolean(item.isFolder));
+  fitColumn(row.children[2], '--lease-length');
+  fitColumn(row.children[3], '--modified-length');
 }

@@ -4,10 +4,11 @@
 import { element, formatBytes, formatCount, formatSeconds, setText } from '../dom.js';
 import { remaining } from '../listing.js';
 import { parseJson, showValue } from '../value.js';
-import { readKey, readLease } from './api.js';
+import { readLease, readRange } from './api.js';
 import { toEscaped, toText } from './bytes.js';
 import { Editor, deleteKey } from './edit.js';
 import { part } from './elements.js';
+import { History } from './history.js';
 import { formatLease, toHash } from './place.js';
 
 /** The number of a lease's keys that are listed. */
@@ -23,6 +24,7 @@ export class Panel {
   #canEdit = false;
   #requests = 0;
   #editor;
+  #history;
   #actions;
 
   /** @param {{changed: () => void, closed: () => void}} actions */
@@ -32,6 +34,7 @@ export class Panel {
       this.#showForm(false);
       actions.changed();
     });
+    this.#history = new History(actions.changed);
     part('key-edit').addEventListener('click', () => this.edit());
     part('key-delete').addEventListener('click', () => this.delete());
     part('key-close').addEventListener('click', actions.closed);
@@ -52,6 +55,7 @@ export class Panel {
     this.#current = null;
     this.#requests += 1;
     this.#showForm(false);
+    this.#history.reset(place.key ?? '');
     part('key').hidden = true;
   }
 
@@ -61,7 +65,8 @@ export class Panel {
     if (!key && !named) return;
     this.#requests += 1;
     const request = this.#requests;
-    const current = key ? await readKey(key) : null;
+    const found = key ? await readRange({ from: key, to: '' }, { limit: 1 }) : null;
+    const current = found?.keys[0] ?? null;
     const id = key ? current?.lease : named;
     // A lease is read through the leader; without one, the key is still shown.
     const lease = id ? await readLease(id, !key).catch((error) => (key ? null : Promise.reject(error))) : null;
@@ -76,6 +81,7 @@ export class Panel {
     this.#showForm(!part('edit').hidden);
     part('key').hidden = false;
     document.body.dataset.key = 'open';
+    if (found) this.#history.load(found.revision);
   }
 
   /** Draws the remaining time again. */

@@ -11,6 +11,7 @@ import { fromEscaped, toEscaped } from './bytes.js';
  * @property {Bytes} [prefix] The prefix of the listed keys.
  * @property {Bytes} [from] With `to`, the range of the listed keys if that is not a prefix.
  * @property {Bytes} [to]
+ * @property {string} [search] A part of the names of the listed keys, with escapes.
  * @property {Bytes} [key] The open key.
  * @property {bigint} [lease] The open lease.
  */
@@ -44,6 +45,7 @@ export function toHash(place) {
     const bytes = place[field];
     if (bytes) query.set(field, toEscaped(bytes));
   }
+  if (place.search) query.set('search', place.search);
   if (place.lease) query.set('lease', formatLease(place.lease));
   return `#v3/${place.list}?${query}`.replaceAll('%2F', '/').replace(/\?$/, '');
 }
@@ -57,6 +59,7 @@ export function fromHash(hash) {
   /** @type {Place} */
   const place = { list: hash.startsWith('#v3/leases') ? 'leases' : 'keys', lease: parseLease(query.get('lease') ?? '') };
   for (const field of BYTE_FIELDS) place[field] = fromEscaped(query.get(field) ?? '');
+  place.search = query.get('search') ?? '';
   return place;
 }
 

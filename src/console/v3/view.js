@@ -7,6 +7,7 @@ import { isDenied, messageOf } from './api.js';
 import { fromEscaped, toEscaped } from './bytes.js';
 import { createKey } from './edit.js';
 import { input, part } from './elements.js';
+import { isFound } from './keys.js';
 import { Listing } from './listing.js';
 import { follow } from './live.js';
 import { Panel } from './panel.js';
@@ -39,10 +40,11 @@ export class V3View {
   #status = null;
   /** @type {AbortController | null} */
   #watch = null;
-  #listing = new Listing(() => this.#refresh());
-  #panel = new Panel({ changed: () => this.#refresh(), closed: () => this.#closePanel() });
+  #listing = new Listing(() => this.#refreshNow());
+  #panel = new Panel({ changed: () => this.#refreshNow(), closed: () => this.#closePanel() });
   #isRefreshing = false;
   #isStale = false;
+  #endPause = () => {};
   #ticks = 0;
   #actions;
 
@@ -59,10 +61,12 @@ export class V3View {
     this.#actions = actions;
     part('create').addEventListener('click', () => this.#create());
     let typing = 0;
-    input('prefix').addEventListener('input', () => {
-      clearTimeout(typing);
-      typing = setTimeout(() => this.#goToPrefix(), 200);
-    });
+    for (const field of ['prefix', 'search']) {
+      input(field).addEventListener('input', () => {
+        clearTimeout(typing);
+        typing = setTimeout(() => this.#goToFilter(), 200);
+      });
+    }
     // A browser has few connections for all its pages, so a hidden one gives up its watch.
     document.addEventListener('visibilitychange', () => this.#restart());
   }
@@ -83,9 +87,11 @@ export class V3View {
     this.#place = place;
     part('main').hidden = false;
     part('main').dataset.list = place.list;
-    part('prefix').hidden = place.list !== 'keys';
     for (const list of ['keys', 'leases']) part(`show-${list}`).setAttribute('aria-current', String(list === place.list));
-    if (document.activeElement !== input('prefix')) input('prefix').value = toEscaped(place.prefix ?? '');
+    for (const [field, text] of [['prefix', toEscaped(place.prefix ?? '')], ['search', place.search ?? '']]) {
+      part(field).hidden = place.list !== 'keys';
+      if (document.activeElement !== input(field)) input(field).value = text;
+    }
     showMessage(part('range'), place.from ? describe(place) : null);
     if (!place.key && !place.lease) delete document.body.dataset.key;
     this.#panel.reset(place);
@@ -94,7 +100,7 @@ export class V3View {
       this.#listing.reset(place);
     }
     this.#listing.select(place);
-    this.#refresh();
+    this.#refreshNow();
   }
 
   /** Hides the view, and ends its requests. */
@@ -146,6 +152,11 @@ export class V3View {
     this.#refresh();
   }
 
+  #refreshNow() {
+    this.#refresh();
+    this.#endPause();
+  }
+
   /** Reads the list and the panel again. Calls that arrive meanwhile lead to one more read. */
   async #refresh() {
     this.#isStale = true;
@@ -153,8 +164,15 @@ export class V3View {
     this.#isRefreshing = true;
     while (this.#isStale && this.#place && this.#status && !document.hidden) {
       this.#isStale = false;
-      await this.#load(this.#place, this.#status);
-      await new Promise((resume) => { setTimeout(resume, REFRESH_MIN); });
+      const [place, started] = [this.#place, performance.now()];
+      await this.#load(place, this.#status);
+      // Folders and searches of a large keyspace are costly, so its changes must not keep the member busy with them.
+      const pause = Math.max(REFRESH_MIN, 2 * (performance.now() - started));
+      await new Promise((resume) => {
+        this.#endPause = () => resume(null);
+        if (place === this.#place) setTimeout(resume, pause);
+        else resume(null);
+      });
     }
     this.#isRefreshing = false;
   }
@@ -185,7 +203,9 @@ export class V3View {
   #startWatch(place, revision) {
     this.#watch = new AbortController();
     follow(toRange(place), revision, this.#watch.signal, {
-      receive: (changes) => {
+      receive: (all) => {
+        const changes = all.filter(({ key }) => isFound(place, key));
+        if (changes.length === 0) return;
         addChanges(changes, listOf(place));
         this.#refresh();
       },
@@ -212,9 +232,11 @@ export class V3View {
     if (readable.length === 0) this.#actions.denied('The v3 keys need a user who may read them.');
   }
 
-  #goToPrefix() {
+  #goToFilter() {
+    if (!this.#place) return;
     try {
-      if (this.#place) window.location.replace(toHash({ list: 'keys', prefix: fromEscaped(input('prefix').value) }));
+      const [prefix, { from, to }] = [fromEscaped(input('prefix').value), this.#place];
+      window.location.replace(toHash({ list: 'keys', ...(prefix ? { prefix } : { from, to }), search: input('search').value }));
     } catch (error) {
       showMessage(part('notice'), messageOf(error));
     }

@@ -26,6 +26,8 @@ let hasAsked = false;
 /** Whether the user may list the directory that the URL names. */
 let isListed = false;
 let lastStatus = null;
+/** The directory of the breadcrumbs. The listing has it only once it is read. */
+let shownDirectory = '/';
 
 const STATES = {
   live: 'Live', interrupted: 'Reconnecting', denied: 'No access', off: 'v3 is off',
@@ -177,6 +179,7 @@ function suggestKeys() {
 }
 
 function drawBreadcrumbs(directory) {
+  shownDirectory = directory;
   const names = directory.split('/').filter((name) => name !== '');
   const links = [element('a', { href: '#/', title: 'The root of the tree' }, '/')];
   let path = '/';
@@ -203,7 +206,7 @@ function showView(view) {
 
 const shortcuts = {
   '/': () => byId('search').focus(),
-  n: () => canEdit && createKey(listing.directory),
+  n: () => canEdit && createKey(shownDirectory),
   e: () => panel.edit(),
   Delete: () => canEdit && panel.node && deleteKey(panel.node),
   Escape: closeKey,
@@ -229,8 +232,8 @@ function listen() {
     button.addEventListener('click', () => showView(button.dataset.show));
   });
   document.querySelector('.feed').addEventListener('click', (event) => event.target.closest('a') && showView('keys'));
-  byId('create').addEventListener('click', () => createKey(listing.directory));
-  byId('remove-directory').addEventListener('click', () => deleteDirectory(listing.directory));
+  byId('create').addEventListener('click', () => createKey(shownDirectory));
+  byId('remove-directory').addEventListener('click', () => deleteDirectory(shownDirectory));
   byId('key-delete').addEventListener('click', () => deleteKey(panel.node));
   byId('key-close').addEventListener('click', closeKey);
   const fail = (error) => error.name !== 'AbortError' && showNotice('directory', error.message);

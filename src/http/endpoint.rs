@@ -105,7 +105,7 @@ impl Endpoint {
     pub async fn answer(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {
         match self {
             Self::Member(port, api) => api.handle(port, source, request).await,
-            Self::Standby(port, api) => Box::pin(api.handle(port, request)).await,
+            Self::Standby(port, api) => Box::pin(api.handle(port, source, request)).await,
             Self::Service(_, handler) => handler(source, request).await,
         }
     }

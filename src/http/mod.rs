@@ -221,6 +221,9 @@ impl ApiState {
             Route::Hosts(route) => {
                 Box::pin(v2::hosts::handle(self, route, request.method(), &body)).await
             }
+            Route::Records(route) => {
+                Box::pin(v2::records::handle(self, route, (source, &caller), request)).await
+            }
             Route::Version => v2::about::version(),
             Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
             Route::Relay(id, route) => {
@@ -290,7 +293,10 @@ impl ApiState {
             return Ok(());
         }
         let waited = Box::pin(self.service.barrier()).await;
-        let has_message = matches!(route, Route::Auth(_) | Route::Hosts(_) | Route::Member(_));
+        let has_message = matches!(
+            route,
+            Route::Auth(_) | Route::Hosts(_) | Route::Member(_) | Route::Records(_)
+        );
         waited.map_err(|refused| {
             if has_message {
                 reply::refused_message(refused)
@@ -325,7 +331,10 @@ impl ApiState {
             let denied = Unidentified::Denied(Denied::Credentials);
             caller = self.service.admits(&host).then_some(host).ok_or(denied);
         }
-        let has_message = matches!(route, Route::Member(_) | Route::Auth(_) | Route::Hosts(_));
+        let has_message = matches!(
+            route,
+            Route::Member(_) | Route::Auth(_) | Route::Hosts(_) | Route::Records(_)
+        );
         let denied = match caller {
             Ok(caller) if need.is_none_or(|need| rules.allows(&caller, need, "")) => {
                 return Ok(caller);

@@ -9,6 +9,7 @@ use super::ops::relay;
 use super::v2::auth::AuthRoute;
 use super::v2::hosts::HostRoute;
 use super::v2::params::{Rejection, percent_decode};
+use super::v2::records::RecordRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
@@ -56,6 +57,8 @@ pub(super) enum Route<'a> {
     Enrolment,
     /// The enrolled hosts and their tokens.
     Hosts(HostRoute<'a>),
+    /// Rollouts and drains.
+    Records(RecordRoute<'a>),
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -142,6 +145,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
                     .map(Route::Peer)
             })
             .or_else(|| auth(path).map(Route::Auth))
+            .or_else(|| RecordRoute::parse(path).map(Route::Records))
             .or_else(|| HostRoute::parse(path).map(Route::Hosts))
             .or_else(|| part(path, "/v2/members/", "").map(Route::Member)),
     }
@@ -186,6 +190,7 @@ impl Route<'_> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
+            Self::Records(route) => return route.need(),
             Self::Version
             | Self::Monitoring(_)
             | Self::Relay(..)
@@ -239,6 +244,7 @@ impl Route<'_> {
                 reads || matches!(*method, Method::PUT | Method::POST | Method::DELETE),
                 "GET, HEAD, PUT, POST, DELETE, OPTIONS",
             ),
+            Self::Records(route) => route.serves(method),
             Self::Transaction | Self::Enrolment => (*method == Method::POST, "POST, OPTIONS"),
             Self::Hosts(HostRoute::Revocation(_) | HostRoute::TokenRevocation(_)) => {
                 (*method == Method::PUT, "PUT, OPTIONS")

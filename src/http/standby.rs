@@ -7,6 +7,7 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Request};
 use tokio::sync::watch;
 
+use super::auth::denied::Denied;
 use super::auth::token;
 use super::ops::health::{self, Check};
 use super::ops::monitoring::{self, MonitoringRoute};
@@ -14,6 +15,7 @@ use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::v2::about::with_target;
 use super::v2::json;
+use super::v2::records::RecordRoute;
 use super::{ConnectionPolicy, Port, Source, route};
 use crate::cluster::{ClusterId, Member};
 use crate::membership::api::PeerPage;
@@ -87,7 +89,12 @@ impl StandbyPages {
     }
 
     /// Handles one request. The peer port has none of a member's endpoints: tools of 0.4 recognise a standby by that.
-    pub(super) async fn handle(&self, port: &Port, request: &Request<Incoming>) -> Reply {
+    pub(super) async fn handle(
+        &self,
+        port: &Port,
+        source: &Source,
+        request: &mut Request<Incoming>,
+    ) -> Reply {
         let path = match route::clean(request.uri().path()) {
             Ok(path) => path,
             Err(rejection) => return reply::rejected(rejection, 0),
@@ -100,6 +107,13 @@ impl StandbyPages {
                 Some(endpoint) => self.monitor(endpoint, request).await,
                 None => reply::not_found(),
             },
+            // The leader would not know which host a redirected client is on.
+            Port::Client if RecordRoute::parse(&path).is_some_and(RecordRoute::is_own) => {
+                match self.proxy.get() {
+                    Some(proxy) => proxy.respond(true, source, request).await,
+                    None => reply::denied_message(&Denied::Hostless),
+                }
+            }
             Port::Client => self.redirect(request),
             Port::Peer(peer) => match PeerPage::parse(&path) {
                 Some(PeerPage::MemberList) => peer.member_list(),

@@ -5,6 +5,7 @@
 //! - `admin`: users, roles, alarms and backups.
 //! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `passwords`: hashing, and the cache of verified passwords.
+//! - `records`: rollouts and drains.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
@@ -12,6 +13,7 @@ mod admin;
 pub(crate) mod hosts;
 mod kv;
 pub(crate) mod passwords;
+pub(crate) mod records;
 mod rights;
 pub(crate) mod v3;
 mod watch;
@@ -41,6 +43,8 @@ pub(crate) struct Service {
     watches: AtomicU64,
     tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
+    /// Held by the request that polls for a change of the drains.
+    drain_poller: tokio::sync::Mutex<()>,
     /// None without `-tls managed`.
     registrar: Option<hosts::Registrar>,
 }
@@ -109,6 +113,7 @@ impl Service {
             registrar: tls.map(hosts::Registrar::new),
             limits,
             watches: AtomicU64::new(0),
+            drain_poller: tokio::sync::Mutex::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
             passwords: passwords::Passwords::default(),
         })

@@ -304,6 +304,12 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: HostChange,
     },
+    /// A change of the rollouts or drains.
+    Records {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        change: Box<crate::rollout::Change>,
+    },
     /// The client URLs of a member that advertises several.
     ClientUrls {
         stamp: ClusterTime,
@@ -323,6 +329,7 @@ impl LogEntry {
             | Self::Renewals { id, .. }
             | Self::Permits { id, .. }
             | Self::Hosts { id, .. }
+            | Self::Records { id, .. }
             | Self::ClientUrls { id, .. } => *id,
         }
     }

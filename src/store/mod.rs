@@ -61,6 +61,7 @@ use bytes::Bytes;
 use crate::access::Rules;
 use crate::access::hosts::Hosts;
 use crate::cluster::{ClusterVersion, Member, MemberId};
+use crate::rollout::Records;
 use state::alarms::Alarms;
 use state::applied::Applied;
 use state::counters::Counters;
@@ -88,6 +89,7 @@ pub struct Store {
     access: Arc<Rules>,
     access_hash: u64,
     hosts: Hosts,
+    records: Records,
     alarms: Alarms,
     history: History,
     counters: Counters,
@@ -125,6 +127,7 @@ impl Store {
             access: Arc::default(),
             access_hash: codec::access_codec::hash_rules(&Rules::default()),
             hosts: Hosts::default(),
+            records: Records::default(),
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),

@@ -264,6 +264,7 @@ impl Applier {
             | LogEntry::Raise { .. }
             | LogEntry::Permits { .. }
             | LogEntry::Hosts { .. }
+            | LogEntry::Records { .. }
             | LogEntry::ClientUrls { .. } => None,
         };
         if let Some(result) = v3_result {

@@ -36,6 +36,15 @@ pub(crate) enum Denied {
     /// With managed TLS, the key of the connection or its token is refused.
     #[error("{0}")]
     Enrolment(String),
+    /// The request is about the caller's own host, which is not known.
+    #[error(
+        "the cluster cannot tell which host this is: send the request to the member or worker on this host, \
+         at its socket or a loopback address"
+    )]
+    Hostless,
+    /// A proxy that is not enrolled has the name of a member, or of an enrolled host.
+    #[error("{0} is the name of a member or an enrolled host: give this worker another -name")]
+    OtherHost(String),
 }
 
 impl Denied {
@@ -44,7 +53,12 @@ impl Denied {
         match self {
             Self::Credentials => Some("permission"),
             Self::Password => Some("password"),
-            Self::Remote | Self::Host(_) | Self::Origin(_) | Self::Enrolment(_) => None,
+            Self::Remote
+            | Self::Host(_)
+            | Self::Origin(_)
+            | Self::Enrolment(_)
+            | Self::Hostless
+            | Self::OtherHost(_) => None,
         }
     }
 

@@ -7,4 +7,5 @@ pub(super) mod denied;
 pub(super) mod enrolled;
 pub(super) mod gate;
 pub(super) mod hosts;
+pub(super) mod own_host;
 pub(super) mod token;

@@ -14,6 +14,7 @@ use hyper::{HeaderMap, Request, Uri};
 
 use super::auth::caller::{is_from_here, is_via_proxy};
 use super::auth::enrolled::AS_HOST;
+use super::auth::own_host;
 use super::http1::body;
 use super::ops::health::{Check, is_serializable};
 use super::ops::monitoring::{self, MonitoringRoute};
@@ -73,7 +74,9 @@ impl ProxyApi {
                 "a proxy does not forward for another proxy".to_owned(),
             ));
         }
-        Ok(match route::client(&path) {
+        let route = route::client(&path);
+        let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own());
+        Ok(match route {
             Some(route::Route::Monitoring(endpoint)) if reads => {
                 self.monitor(endpoint, request).await
             }
@@ -82,12 +85,20 @@ impl ProxyApi {
             Some(route::Route::Machines) if reads => {
                 reply::text(self.own_url(source, request.uri(), request.headers()))
             }
-            _ if self.is_read_only && !reads => reply::read_only(),
+            _ if self.is_read_only && !reads && !is_own => reply::read_only(),
             _ => {
                 let content = body::whole(request, &self.policy.limits).await?;
                 let mut rewritten = rewrite(request, content)?;
                 if self.acts_as_host(source, request.headers()) {
                     rewritten.headers_mut().extend([AS_HOST]);
+                }
+                if is_own {
+                    own_host::mark(
+                        &self.name,
+                        source,
+                        request.headers(),
+                        rewritten.headers_mut(),
+                    );
                 }
                 forward(&self.upstream, &rewritten).await
             }

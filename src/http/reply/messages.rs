@@ -11,8 +11,10 @@ use crate::cluster::{Refusal, RefusalKind};
 use crate::http::auth::denied::Denied;
 use crate::http::v2::json;
 use crate::membership::enrolment::Verdict;
+use crate::rollout;
 use crate::service::Refused;
 use crate::service::hosts::HostError;
+use crate::service::records::RecordError;
 
 /// Reports a request that the cluster did not carry out.
 pub(in crate::http) fn refused_message(refused: Refused) -> Reply {
@@ -114,6 +116,19 @@ pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -
 /// Reports a body that cannot be parsed.
 pub(in crate::http) fn invalid_message(why: &str) -> Reply {
     message(StatusCode::BAD_REQUEST, why)
+}
+
+/// Returns the refusal of an operation on rollouts or drains.
+pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
+    use {RecordError as E, rollout::Refusal as R};
+    let status = match error {
+        E::Unavailable(refused) => return refused_message(*refused),
+        E::Denied => return denied_message(&Denied::Credentials),
+        E::Refused(R::Unsupported) => StatusCode::NOT_IMPLEMENTED,
+        E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep) => StatusCode::BAD_REQUEST,
+        E::Refused(R::TooMany | R::Unknown) => StatusCode::CONFLICT,
+    };
+    message(status, error)
 }
 
 /// Reports that too many passwords are waiting to be checked.

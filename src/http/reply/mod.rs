@@ -26,7 +26,8 @@ pub(super) use errors::{
 pub(super) use malformed::malformed;
 pub(super) use messages::{
     bad_gateway, busy_passwords_message, denied_message, invalid_message, refused_access,
-    refused_host, refused_member, refused_member_change, refused_message, v2_disabled,
+    refused_host, refused_member, refused_member_change, refused_message, refused_record,
+    v2_disabled,
 };
 
 /// A response.

@@ -67,8 +67,18 @@ pub(crate) async fn handle(
         HostRoute::Revocation(name) => HostChange::Revoke(name.to_owned()),
         HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
     };
-    if let Err(error) = api.service.change_hosts(&change).await {
-        return reply::refused_host(&error, None);
+    let had_records = match route {
+        HostRoute::Host(name) => match api.service.forget_records(name).await {
+            Ok(had_records) => had_records,
+            Err(error) => return reply::refused_record(&error),
+        },
+        HostRoute::List | HostRoute::Revocation(_) | HostRoute::TokenRevocation(_) => false,
+    };
+    match api.service.change_hosts(&change).await {
+        Ok(()) => {}
+        // A host that is not enrolled can have records too.
+        Err(HostError::Refused(_)) if had_records => {}
+        Err(error) => return reply::refused_host(&error, None),
     }
     match route {
         HostRoute::Host(name) => info!(name, "host forgotten"),

@@ -14,6 +14,7 @@ pub(super) mod members;
 pub mod multipart;
 pub(super) mod nodes;
 pub mod params;
+pub(super) mod records;
 pub(super) mod stats;
 pub(super) mod transaction;
 pub(super) mod watching;

@@ -10,6 +10,7 @@ mod hosts;
 mod membership;
 mod once;
 mod permits;
+mod records;
 mod set;
 mod transaction;
 mod update;
@@ -109,6 +110,12 @@ impl Store {
                 let is_new = self.begin_entry(*stamp, *id);
                 is_new
                     .then(|| self.apply_host_change(change).map(Outcome::from))
+                    .transpose()
+            }
+            LogEntry::Records { stamp, id, change } => {
+                let is_new = self.begin_entry(*stamp, *id);
+                is_new
+                    .then(|| self.apply_record_change(change).map(Outcome::from))
                     .transpose()
             }
             LogEntry::ClientUrls {

@@ -7,6 +7,7 @@ pub(super) mod access_codec;
 pub(super) mod field_codec;
 pub(super) mod host_codec;
 pub(super) mod member_codec;
+pub(super) mod record_codec;
 pub(super) mod transaction_codec;
 
 use bytes::Bytes;
@@ -25,6 +26,8 @@ use host_codec::decode_host_change;
 pub(crate) use host_codec::encode_host_change;
 use member_codec::{decode_client_urls, decode_permit_change};
 pub(crate) use member_codec::{encode_client_urls, encode_permit_change};
+use record_codec::decode_record_change;
+pub(crate) use record_codec::encode_record_change;
 use transaction_codec::{put_transaction, transaction};
 
 /// The longest stamp and id, in bytes.
@@ -85,6 +88,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         | LogEntry::Renewals { .. }
         | LogEntry::Permits { .. }
         | LogEntry::Hosts { .. }
+        | LogEntry::Records { .. }
         | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
     }
 }
@@ -120,6 +124,10 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
         [kind::CHANGE_HOSTS, fields @ ..] => {
             decode_host_change(fields).map(|change| LogEntry::Hosts { stamp, id, change })
         }
+        [kind::CHANGE_RECORDS, fields @ ..] => {
+            let change = Box::new(decode_record_change(fields)?);
+            Ok(LogEntry::Records { stamp, id, change })
+        }
         [kind::CHANGE_PERMITS, fields @ ..] => {
             decode_permit_change(fields).map(|change| LogEntry::Permits { stamp, id, change })
         }
@@ -137,6 +145,7 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
+        [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),

@@ -26,3 +26,4 @@ pub(crate) const CHANGE_PERMITS: u8 = 23;
 pub(crate) const SET_CLIENT_URLS: u8 = 24;
 pub(crate) const RENEW_LEASES: u8 = 25;
 pub(crate) const CHANGE_HOSTS: u8 = 26;
+pub(crate) const CHANGE_RECORDS: u8 = 27;

@@ -13,6 +13,7 @@ use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::rules;
 use crate::store::codec::host_codec::hosts;
 use crate::store::codec::member_codec::{permits, read_client_urls};
+use crate::store::codec::record_codec::records;
 use crate::store::encoding::binary::{Malformed, Reader, SHORT};
 use crate::store::state::applied::{Applied, Runs};
 use crate::store::state::counters::COUNTERS;
@@ -210,6 +211,10 @@ impl Decoder {
                     read_client_urls(&mut reader, &mut self.store.members)?;
                     if reader.left() > 0 {
                         self.store.hosts = hosts(&mut reader)?;
+                    }
+                    if reader.left() > 0 {
+                        self.store.hosts.is_managed = reader.flag()?;
+                        self.store.records = records(&mut reader)?;
                     }
                 }
                 after_receipts(receipts, requests, nodes)

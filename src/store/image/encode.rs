@@ -11,6 +11,7 @@ use crate::cluster::ClusterVersion;
 use crate::store::codec::access_codec::put_rules;
 use crate::store::codec::host_codec::put_hosts;
 use crate::store::codec::member_codec::{put_client_urls, put_permits};
+use crate::store::codec::record_codec::put_records;
 use crate::store::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::{Receipt, Receipts};
@@ -156,7 +157,11 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_permits(out, &store.permits);
         put_client_urls(out, &store.members);
     }
-    if store.hosts.is_managed {
+    if store.hosts.is_managed || store.records.is_used() {
         put_hosts(out, &store.hosts);
+    }
+    if store.records.is_used() {
+        out.push(store.hosts.is_managed.into());
+        put_records(out, &store.records);
     }
 }

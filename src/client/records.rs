@@ -1,0 +1,208 @@
+//! Rollouts and drains.
+
+use std::time::Duration;
+
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::{Body, Client, Error, Request};
+use crate::rollout::{
+    self, Answer, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Step, Verdict,
+};
+
+/// The number of times that a request is sent while others change the same records.
+const ATTEMPTS_MAX: usize = 20;
+
+/// The timeout of a wait for the drains, which the member ends after 30 s.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The failure of a request about rollouts or drains.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error(transparent)]
+    Client(#[from] Error),
+    /// The cluster has no records.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The caller has no local daemon, and no enrolled key.
+    #[error("{0}")]
+    Hostless(String),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl RecordError {
+    /// Returns whether the cluster version is below 4, or the server is of another kind.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Unsupported(_))
+    }
+
+    /// Returns whether the cluster cannot tell which host the caller is on.
+    pub(crate) fn is_hostless(&self) -> bool {
+        matches!(self, Self::Hostless(_))
+    }
+}
+
+impl Client {
+    /// Fetches the rollouts whose keys the caller may read, and for root the drains.
+    pub(crate) async fn fetch_rollouts(&self) -> Result<Overview, RecordError> {
+        parse(&self.send(&Request::page("/v2/rollouts")).await?)
+    }
+
+    /// Fetches the records of this host. Linearizable.
+    pub(crate) async fn fetch_own_records(&self) -> Result<OwnRecords, RecordError> {
+        self.send_as_host(&Request::page("/v2/self")).await
+    }
+
+    /// Waits until a drain has changed after a revision, but at most for 30 s, and returns the records of this host.
+    pub(crate) async fn wait_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
+        let request = Request {
+            timeout: None,
+            ..Request::page(&format!("/v2/self?wait=true&after={after}"))
+        };
+        let response = tokio::time::timeout(WAIT_TIMEOUT, self.send_as_host(&request)).await;
+        response.map_err(|_| RecordError::Refused("no response to a wait for drains".to_owned()))?
+    }
+
+    /// Begins a drain of a host, or of this one; without a reason, ends it. The drain of the other cause stays.
+    pub(crate) async fn set_drain(
+        &self,
+        host: Option<&str>,
+        cause: Cause,
+        reason: Option<&str>,
+    ) -> Result<(), RecordError> {
+        let mut order = DrainOrder {
+            cause,
+            reason: reason.map(str::to_owned),
+            seen: Some(0),
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let answer: Answer = if let Some(host) = host {
+                let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+                let request = with_json(Method::PUT, &format!("/v2/hosts/{name}/drain"), &order);
+                parse(&self.send(&request).await?)?
+            } else {
+                let request = with_json(Method::PUT, "/v2/self/drain", &order);
+                self.send_as_host(&request).await?
+            };
+            if answer.verdict == Verdict::Accepted {
+                return Ok(());
+            }
+            order.seen = Some(answer.revision);
+        }
+        Err(contended())
+    }
+
+    /// Sends a step of this host, once.
+    pub(crate) async fn send_step(
+        &self,
+        group: &Group,
+        request: &rollout::Request,
+    ) -> Result<Answer, RecordError> {
+        let (group, request) = (group.clone(), request.clone());
+        let step = HostStep { group, request };
+        self.send_as_host(&with_json(Method::POST, "/v2/self/rollout", &step))
+            .await
+    }
+
+    /// Ends the registration of this host, if it has one.
+    pub(crate) async fn leave_rollout(&self, group: &Group) -> Result<(), RecordError> {
+        let mut request = rollout::Request {
+            seen: 0,
+            at_once: 1,
+            recursive: false,
+            step: Step::Leave,
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let answer = self.send_step(group, &request).await?;
+            if answer.verdict == Verdict::Accepted {
+                return Ok(());
+            }
+            request.seen = answer.revision;
+        }
+        Err(contended())
+    }
+
+    /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
+    pub(crate) async fn send_order(&self, order: &Order) -> Result<(), RecordError> {
+        let verb = order.host.as_ref().map_or("resume", |_| "release");
+        let request = with_json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
+        let answer: Answer = parse(&self.send(&request).await?)?;
+        (answer.verdict == Verdict::Accepted)
+            .then_some(())
+            .ok_or_else(contended)
+    }
+
+    /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that, and a
+    /// second daemon on this machine would give the caller another name.
+    async fn send_as_host<T: DeserializeOwned>(&self, request: &Request) -> Result<T, RecordError> {
+        let first_local = self
+            .configured
+            .iter()
+            .find(|one| one.is_loopback() && !one.is_socket());
+        let endpoints = (self.configured.iter())
+            .filter(|one| one.is_socket() || !one.is_loopback() || Some(*one) == first_local);
+        let (mut tried, mut hostless) = (Vec::new(), None);
+        for member in endpoints {
+            self.observe(member, request);
+            let mut reloads = self.reloads();
+            let mut response = self.send_to(member, request).await;
+            if response.as_ref().is_ok_and(|answer| answer.status == 401)
+                && self.has_new_credentials(&mut reloads)
+            {
+                response = self.send_to(member, request).await;
+            }
+            match response.map(|answer| parse(&answer)) {
+                Ok(Err(error)) if error.is_hostless() => hostless = Some(error),
+                Ok(result) => return result,
+                Err(failure) => tried.push((member.clone(), failure.cause)),
+            }
+        }
+        // An endpoint that is down may be the local daemon.
+        Err((hostless.filter(|_| tried.is_empty())).unwrap_or(Error::NoMember(tried).into()))
+    }
+}
+
+fn with_json(method: Method, path: &str, body: &impl Serialize) -> Request {
+    // These types have no map with other keys than strings.
+    let json = serde_json::to_vec(body).unwrap_or_default();
+    Request {
+        method,
+        body: Some(Body::Json(json.into())),
+        ..Request::page(path)
+    }
+}
+
+fn contended() -> RecordError {
+    RecordError::Refused(
+        "other hosts have changed the same records meanwhile; try again".to_owned(),
+    )
+}
+
+fn parse<T: DeserializeOwned>(answer: &super::Answer) -> Result<T, RecordError> {
+    let member = &answer.member;
+    if answer.is_success() {
+        return serde_json::from_slice(&answer.body).map_err(|error| {
+            RecordError::Refused(format!("{member}: incomplete response ({error})"))
+        });
+    }
+    let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let message = json["message"]
+        .as_str()
+        .map(|message| match json["cause"].as_str() {
+            Some(cause) if !cause.is_empty() => format!("{message} ({cause})"),
+            Some(_) | None => message.to_owned(),
+        });
+    Err(match (answer.status, message) {
+        (404, _) | (405 | 501, None) => RecordError::Unsupported(format!(
+            "{member} runs a release without rollouts and drains: upgrade it"
+        )),
+        (501, Some(message)) => RecordError::Unsupported(message),
+        (421, Some(message)) => RecordError::Hostless(message),
+        (_, Some(message)) => RecordError::Refused(message),
+        (status, None) => RecordError::Refused(format!("{member}: response with status {status}")),
+    })
+}

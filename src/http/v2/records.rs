@@ -1,0 +1,219 @@
+//! `/v2/rollouts`, `/v2/hosts/NAME/drain` and `/v2/self`: rollouts and drains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use hyper::body::Incoming;
+use hyper::{Method, Request};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tracing::info;
+
+use super::json;
+use crate::access::{Need, Principal};
+use crate::http::auth::denied::Denied;
+use crate::http::auth::own_host;
+use crate::http::http1::body::{self, Body};
+use crate::http::reply::{self, Reply};
+use crate::http::{ApiState, Limits, Source};
+use crate::rollout::{Change, DrainOrder, HostStep, Order, Verdict};
+use crate::service::records::RecordError;
+
+/// The limits of a request, which may need no rights.
+const LIMITS: Limits = Limits {
+    read: Duration::from_secs(10),
+    write: Duration::ZERO,
+    value_bytes: 8192,
+};
+
+/// The longest wait for a change of the drains.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// An endpoint of the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordRoute<'a> {
+    List,
+    Resume,
+    Release,
+    /// The drains of the host with this name.
+    Drain(&'a str),
+    /// The records of the caller's host.
+    Own,
+    OwnStep,
+    OwnDrain,
+}
+
+/// The failure of a request.
+enum Failure {
+    Invalid(String),
+    Denied(Denied),
+    Service(RecordError),
+}
+
+impl From<RecordError> for Failure {
+    fn from(error: RecordError) -> Self {
+        Self::Service(error)
+    }
+}
+
+impl<'a> RecordRoute<'a> {
+    /// Returns the endpoint at a clean path.
+    pub(crate) fn parse(path: &'a str) -> Option<Self> {
+        let parts: Vec<&str> = path.strip_prefix("/v2/")?.splitn(4, '/').collect();
+        Some(match parts[..] {
+            ["rollouts"] => Self::List,
+            ["rollouts", "resume"] => Self::Resume,
+            ["rollouts", "release"] => Self::Release,
+            ["hosts", name, "drain"] => Self::Drain(name),
+            ["self"] => Self::Own,
+            ["self", "rollout"] => Self::OwnStep,
+            ["self", "drain"] => Self::OwnDrain,
+            _ => return None,
+        })
+    }
+
+    /// Returns whether it is about the host of the caller.
+    pub(crate) fn is_own(self) -> bool {
+        matches!(self, Self::Own | Self::OwnStep | Self::OwnDrain)
+    }
+
+    /// Returns the permission that it needs; `None` if the service decides.
+    pub(crate) fn need(self) -> Option<Need> {
+        match self {
+            Self::Own => Some(Need::Nothing),
+            Self::Resume | Self::Release | Self::Drain(_) => Some(Need::ChangeCluster),
+            Self::List | Self::OwnStep | Self::OwnDrain => None,
+        }
+    }
+
+    /// Returns whether it serves a method, and the methods that it does.
+    pub(crate) fn serves(self, method: &Method) -> (bool, &'static str) {
+        match self {
+            Self::List | Self::Own => (method == Method::GET, "GET, OPTIONS"),
+            Self::Resume | Self::Release | Self::OwnStep => {
+                (method == Method::POST, "POST, OPTIONS")
+            }
+            Self::Drain(_) | Self::OwnDrain => (method == Method::PUT, "PUT, OPTIONS"),
+        }
+    }
+}
+
+/// Handles a request.
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
+    route: RecordRoute<'_>,
+    (source, caller): (&Source, &Principal),
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let denied = match respond(api, route, (source, caller), request).await {
+        Ok(reply) => return reply,
+        Err(Failure::Invalid(why)) => return reply::invalid_message(&why),
+        Err(Failure::Denied(denied)) => denied,
+        Err(Failure::Service(RecordError::Denied)) => Denied::Credentials,
+        Err(Failure::Service(error)) => return reply::refused_record(&error),
+    };
+    // Each announcer and lock of a host without a daemon asks once.
+    if route != RecordRoute::Own {
+        denied.log(source, request);
+    }
+    reply::denied_message(&denied)
+}
+
+async fn respond(
+    api: &Arc<ApiState>,
+    route: RecordRoute<'_>,
+    (source, caller): (&Source, &Principal),
+    request: &mut Request<Incoming>,
+) -> Result<Reply, Failure> {
+    let service = &api.service;
+    let own_host = |request: &Request<Incoming>| {
+        own_host::identify(api, source, request).map_err(Failure::Denied)
+    };
+    let answer = match route {
+        RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
+        RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
+        RecordRoute::OwnStep => {
+            let HostStep {
+                group,
+                request: step,
+            } = parse(request).await?;
+            let host = own_host(request)?;
+            service.take_step(caller, host, (group, step)).await?
+        }
+        RecordRoute::OwnDrain => {
+            let order = parse(request).await?;
+            let host = own_host(request)?;
+            service.drain_own_host(caller, host, order).await?
+        }
+        RecordRoute::Drain(host) => {
+            let order: DrainOrder = parse(request).await?;
+            let (cause, is_drained) = (order.cause, order.reason.is_some());
+            let answer = service.drain(host.to_owned(), order).await?;
+            if answer.verdict == Verdict::Accepted {
+                info!(host, ?cause, is_drained, "drain changed");
+            }
+            answer
+        }
+        RecordRoute::Resume | RecordRoute::Release => {
+            let Order { group, host, seen } = parse(request).await?;
+            let seen = seen.unwrap_or_else(|| service.records_revision());
+            let (key, hook) = (group.label(), group.hook.clone());
+            let (change, event) = match (route == RecordRoute::Resume, host.clone()) {
+                (true, None) => (Change::Resume { group, seen }, "rollout resumed"),
+                (false, Some(host)) => (Change::Release { group, host, seen }, "turn released"),
+                (true, Some(_)) | (false, None) => {
+                    let why = "release needs a host, and resume takes none";
+                    return Err(Failure::Invalid(why.to_owned()));
+                }
+            };
+            let answer = service.change_records(&change).await?;
+            info!(key, hook, host, "{event}");
+            answer
+        }
+    };
+    Ok(reply::json(encode(&answer)))
+}
+
+/// Responds with the records of a host. With `wait=true` the head is sent at once, as that of a watch is.
+async fn read_own(
+    api: &Arc<ApiState>,
+    host: String,
+    query: Option<&str>,
+) -> Result<Reply, Failure> {
+    let find = |wanted: &str| {
+        let mut all = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+        all.find_map(|(name, value)| (name == wanted).then_some(value))
+    };
+    if find("wait").is_none_or(|wait| wait == "false") {
+        let own = api.service.read_own_records(&host).await?;
+        return Ok(reply::json(encode(&own)));
+    }
+    let after = find("after").and_then(|after| after.parse().ok());
+    let after = after.ok_or_else(|| Failure::Invalid("wait needs after, a revision".to_owned()))?;
+    api.service.catch_up_with(after).await?;
+    let (service, mut stop) = (Arc::clone(&api.service), api.policy.stop.clone());
+    let records = stream::once(async move {
+        tokio::select! {
+            own = service.wait_for_drains(&host, after, WAIT_MAX) => encode(&own),
+            _ = stop.wait_for(|stop| *stop) => Bytes::from_static(b"\n"),
+        }
+    });
+    let reply = reply::json(Bytes::new()).map(|_| Body::stream(Box::pin(records)));
+    Ok(reply::unbuffered(reply))
+}
+
+async fn parse<T: DeserializeOwned>(request: &mut Request<Incoming>) -> Result<T, Failure> {
+    let body = body::whole(request, &LIMITS).await;
+    let body =
+        body.map_err(|_| Failure::Invalid("the body is too long, or incomplete".to_owned()))?;
+    serde_json::from_slice(&body)
+        .map_err(|error| Failure::Invalid(format!("invalid body: {error}")))
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    let mut json = json::encode(value);
+    json.extend_from_slice(b"\n");
+    json.into()
+}

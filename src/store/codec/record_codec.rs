@@ -1,0 +1,344 @@
+//! The encoding of rollouts and drains: changes in the log, and the records in an image.
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use super::access_codec::text;
+use crate::rollout::{
+    Cause, Change, Condition, Group, Halt, Keyspace, Phase, Rank, Records, Registration, Request,
+    Rollout, Step, View,
+};
+use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
+use crate::store::encoding::kind::CHANGE_RECORDS;
+
+/// The first byte of a change, and of a step.
+mod kind {
+    pub(super) const STEP: u8 = 1;
+    pub(super) const RESUME: u8 = 2;
+    pub(super) const RELEASE: u8 = 3;
+    pub(super) const DRAIN: u8 = 4;
+    pub(super) const FORGET: u8 = 5;
+
+    pub(super) const APPLIED: u8 = 1;
+    pub(super) const ASK: u8 = 2;
+    pub(super) const FAILED: u8 = 3;
+    pub(super) const LEAVE: u8 = 4;
+}
+
+// A variant is encoded as its position in these lists.
+const KEYSPACES: &[Keyspace] = &[Keyspace::V2, Keyspace::V3];
+const CAUSES: &[Cause] = &[Cause::Operator, Cause::Reboot];
+const RANKS: &[Rank] = &[Rank::First, Rank::Normal, Rank::Last];
+const CONDITIONS: &[Condition] = &[Condition::Working, Condition::New, Condition::Unfinished];
+const PHASES: &[Phase] = &[
+    Phase::Applied,
+    Phase::Waiting,
+    Phase::Changing,
+    Phase::RollingBack,
+    Phase::Failed,
+    Phase::RolledBack,
+    Phase::Rejected,
+];
+
+/// Encodes the body of a command.
+pub(crate) fn encode_record_change(change: &Change) -> Bytes {
+    let mut body = vec![CHANGE_RECORDS];
+    let out = &mut body;
+    match change {
+        Change::Step {
+            group,
+            host,
+            request,
+        } => {
+            out.push(kind::STEP);
+            put_group(out, group);
+            put_text(out, host);
+            put_number(out, request.seen);
+            put_number(out, request.at_once.into());
+            out.push(request.recursive.into());
+            put_step(out, &request.step);
+        }
+        Change::Resume { group, seen } => {
+            out.push(kind::RESUME);
+            put_group(out, group);
+            put_number(out, *seen);
+        }
+        Change::Release { group, host, seen } => {
+            out.push(kind::RELEASE);
+            put_group(out, group);
+            put_text(out, host);
+            put_number(out, *seen);
+        }
+        Change::Drain {
+            host,
+            cause,
+            reason,
+            seen,
+        } => {
+            out.push(kind::DRAIN);
+            put_text(out, host);
+            put_variant(out, CAUSES, cause);
+            put_optional(out, reason.as_deref(), put_text);
+            put_number(out, *seen);
+        }
+        Change::Forget(host) => {
+            out.push(kind::FORGET);
+            put_text(out, host);
+        }
+    }
+    body.into()
+}
+
+/// Decodes the fields of a command.
+pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
+    let mut all = Reader::new(fields);
+    let reader = &mut all;
+    let change = match reader.byte()? {
+        kind::STEP => Change::Step {
+            group: group(reader)?,
+            host: text(reader)?,
+            request: Request {
+                seen: reader.number()?,
+                at_once: at_once(reader)?,
+                recursive: reader.flag()?,
+                step: step(reader)?,
+            },
+        },
+        kind::RESUME => Change::Resume {
+            group: group(reader)?,
+            seen: reader.number()?,
+        },
+        kind::RELEASE => Change::Release {
+            group: group(reader)?,
+            host: text(reader)?,
+            seen: reader.number()?,
+        },
+        kind::DRAIN => Change::Drain {
+            host: text(reader)?,
+            cause: variant(reader, CAUSES)?,
+            reason: optional(reader, text)?,
+            seen: reader.number()?,
+        },
+        kind::FORGET => Change::Forget(text(reader)?),
+        _ => return Err(Malformed("unknown kind of change of rollouts or drains")),
+    };
+    all.end()?;
+    Ok(change)
+}
+
+/// Appends the rollouts and drains.
+pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
+    for revision in [records.revision, records.removed, records.drained] {
+        put_number(out, revision);
+    }
+    put_length(out, records.rollouts.len());
+    for (group, rollout) in &records.rollouts {
+        put_group(out, group);
+        put_length(out, rollout.hosts.len());
+        for (name, host) in &rollout.hosts {
+            put_text(out, name);
+            put_registration(out, host);
+        }
+        put_optional(out, rollout.halt.as_ref(), put_halt);
+    }
+    put_length(out, records.drains.len());
+    for ((host, cause), reason) in &records.drains {
+        put_text(out, host);
+        put_variant(out, CAUSES, cause);
+        put_text(out, reason);
+    }
+}
+
+/// Decodes the rollouts and drains.
+pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
+    Ok(Records {
+        revision: reader.number()?,
+        removed: reader.number()?,
+        drained: reader.number()?,
+        rollouts: map(reader, |reader| {
+            let group = group(reader)?;
+            let hosts = map(reader, |reader| Ok((text(reader)?, registration(reader)?)))?;
+            let halt = optional(reader, halt)?;
+            Ok((group, Rollout { hosts, halt }))
+        })?,
+        drains: map(reader, |reader| {
+            Ok(((text(reader)?, variant(reader, CAUSES)?), text(reader)?))
+        })?,
+    })
+}
+
+fn put_step(out: &mut Vec<u8>, step: &Step) {
+    match step {
+        Step::Applied { view } => {
+            out.push(kind::APPLIED);
+            put_view(out, view);
+        }
+        Step::Ask {
+            view,
+            condition,
+            is_retry,
+            is_overdue,
+        } => {
+            out.push(kind::ASK);
+            put_view(out, view);
+            put_variant(out, CONDITIONS, condition);
+            out.extend([*is_retry, *is_overdue].map(u8::from));
+        }
+        Step::Failed {
+            view,
+            phase,
+            reason,
+            is_new,
+        } => {
+            out.push(kind::FAILED);
+            put_view(out, view);
+            put_variant(out, PHASES, phase);
+            put_text(out, reason);
+            out.push((*is_new).into());
+        }
+        Step::Leave => out.push(kind::LEAVE),
+    }
+}
+
+fn step(reader: &mut Reader<'_>) -> Result<Step, Malformed> {
+    Ok(match reader.byte()? {
+        kind::APPLIED => Step::Applied {
+            view: view(reader)?,
+        },
+        kind::ASK => Step::Ask {
+            view: view(reader)?,
+            condition: variant(reader, CONDITIONS)?,
+            is_retry: reader.flag()?,
+            is_overdue: reader.flag()?,
+        },
+        kind::FAILED => Step::Failed {
+            view: view(reader)?,
+            phase: variant(reader, PHASES)?,
+            reason: text(reader)?,
+            is_new: reader.flag()?,
+        },
+        kind::LEAVE => Step::Leave,
+        _ => return Err(Malformed("unknown kind of step of a rollout")),
+    })
+}
+
+fn put_registration(out: &mut Vec<u8>, host: &Registration) {
+    put_number(out, host.revision);
+    put_number(out, host.at_once.into());
+    out.push(host.recursive.into());
+    put_variant(out, PHASES, &host.phase);
+    put_view(out, &host.view);
+    put_text(out, &host.reason);
+    put_optional(out, host.applied, put_number);
+    put_optional(out, host.turn, put_number);
+    put_variant(out, RANKS, &host.rank);
+}
+
+fn registration(reader: &mut Reader<'_>) -> Result<Registration, Malformed> {
+    Ok(Registration {
+        revision: reader.number()?,
+        at_once: at_once(reader)?,
+        recursive: reader.flag()?,
+        phase: variant(reader, PHASES)?,
+        view: view(reader)?,
+        reason: text(reader)?,
+        applied: optional(reader, Reader::number)?,
+        turn: optional(reader, Reader::number)?,
+        rank: variant(reader, RANKS)?,
+    })
+}
+
+fn put_halt(out: &mut Vec<u8>, halt: &Halt) {
+    put_number(out, halt.revision);
+    put_text(out, &halt.host);
+    put_view(out, &halt.view);
+    put_text(out, &halt.reason);
+    out.push(halt.is_harmless.into());
+    put_optional(out, halt.ended, put_number);
+}
+
+fn halt(reader: &mut Reader<'_>) -> Result<Halt, Malformed> {
+    Ok(Halt {
+        revision: reader.number()?,
+        host: text(reader)?,
+        view: view(reader)?,
+        reason: text(reader)?,
+        is_harmless: reader.flag()?,
+        ended: optional(reader, Reader::number)?,
+    })
+}
+
+fn put_group(out: &mut Vec<u8>, group: &Group) {
+    put_variant(out, KEYSPACES, &group.api);
+    put_text(out, &group.key);
+    put_text(out, &group.hook);
+}
+
+fn group(reader: &mut Reader<'_>) -> Result<Group, Malformed> {
+    Ok(Group {
+        api: variant(reader, KEYSPACES)?,
+        key: text(reader)?,
+        hook: text(reader)?,
+    })
+}
+
+fn put_view(out: &mut Vec<u8>, view: &View) {
+    put_number(out, view.index);
+    put_text(out, &view.state);
+    put_text(out, &view.content);
+}
+
+fn view(reader: &mut Reader<'_>) -> Result<View, Malformed> {
+    Ok(View {
+        index: reader.number()?,
+        state: text(reader)?,
+        content: text(reader)?,
+    })
+}
+
+fn at_once(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
+    u32::try_from(reader.number()?).map_err(|_| Malformed("at-once is too large"))
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    put_bytes(out, text.as_bytes());
+}
+
+fn put_variant<T: PartialEq>(out: &mut Vec<u8>, all: &[T], value: &T) {
+    put_length(out, all.iter().take_while(|one| *one != value).count());
+}
+
+fn variant<T: Copy>(reader: &mut Reader<'_>, all: &[T]) -> Result<T, Malformed> {
+    let found = all.get(reader.length()?).copied();
+    found.ok_or(Malformed("unknown value in a rollout or drain"))
+}
+
+fn put_optional<T>(out: &mut Vec<u8>, value: Option<T>, put: fn(&mut Vec<u8>, T)) {
+    out.push(value.is_some().into());
+    if let Some(value) = value {
+        put(out, value);
+    }
+}
+
+fn optional<'a, T>(
+    reader: &mut Reader<'a>,
+    read: fn(&mut Reader<'a>) -> Result<T, Malformed>,
+) -> Result<Option<T>, Malformed> {
+    reader.flag()?.then(|| read(reader)).transpose()
+}
+
+/// Decodes a count and that many entries, sorted by key.
+fn map<K: Ord + Clone, V: Clone>(
+    reader: &mut Reader<'_>,
+    entry: impl Fn(&mut Reader<'_>) -> Result<(K, V), Malformed>,
+) -> Result<OrdMap<K, V>, Malformed> {
+    let mut map = OrdMap::new();
+    for _ in 0..reader.length()? {
+        let (key, value) = entry(reader)?;
+        if map.get_max().is_some_and(|(last, _)| *last >= key) {
+            return Err(Malformed("rollouts or drains are out of order"));
+        }
+        map.insert(key, value);
+    }
+    Ok(map)
+}

@@ -214,6 +214,7 @@ impl Service {
             (status.key, status.index) = (key, None);
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);
+            status.rolled_back = None;
         });
         let (sender, stage) = watch::channel(Stage::Running);
         let (client, notify, print) = (

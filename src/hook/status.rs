@@ -39,6 +39,9 @@ pub(crate) struct HookStatus {
     pub(crate) running_since: Option<u64>,
     /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
+    /// The cause of the failure after which it has returned to its last good files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rolled_back: Option<String>,
     /// Whether it was stopped by a failure (`on-failure: stop`).
     pub(crate) stopped: bool,
     /// The number of attempts that succeeded since the process was started.
@@ -73,6 +76,8 @@ pub(crate) enum Condition {
     Failing,
     /// A failure has stopped it.
     Stopped,
+    /// It has its last good files, because the present state has failed.
+    RolledBack,
     /// A command runs.
     Running,
     /// Nothing is to be done for the part of its keys that it may read.
@@ -89,6 +94,7 @@ impl Condition {
             Self::Waiting => "waiting for the cluster",
             Self::Failing => "failing",
             Self::Stopped => "stopped",
+            Self::RolledBack => "rolled back",
             Self::Running => "running",
             Self::Partial => "partly up to date",
             Self::UpToDate => "up to date",
@@ -105,6 +111,10 @@ impl HookStatus {
             Self {
                 failing: Some(_), ..
             } => Condition::Failing,
+            Self {
+                rolled_back: Some(_),
+                ..
+            } => Condition::RolledBack,
             Self {
                 running_since: Some(_),
                 ..
@@ -159,6 +169,7 @@ impl HookStatus {
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
+        parts.extend(self.rolled_back.clone());
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
@@ -180,7 +191,11 @@ impl std::fmt::Display for Failing {
 /// One line about all hooks, such as `2 failing (proxy: exit 1, 3 tries; motd: exit 2, 1 try), 1 running 40 s`.
 pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
     let mut parts = Vec::new();
-    for condition in [Condition::Failing, Condition::Stopped] {
+    for condition in [
+        Condition::Failing,
+        Condition::Stopped,
+        Condition::RolledBack,
+    ] {
         let such: Vec<_> = hooks
             .iter()
             .filter(|(_, hook)| hook.condition() == condition)
@@ -192,6 +207,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             let cause = hook.failing.as_ref().map(Failing::to_string);
+            let cause = cause.or_else(|| hook.rolled_back.clone());
             // Writing to a string cannot fail.
             let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
         }

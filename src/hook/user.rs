@@ -11,7 +11,7 @@ use crate::host::atomic_file::Owner;
 /// A user of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
-    name: String,
+    pub(super) name: String,
     id: u32,
     group: u32,
     home: String,

@@ -168,6 +168,16 @@ impl Timer {
     }
 }
 
+impl Attempt {
+    fn to_undo(view: View) -> Self {
+        Self {
+            view,
+            is_new: false,
+            can_roll_back: true,
+        }
+    }
+}
+
 impl Progress {
     /// Returns the change that has neither passed nor been undone.
     fn unfinished(&self) -> Option<&Attempt> {
@@ -217,6 +227,32 @@ impl Machine {
     pub(crate) fn retry(&mut self) {
         (self.applying, self.rolling_back) = Default::default();
         self.is_retry_ordered = true;
+    }
+
+    /// Rolls back once more, because another program has changed the files since. Only without `rollout`: it has no turn.
+    pub(crate) fn repair_rollback(&mut self) {
+        if let Progress::Undone {
+            view,
+            phase: Phase::RolledBack,
+            reason,
+            ..
+        } = &self.progress
+            && self.options.at_once.is_none()
+        {
+            self.fail(Attempt::to_undo(view.clone()), reason.clone());
+        }
+    }
+
+    /// Undoes a change that a crash has interrupted, when the keys cannot be read: that change may be the cause. Its state
+    /// is tried again later. Only without `rollout`: an operator may have released the turn.
+    pub(crate) fn undo_interrupted(&mut self) {
+        if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
+            && self.options.at_once.is_none()
+            && self.target.is_none()
+        {
+            let reason = String::from("interrupted, and the keys cannot be read");
+            self.fail(Attempt::to_undo(View::default()), reason);
+        }
     }
 
     /// Returns the next action.

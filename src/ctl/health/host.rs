@@ -52,6 +52,10 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             Level::Problem,
             "the output of a failing hook is in journalctl -u etcd-hooks",
         ),
+        Condition::RolledBack => (
+            Level::Problem,
+            "correct the keys of a hook that has rolled back, or try them again with etcdctl hook retry",
+        ),
         Condition::NotRunning => (
             Level::Warning,
             "start the hooks with systemctl start etcd-hooks",

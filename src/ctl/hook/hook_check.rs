@@ -29,7 +29,12 @@ pub(crate) fn check(
         match HookPlan::read(hooks, name, Path::new("")) {
             Ok(plan) => {
                 subjects.push((name, plan.subject().clone()));
-                if let Err(missing) = plan.spec().check() {
+                let verify = match &plan {
+                    HookPlan::State(plan) => plan.verify.as_ref(),
+                    HookPlan::Events(_) => None,
+                };
+                let specs = [plan.spec()].into_iter().chain(verify);
+                for missing in specs.filter_map(|spec| spec.check().err()) {
                     print_line(Some(name), &format!("warning: {missing}"));
                 }
                 if let HookPlan::State(plan) = plan

@@ -44,6 +44,11 @@ templates:
 # Runs once after the file has changed. After a failure it retries until it succeeds.
 # command: [systemctl, reload, NAME.service]
 
+# Repeated after the command until it passes, for up to `timeout` seconds. If it does not, the last good files return.
+# verify: curl -fs localhost:8080/health
+# timeout: 30
+# on-failure: rollback
+
 # Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
 wait: {min: 1, max: 10}
 

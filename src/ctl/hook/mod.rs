@@ -5,6 +5,7 @@ pub(super) mod hook_check;
 pub(super) mod hook_convert;
 pub(super) mod hook_metrics;
 pub(super) mod hook_new;
+pub(super) mod hook_retry;
 pub(super) mod hook_service;
 pub(super) mod hook_status;
 
@@ -129,6 +130,7 @@ pub(super) fn command() -> Command {
                     state_option(),
                 ]),
         )
+        .subcommand(hook_retry::command().arg(state_option()))
         .subcommand(hook_status::command().arg(state_option()))
         .subcommand(hook_metrics::command().arg(state_option()))
 }
@@ -178,6 +180,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("list", matches)) => list(global, matches),
         Some(("metrics", matches)) => hook_metrics::run(matches, &state_directory(matches)),
         Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
+        Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
         Some(("run", matches)) if matches.get_flag("once") => {
             let hooks = open_directory(matches)?;
             hook_check::print_differences(global, &hooks, &names_or_all(&hooks, matches)?)
@@ -185,7 +188,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("run", matches)) => run_until_stopped(global, matches),
         Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
         _ => Err(Exit::usage(
-            "hook: expected check, convert, list, metrics, new, run or status",
+            "hook: expected check, convert, list, metrics, new, retry, run or status",
         )),
     }
 }

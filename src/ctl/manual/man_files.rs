@@ -184,6 +184,9 @@ fn hooks() -> String {
              renders all templates, checks the new files, replaces the old ones, and runs its command once; it does \
              nothing if no byte has changed. After a failure it retries until it succeeds. With once: true and no \
              templates, only the command runs.",
+            "With verify, a change has succeeded only once that command passes. With on-failure: rollback, a failure \
+             restores the last files that passed and runs the command again. The state that failed is not tried again \
+             until the keys give other files, or until etcdctl-hook-retry(1).",
             "Each hook is a YAML file. etcdctl-hook-check(1) checks hooks, etcdctl-hook-run(1) runs them; \
              etcd-hooks.service runs all hooks of the host, and etcd-hook@NAME.service a single one.",
             "A hook may run commands as root. The directory and the files must belong to root and must not be \
@@ -211,6 +214,7 @@ fn hooks() -> String {
     page.control("SH", ["FILES"]);
     let state = format!("{STATE_DIRECTORY}/NAME.state");
     let rendered = format!("{STATE_DIRECTORY}/NAME.rendered");
+    let good = format!("{STATE_DIRECTORY}/NAME.good");
     let status = format!("{STATE_DIRECTORY}/NAME.status");
     for (path, meaning) in [
         (synopsis.as_str(), "The hook NAME."),
@@ -222,6 +226,7 @@ fn hooks() -> String {
             rendered.as_str(),
             "The record of the files that a hook with templates wrote last.",
         ),
+        (good.as_str(), "The last files that passed, for a rollback."),
         (
             status.as_str(),
             "The status of the hook, for etcdctl-hook-status(1).",

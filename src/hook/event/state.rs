@@ -130,6 +130,11 @@ pub(crate) enum StateError {
         "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
     )]
     Format(PathBuf),
+    /// The state file of a hook by state has an unknown format.
+    #[error(
+        "{0} was written by a later release; upgrade, or remove it to start from the present files"
+    )]
+    Later(PathBuf),
     /// A line, from 1, is not valid.
     #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
     Damaged(PathBuf, usize, serde_json::Error),

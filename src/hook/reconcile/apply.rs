@@ -1,7 +1,9 @@
 //! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -12,8 +14,8 @@ use super::prepare::{PrepareError, Prepared};
 use super::record::{Record, RecordFile};
 use crate::client::Client;
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
-use crate::hook::elsewhere;
 use crate::hook::shutdown::Stage;
+use crate::hook::{PrintLine, elsewhere};
 
 /// One attempt.
 pub(super) struct Attempt {
@@ -25,15 +27,38 @@ pub(super) struct Attempt {
     /// Variables for each command.
     pub(super) context: Vec<(&'static str, String)>,
     pub(super) stage: watch::Receiver<Stage>,
+    pub(super) print: PrintLine,
     /// A line for each file that was replaced, whether the command succeeded or not.
     pub(super) written: Vec<String>,
+}
+
+/// A state whose new files are written and checked.
+pub(super) struct Change {
+    index: u64,
+    /// The digests of the listing, and of each file.
+    tree: String,
+    digests: BTreeMap<PathBuf, String>,
+    is_partial: bool,
+    /// Whether the keys of a hook without templates have changed.
+    by_tree: bool,
+    new: Vec<NewFile>,
+    /// A line for each file whose content changes.
+    lines: Vec<String>,
+    /// Whether the command runs even if nothing differs.
+    pub(super) is_forced: bool,
+}
+
+impl Change {
+    pub(super) fn needs_command(&self) -> bool {
+        self.is_forced || self.by_tree || !self.lines.is_empty()
+    }
 }
 
 /// The failure of an attempt.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ApplyError {
     #[error("{0}")]
-    Prepare(PrepareError),
+    Prepare(Arc<PrepareError>),
     #[error("{0}")]
     Write(WriteError),
     /// The hook may not have found the keys that are meant, for this reason.
@@ -48,6 +73,12 @@ pub(super) enum ApplyError {
     /// The command, by its name.
     #[error("{0} {1}")]
     Command(String, Outcome),
+    /// The time in which `verify` did not pass, and its last result.
+    #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
+    Verify(Duration, Outcome),
+    /// The hook was stopped before the files had passed.
+    #[error("stopped before the files had passed; going on at the next start")]
+    Interrupted,
     /// The thread that writes the files panicked.
     #[error("cannot write the files: {0}")]
     Lost(String),
@@ -57,12 +88,14 @@ impl ApplyError {
     /// The error in a few words, for a status line.
     pub(super) fn summary(&self) -> String {
         match self {
-            Self::Prepare(PrepareError::Claim(error)) => error.to_string(),
+            Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
             Self::Prepare(_) => String::from("template not rendered"),
             Self::Write(_) | Self::Record(_) | Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) => format!("check: {}", outcome.summary()),
             Self::Command(_, outcome) => outcome.summary(),
+            Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
+            Self::Interrupted => String::from("interrupted"),
         }
     }
 
@@ -70,17 +103,24 @@ impl ApplyError {
     pub(super) fn is_shutdown(&self) -> bool {
         matches!(
             self,
-            Self::Check(_, Outcome::Stopped) | Self::Command(_, Outcome::Stopped)
+            Self::Check(_, Outcome::Stopped)
+                | Self::Command(_, Outcome::Stopped)
+                | Self::Interrupted
         )
     }
 
     /// The exit code for a hook that it stops.
     pub(super) fn code(&self) -> u8 {
         match self {
-            Self::Check(_, outcome) | Self::Command(_, outcome) => outcome.code(),
-            Self::Prepare(_) | Self::Write(_) | Self::Held(_) | Self::Record(_) | Self::Lost(_) => {
-                1
+            Self::Check(_, outcome) | Self::Command(_, outcome) | Self::Verify(_, outcome) => {
+                outcome.code()
             }
+            Self::Prepare(_)
+            | Self::Write(_)
+            | Self::Held(_)
+            | Self::Record(_)
+            | Self::Interrupted
+            | Self::Lost(_) => 1,
         }
     }
 }
@@ -93,6 +133,18 @@ impl Attempt {
     /// [`ApplyError`]. If a template, a check or a write failed, all files are as before; if the command failed, it
     /// stays pending in the record.
     pub(super) async fn run(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
+        let mut change = self.write_and_check(prepared).await?;
+        self.replace(&mut change).await?;
+        let has_run = self.record.is_command_pending && !self.plan.spec.words.is_empty();
+        if has_run {
+            self.run_command().await?;
+        }
+        self.finish(change).await?;
+        Ok(has_run)
+    }
+
+    /// Writes the new files beside the old ones, and checks them.
+    pub(super) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         let Prepared {
             index,
             tree,
@@ -107,9 +159,9 @@ impl Attempt {
             let content = digest([file.content.as_bytes()]);
             (file.dest.clone(), content)
         });
-        let digests = digests.collect();
+        let digests: BTreeMap<_, _> = digests.collect();
         let differing = in_thread(move || write_new(files)).await?;
-        let Differing { files, mut new } = differing;
+        let Differing { files, new } = differing;
         let changed = files
             .iter()
             .filter(|(_, difference)| *difference == Difference::Content);
@@ -125,33 +177,43 @@ impl Attempt {
             self.protect_foreign(&changed).await?;
         }
         self.check(&new).await?;
-        self.select_backups(&mut new);
-        let mut lines = Vec::new();
-        for (file, difference) in &files {
-            if *difference == Difference::Content {
-                self.record.is_command_pending = true;
-                let restored =
-                    self.record.files.get(&file.dest) == Some(&digest([file.content.as_bytes()]));
-                let path = file.dest.display();
-                lines.push(if restored {
-                    format!("{path} was changed or removed by another program; restored")
-                } else {
-                    format!("wrote {path} for index {index}")
-                });
+        let lines = changed.iter().map(|dest| {
+            let path = dest.display();
+            if self.record.files.get(*dest) == digests.get(*dest) {
+                format!("{path} was changed or removed by another program; restored")
+            } else {
+                format!("wrote {path} for index {index}")
             }
-        }
-        self.record.is_command_pending |= by_tree;
-        if !lines.is_empty() {
+        });
+        Ok(Change {
+            lines: lines.collect(),
+            index,
+            tree,
+            is_forced: false,
+            is_partial,
+            by_tree,
+            digests,
+            new,
+        })
+    }
+
+    /// Renames the new files over the old ones.
+    pub(super) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+        let mut new = std::mem::take(&mut change.new);
+        self.select_backups(&mut new);
+        self.record.is_command_pending |= change.needs_command();
+        if change.is_forced || !change.lines.is_empty() {
             // A process that ends before the command has succeeded runs it at its next start.
             self.save().await?;
         }
         in_thread(move || replace_all(&new)).await?;
-        self.written = lines;
-        self.record.files = digests;
-        let has_run = self.record.is_command_pending && !self.plan.spec.words.is_empty();
-        if has_run {
-            self.run_command().await?;
-        }
+        self.written = std::mem::take(&mut change.lines);
+        self.record.files = std::mem::take(&mut change.digests);
+        Ok(())
+    }
+
+    /// Records that the host has the state.
+    pub(super) async fn finish(&mut self, change: Change) -> Result<(), ApplyError> {
         let cluster = self
             .context
             .iter()
@@ -159,11 +221,10 @@ impl Attempt {
         self.record.cluster = cluster
             .map(|(_, id)| id.clone())
             .filter(|id| !id.is_empty());
-        (self.record.index, self.record.tree) = (index, tree);
-        (self.record.is_command_pending, self.record.was_whole) = (false, !is_partial);
+        (self.record.index, self.record.tree) = (change.index, change.tree);
+        (self.record.is_command_pending, self.record.was_whole) = (false, !change.is_partial);
         self.record.working.clear();
-        self.save().await?;
-        Ok(has_run)
+        self.save().await
     }
 
     /// Keeps each backup whose file was replaced since the command last succeeded.
@@ -224,7 +285,7 @@ impl Attempt {
         Ok(())
     }
 
-    async fn run_command(&self) -> Result<(), ApplyError> {
+    pub(super) async fn run_command(&self) -> Result<(), ApplyError> {
         let spec = &self.plan.spec;
         let outcome = self.execute(Arc::clone(spec)).await;
         if outcome.is_success() {
@@ -233,7 +294,7 @@ impl Attempt {
         Err(ApplyError::Command(spec.name(), outcome))
     }
 
-    async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
+    pub(super) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
         let input = Input {
             context: self.context.clone(),
             ..Input::default()
@@ -241,7 +302,7 @@ impl Attempt {
         command::run(spec, input, self.stage.clone()).await
     }
 
-    async fn save(&self) -> Result<(), ApplyError> {
+    pub(super) async fn save(&self) -> Result<(), ApplyError> {
         let (file, record) = (Arc::clone(&self.file), self.record.clone());
         let saving = tokio::task::spawn_blocking(move || file.save(&record));
         match saving.await {
@@ -270,7 +331,7 @@ fn write_new(files: Vec<Rendered>) -> Result<Differing, WriteError> {
 }
 
 /// Do work that blocks on the disk.
-async fn in_thread<T: Send + 'static>(
+pub(super) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
 ) -> Result<T, ApplyError> {
     match tokio::task::spawn_blocking(work).await {

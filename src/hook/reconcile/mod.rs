@@ -3,12 +3,17 @@
 //! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
 //! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
 //! files (`claim`, `output`) and runs the command; `record` keeps the state file.
+//!
+//! A hook with `verify`, `on-failure: rollback` or `rollout` is guarded: `guard` carries out what `rollout::Machine` decides, with
+//! the steps of `trial` and the last good files of `good`.
 
 mod apply;
 mod claim;
 mod digest;
 mod feed;
 mod filters;
+mod good;
+mod guard;
 pub(super) mod memory;
 mod output;
 pub(super) mod pattern;
@@ -24,11 +29,13 @@ mod schedule;
 mod source;
 pub(super) mod text;
 pub(super) mod tree;
+mod trial;
 
 pub(crate) use claim::ClaimError;
 pub(super) use feed::Feeds;
 pub(crate) use plan::StatePlan;
 pub(crate) use prepare::check_templates;
 pub(crate) use preview::Previewer;
+pub(crate) use record::request_retry;
 pub(super) use run::run;
 pub(crate) use schedule::Wait;

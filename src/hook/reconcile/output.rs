@@ -22,7 +22,7 @@ const MODE: u32 = 0o644;
 pub(super) const NEW: &str = ".etcd-new-";
 
 /// The prefix of a backup's name.
-const BACKUP: &str = ".etcd-old-";
+pub(super) const BACKUP: &str = ".etcd-old-";
 
 /// The prefix of the name under which an old file that is not to be the backup stays until all files are replaced.
 const UNDO: &str = ".etcd-undo-";
@@ -45,12 +45,25 @@ pub(super) enum Difference {
     Attributes,
 }
 
-/// A failed write of a file.
+/// A failed write of a file, or a failed read that the write needs.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot write {path}: {error}")]
+#[error("cannot {verb} {path}: {error}")]
 pub(super) struct WriteError {
+    verb: &'static str,
     path: PathBuf,
     error: io::Error,
+}
+
+impl WriteError {
+    pub(super) fn new(path: &Path, error: io::Error) -> Self {
+        let (verb, path) = ("write", path.to_owned());
+        Self { verb, path, error }
+    }
+
+    pub(super) fn reading(path: &Path, error: io::Error) -> Self {
+        let (verb, path) = ("read", path.to_owned());
+        Self { verb, path, error }
+    }
 }
 
 /// A new file beside the one it will replace. It is removed if it does not replace it.
@@ -77,7 +90,7 @@ impl Rendered {
     /// [`WriteError`] if there is a directory or a device at its path, or a file that cannot be read.
     pub(super) fn difference(&self) -> Result<Option<Difference>, WriteError> {
         let failed = |error| self.error(error);
-        let Some(dest) = self.open().map_err(failed)? else {
+        let Some(dest) = open(&self.dest).map_err(failed)? else {
             return Ok(Some(Difference::Content));
         };
         let found = match fs::symlink_metadata(&*dest) {
@@ -117,7 +130,7 @@ impl Rendered {
     }
 
     fn try_write_new(&self) -> io::Result<NewFile> {
-        let old = self.open()?.ok_or_else(|| missing_directory(&self.dest))?;
+        let old = open(&self.dest)?.ok_or_else(|| missing_directory(&self.dest))?;
         let found = fs::symlink_metadata(&*old).ok();
         let old_digest = found.as_ref().map(|found| {
             let content = (found.len() <= TEXT_BYTES_MAX as u64).then(|| read_file(&old).ok());
@@ -145,22 +158,20 @@ impl Rendered {
         })
     }
 
-    /// Opens the directory of the file; none if that does not exist.
-    fn open(&self) -> io::Result<Option<Target>> {
-        let path = std::path::absolute(&self.dest)?;
-        open_target(Path::new("/"), path, Missing::Tolerated)
-    }
-
     fn error(&self, error: io::Error) -> WriteError {
-        let path = self.dest.clone();
-        WriteError { path, error }
+        WriteError::new(&self.dest, error)
     }
+}
+
+/// Opens the directory of a file; none if that does not exist.
+pub(super) fn open(dest: &Path) -> io::Result<Option<Target>> {
+    let path = std::path::absolute(dest)?;
+    open_target(Path::new("/"), path, Missing::Tolerated)
 }
 
 impl NewFile {
     fn error(&self, error: io::Error) -> WriteError {
-        let path = self.dest.clone();
-        WriteError { path, error }
+        WriteError::new(&self.dest, error)
     }
 
     fn backup_path(&self) -> PathBuf {
@@ -234,7 +245,7 @@ pub(super) fn missing_directory(dest: &Path) -> io::Error {
 }
 
 /// Renames a file over another. A mount point cannot be replaced, so it is overwritten in place.
-fn install(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if atomic_file::is_mount_point(to, &error) => {}
         renamed => return renamed,
@@ -244,7 +255,7 @@ fn install(from: &Path, to: &Path) -> io::Result<()> {
     atomic_file::overwrite(to, source, attributes).map(drop)
 }
 
-fn beside(path: &Path, prefix: &str) -> PathBuf {
+pub(super) fn beside(path: &Path, prefix: &str) -> PathBuf {
     let mut name = OsString::from(prefix);
     name.push(path.file_name().unwrap_or_default());
     path.with_file_name(name)
@@ -263,7 +274,7 @@ fn open_file(path: &Path) -> io::Result<File> {
     }
 }
 
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     open_file(path)?.read_to_end(&mut content)?;
     Ok(content)

@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::digest::digest;
 use super::output::{self, Signature};
+use super::record::RETRY;
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
@@ -14,6 +16,7 @@ use crate::hook::schema::template::{Check, Template, TemplateText};
 use crate::hook::subject::Subject;
 use crate::hook::user::{self, UserError};
 use crate::host::atomic_file::Owner;
+use crate::rollout::Options;
 
 /// One hook by state.
 #[derive(Clone, Debug)]
@@ -24,8 +27,12 @@ pub(crate) struct StatePlan {
     pub(super) files: Vec<FilePlan>,
     /// Its command; without one its `words` are empty. A check runs with the same user, environment and timeout.
     pub(crate) spec: Arc<CommandSpec>,
+    /// The command that must pass after `spec`.
+    pub(crate) verify: Option<CommandSpec>,
     /// Whether a failure ends the hook.
     pub(super) stops: bool,
+    /// Whether a failure restores the last good files.
+    pub(super) rolls_back: bool,
     pub(super) state: PathBuf,
     /// The variables for `env()`.
     pub(super) variables: Variables,
@@ -67,8 +74,13 @@ impl StatePlan {
             subject: hook.subject(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
+            verify: hook.verify.as_ref().map(|words| CommandSpec {
+                words: words.iter().map(OsString::from).collect(),
+                ..spec.clone()
+            }),
             spec: Arc::new(spec),
             stops: hook.stops,
+            rolls_back: hook.rolls_back,
             state,
             variables: Arc::new(variables),
         })
@@ -77,6 +89,61 @@ impl StatePlan {
     /// Whether it renders files.
     pub(crate) fn has_templates(&self) -> bool {
         !self.files.is_empty()
+    }
+
+    /// Returns whether it has `verify` or `on-failure: rollback`.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.verify.is_some() || self.rolls_back
+    }
+
+    /// Returns the settings that the decisions of a guarded hook depend on.
+    pub(super) fn options(&self) -> Options {
+        Options {
+            at_once: None,
+            recursive: self.subject.recursive,
+        }
+    }
+
+    /// Returns the signature of the files it writes.
+    pub(super) fn signature_of_files(&self) -> Signature {
+        let mut signature = self.signature();
+        signature.truncate(self.files.len());
+        signature
+    }
+
+    /// Returns the path of the last good files.
+    pub(super) fn good_path(&self) -> PathBuf {
+        self.state.with_extension("good")
+    }
+
+    /// Returns the path of the file by which `hook retry` asks for another try.
+    pub(super) fn retry_path(&self) -> PathBuf {
+        self.state.with_extension(RETRY)
+    }
+
+    /// Returns the digest of a try: of the rendered files, by their digest, and of the settings that decide whether they pass.
+    pub(super) fn digest_try(&self, rendered: &str) -> String {
+        let mut parts = vec![rendered.as_bytes().to_vec()];
+        for spec in [&*self.spec].into_iter().chain(&self.verify) {
+            let words = spec.words.iter();
+            parts.extend(words.map(|word| word.as_encoded_bytes().to_vec()));
+        }
+        let variables = self.spec.environment.iter();
+        let files = self.files.iter().map(|file| {
+            let ids = [file.mode, file.owner.user, file.owner.group];
+            format!(
+                "{} {:?}",
+                file.dest.display(),
+                ids.map(|id| id.unwrap_or(u32::MAX))
+            )
+        });
+        let settings = variables
+            .map(|(name, value)| format!("{name}={value}"))
+            .chain(files)
+            .chain(self.spec.user.iter().map(|user| user.name.clone()))
+            .chain(self.spec.timeout.map(|limit| limit.as_millis().to_string()));
+        parts.extend(settings.map(String::into_bytes));
+        digest(parts.iter().map(Vec::as_slice))
     }
 
     /// The command that checks a new file.
@@ -88,7 +155,7 @@ impl StatePlan {
         }
     }
 
-    /// Returns the signature of the files it writes, followed by that of its templates.
+    /// Returns the signature of the files it writes, followed by that of its templates and of a request for another try.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Unlike a `dest`, a template is read through symbolic links.
@@ -96,7 +163,8 @@ impl StatePlan {
             TemplateText::Inline(_) => None,
         });
         let written = self.files.iter().map(|file| file.dest.clone());
-        output::signature(&written.chain(templates).collect::<Vec<_>>())
+        let retry = self.rolls_back.then(|| self.retry_path());
+        output::signature(&written.chain(templates).chain(retry).collect::<Vec<_>>())
     }
 
     /// Returns the files it writes, with symbolic links to their directories resolved.

@@ -17,7 +17,7 @@ use crate::hook::schema::template::TemplateText;
 static RENDERING: Semaphore = Semaphore::const_new(4);
 
 /// The work of a hook.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Prepared {
     /// The index of the listing.
     pub(super) index: u64,
@@ -28,7 +28,7 @@ pub(super) struct Prepared {
     /// Whether the listing may lack keys that the user may not read.
     pub(super) is_partial: bool,
     /// The files as they should be.
-    pub(super) files: Result<Vec<Rendered>, PrepareError>,
+    pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The digest of what is to be done: of the files, or of the error.
     pub(super) digest: String,
     /// The files on disk before the templates were read.
@@ -85,7 +85,7 @@ pub(super) async fn prepare(
         tree,
         is_missing,
         is_partial,
-        files,
+        files: files.map_err(Arc::new),
         digest,
         signature,
     }

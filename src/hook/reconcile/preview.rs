@@ -39,7 +39,7 @@ impl Previewer {
         plan: &StatePlan,
         client: &Client,
         print: PrintLine,
-    ) -> Result<Result<Vec<Preview>, PrepareError>, ReadError> {
+    ) -> Result<Result<Vec<Preview>, Arc<PrepareError>>, ReadError> {
         let subject = &plan.subject;
         let tree = match self.0.entry(subject.clone()) {
             Entry::Occupied(known) => known.into_mut(),

@@ -1,5 +1,6 @@
 //! One hook by state: carries out what `schedule` decides. Events only mark the hook as changed.
 
+use std::cell::OnceCell;
 use std::fs::File;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::apply::{ApplyError, Attempt};
 use super::claim::{ClaimError, claim};
 use super::feed::{Feed, FeedState};
+use super::guard::Guard;
 use super::output::Signature;
 use super::plan::StatePlan;
 use super::prepare::{Prepared, prepare};
@@ -57,13 +59,16 @@ struct Run {
     feed: Rc<Feed>,
     /// The state of the feed when it was last handled.
     seen: FeedState,
-    /// The locks on its files; empty until it has them all.
-    claims: Vec<File>,
+    /// The locks on its files; none until it has them all.
+    claims: Rc<OnceCell<Vec<File>>>,
     file: Arc<RecordFile>,
     record: Record,
     /// The files as they were when they were last compared.
     signature: Signature,
     work: JoinSet<Ended>,
+    /// The task of a guarded hook, which ends with an exit code, and the latest state for it.
+    guard: JoinSet<u8>,
+    targets: watch::Sender<Option<Prepared>>,
 }
 
 /// Keep the files of a hook as they should be, until the shutdown or a failure that stops the hook. Returns the exit
@@ -80,8 +85,9 @@ pub(in crate::hook) async fn run(
     notify: Rc<Notify>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
-    let (file, record) =
+    let (file, mut record) =
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
+    record.adapt(&plan).map_err(RunError::State)?;
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
         lookout: Lookout::start(Some(&plan.name), &plan.subject, &client, &notify, print),
@@ -92,17 +98,25 @@ pub(in crate::hook) async fn run(
         print,
         feed,
         seen: FeedState::default(),
-        claims: Vec::new(),
+        claims: Rc::default(),
         file: Arc::new(file),
         record,
         signature: Signature::new(),
         work: JoinSet::new(),
+        guard: JoinSet::new(),
+        targets: watch::Sender::new(None),
     };
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
     // Of two hooks with one file, the one that starts first gets it. The other fails at each attempt.
     let _ = run.claim_files();
+    if run.plan.is_guarded() {
+        let (notify, claims) = (Rc::clone(&run.notify), Rc::clone(&run.claims));
+        let guard = Guard::new(run.to_attempt(), notify, claims);
+        let (targets, feed) = (run.targets.subscribe(), run.feed.state.clone());
+        run.guard.spawn_local(guard.run(targets, feed));
+    }
     Ok(run.run_until_stopped().await)
 }
 
@@ -114,7 +128,7 @@ impl Run {
         let mut clock = tokio::time::interval(POLL_INTERVAL);
         let mut is_stopping = false;
         loop {
-            if is_stopping && self.work.is_empty() {
+            if is_stopping && self.work.is_empty() && self.guard.is_empty() {
                 return 0;
             }
             let is_idle = !is_stopping && self.work.is_empty();
@@ -129,6 +143,7 @@ impl Run {
                         return code;
                     }
                 }
+                Some(code) = self.guard.join_next() => return code.unwrap_or(1),
                 Ok(()) = feed.changed(), if !is_stopping => {
                     let state = feed.borrow_and_update().clone();
                     self.handle_feed(state);
@@ -140,9 +155,10 @@ impl Run {
         }
     }
 
-    fn claim_files(&mut self) -> Result<(), ClaimError> {
-        if self.claims.is_empty() {
-            self.claims = claim(&self.plan)?;
+    fn claim_files(&self) -> Result<(), ClaimError> {
+        if self.claims.get().is_none() {
+            let claims = claim(&self.plan)?;
+            self.claims.get_or_init(|| claims);
         }
         Ok(())
     }
@@ -170,13 +186,26 @@ impl Run {
     /// Returns the exit code if a failure stops the hook.
     fn handle_ended(&mut self, ended: Result<Ended, JoinError>, is_stopping: bool) -> Option<u8> {
         match ended {
+            Ok(Ended::Prepared(Some(prepared))) if self.plan.is_guarded() => {
+                self.signature.clone_from(&prepared.signature);
+                // The guard repeats what fails, but only a new rendering can end these errors.
+                if prepared.files.is_err() {
+                    self.schedule.fail(&prepared.digest, Instant::now());
+                } else {
+                    self.schedule.succeed();
+                }
+                self.targets.send_replace(Some(prepared));
+                None
+            }
             Ok(Ended::Prepared(Some(prepared))) => {
                 if !is_stopping {
                     self.start_applying(prepared);
                 }
                 None
             }
-            Ok(Ended::Prepared(None)) => Some(u8::from(*self.stage.borrow() < Stage::Stopping)),
+            // A guard may still be at work.
+            Ok(Ended::Prepared(None)) if *self.stage.borrow() >= Stage::Stopping => None,
+            Ok(Ended::Prepared(None)) => Some(1),
             Ok(Ended::Applied(applied)) => self.handle_applied(*applied),
             Err(error) => {
                 // A task neither panics nor is aborted.
@@ -186,19 +215,24 @@ impl Run {
         }
     }
 
-    fn start_applying(&mut self, prepared: Prepared) {
-        if !self.schedule.may_try(&prepared.digest, Instant::now()) {
-            return;
-        }
-        let mut attempt = Attempt {
+    fn to_attempt(&self) -> Attempt {
+        Attempt {
             plan: Arc::clone(&self.plan),
             client: Arc::clone(&self.client),
             file: Arc::clone(&self.file),
             record: self.record.clone(),
             context: hook_variables(&self.plan.name, &self.client),
             stage: self.stage.clone(),
+            print: self.print,
             written: Vec::new(),
-        };
+        }
+    }
+
+    fn start_applying(&mut self, prepared: Prepared) {
+        if !self.schedule.may_try(&prepared.digest, Instant::now()) {
+            return;
+        }
+        let mut attempt = self.to_attempt();
         let started = status::now();
         self.notify.update(&self.plan.name, |status| {
             status.running_since = Some(started)
@@ -290,6 +324,7 @@ impl Run {
             if state.index > self.seen.index
                 && self.schedule.due_at().is_none()
                 && self.work.is_empty()
+                && !self.plan.is_guarded()
             {
                 self.notify
                     .update(name, |status| status.index = Some(state.index));
@@ -307,7 +342,7 @@ impl Run {
     }
 }
 
-async fn sleep_until(due: Option<Instant>) {
+pub(super) async fn sleep_until(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due.into()).await,
         None => std::future::pending().await,

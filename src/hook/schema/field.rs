@@ -203,11 +203,20 @@ pub(super) fn concurrency(node: &Node) -> Result<u16, Expected> {
     require(count, "a number of commands, from 1 to 65535", node)
 }
 
-pub(super) fn stops(node: &Node) -> Result<bool, Expected> {
+/// The value of `on-failure`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnFailure {
+    Continue,
+    Stop,
+    Rollback,
+}
+
+pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
     match as_str(node) {
-        Some("stop") => Ok(true),
-        Some("continue") => Ok(false),
-        _ => expected("stop or continue", node),
+        Some("continue") => Ok(OnFailure::Continue),
+        Some("stop") => Ok(OnFailure::Stop),
+        Some("rollback") => Ok(OnFailure::Rollback),
+        _ => expected("rollback, stop or continue", node),
     }
 }
 

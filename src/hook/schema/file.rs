@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::field::{self, Expected, Reader};
+use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
 use super::template::{self, Template};
@@ -35,6 +35,10 @@ pub struct Hook {
     pub(crate) retries: u32,
     /// Whether a command that fails for the last time ends the watch.
     pub(crate) stops: bool,
+    /// Whether a failure restores the last good files; only with templates.
+    pub(crate) rolls_back: bool,
+    /// The command that must pass after `words`.
+    pub(crate) verify: Option<Vec<String>>,
     /// At least 1.
     pub(crate) concurrency: u16,
     pub(crate) templates: Vec<Template>,
@@ -226,6 +230,10 @@ impl Fields<'_> {
             Api::V3 if recursive || is_by_state => field::v3_key,
             Api::V3 => field::single_v3_key,
         };
+        let on_failure = self.optional("on-failure", field::on_failure);
+        if on_failure == Some(OnFailure::Rollback) {
+            self.check_rollback();
+        }
         Hook {
             api,
             key: self.required("key", key).unwrap_or_default(),
@@ -242,7 +250,9 @@ impl Fields<'_> {
             initial: self.switch("initial", false),
             json: self.switch("json", false),
             retries: self.optional("retry", field::count).unwrap_or(0),
-            stops: self.optional("on-failure", field::stops).unwrap_or(false),
+            stops: on_failure == Some(OnFailure::Stop),
+            rolls_back: on_failure == Some(OnFailure::Rollback),
+            verify: self.optional("verify", field::command),
             concurrency: self
                 .optional("concurrency", field::concurrency)
                 .unwrap_or(1),
@@ -250,6 +260,27 @@ impl Fields<'_> {
             once,
             wait: self.optional("wait", field::wait).unwrap_or_default(),
         }
+    }
+
+    /// Reports a rollback that has nothing to restore, or no failure to react to.
+    fn check_rollback(&mut self) {
+        let has = |name| self.mapping.get(name).is_some();
+        let expected = if !has("templates") {
+            "stop or continue, since a hook without `templates` has no files to roll back"
+        } else if !has("command") && !has("verify") {
+            "stop or continue, since without `command` or `verify` nothing can fail after the files are replaced"
+        } else {
+            return;
+        };
+        let (key, found) = (String::from("on-failure"), String::from("rollback"));
+        self.problems.push(Problem {
+            line: self.mapping.get(&key).map(|value| value.position.line),
+            kind: ProblemKind::Value {
+                key,
+                expected,
+                found,
+            },
+        });
     }
 
     fn switch(&mut self, name: &str, default: bool) -> bool {

@@ -61,8 +61,8 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         hooks)."),
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
     default(Any, "timeout", Number, "300", "Timeout for the command, in seconds."),
-    default(Any, "on-failure", Text, "continue", "Action after the last failed attempt: continue, or stop the hook until its \
-        file changes or the service restarts."),
+    default(Any, "on-failure", Text, "continue", "Action after the last failed attempt: continue; stop the hook until its \
+        file changes or the service restarts; or, with templates, rollback to the last files that passed."),
     default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
         milliseconds (0 = handle every change)."),
     default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),
@@ -72,6 +72,8 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
     example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
         command runs once if any file has changed."),
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
+    example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
+        timeout seconds."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds."),
 ];

@@ -97,6 +97,35 @@ fn keys_of_the_other_kind_are_refused() {
 }
 
 #[test]
+fn a_rollback_needs_files_and_something_that_can_fail() {
+    let files = "key: /a\ntemplates: [{inline: x, dest: /x}]\non-failure: rollback\n";
+    let hook = parse(&format!("{files}verify: [ping, 1]\n")).expect("a hook");
+    assert!(hook.rolls_back && !hook.stops);
+    assert_eq!(hook.verify.expect("words"), ["ping", "1"]);
+    for (text, said) in [
+        (files, "without `command` or `verify`"),
+        ("key: /a\ncommand: x\non-failure: rollback\n", "no files"),
+        (
+            "key: /a\ncommand: x\non-failure: rollback\nonce: true\n",
+            "no files",
+        ),
+        ("key: /a\ncommand: x\nverify: y\n", "needs `templates`"),
+        (
+            "key: /a\ncommand: x\nverify: true\nonce: true\n",
+            "a shell command line",
+        ),
+    ] {
+        let [problem] = &problems(text)[..] else {
+            panic!("{:?}", problems(text));
+        };
+        assert!(
+            problem.starts_with("3: ") && problem.contains(said),
+            "{problem}"
+        );
+    }
+}
+
+#[test]
 fn each_problem_has_its_line_and_what_is_expected() {
     assert_eq!(
         problems(
@@ -116,7 +145,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
             "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, initial, \
-             json, key, on-failure, once, recursive, retry, templates, timeout, user, wait",
+             json, key, on-failure, once, recursive, retry, templates, timeout, user, verify, wait",
         ]
     );
 }

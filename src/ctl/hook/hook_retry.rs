@@ -1,0 +1,35 @@
+//! `etcdctl hook retry`.
+
+use std::path::Path;
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use crate::ctl::{Exit, GlobalOptions, args};
+use crate::hook::request_retry;
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    Command::new("retry")
+        .about("Let a hook of this host try the state again that it has rolled back.")
+        .after_help("Example: etcdctl hook retry app")
+        .arg(
+            Arg::new("name")
+                .value_name("NAME")
+                .required(true)
+                .help("Name of the hook."),
+        )
+}
+
+/// Asks a hook with this state directory for another try.
+pub(crate) fn run(
+    global: &GlobalOptions,
+    matches: &ArgMatches,
+    directory: &Path,
+) -> Result<(), Exit> {
+    let name = args::text(matches, "name").unwrap_or_default();
+    request_retry(directory, name).map_err(|error| Exit::usage(format!("hook retry: {error}")))?;
+    let text = format!("{name} will try its keys again; see etcdctl hook status\n");
+    let json = json!({ "name": name });
+    Ok(global.output.print_result(&text, &json)?)
+}

@@ -3,13 +3,13 @@
 //! Two orders keep a crash harmless. The host records on its disk that it is changing after it has got the turn and before it
 //! touches a file; and it gives the turn back only after its disk says that the change is over.
 
-use std::fmt;
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use super::records::REASON_MAX;
-use super::{Answer, Condition, Obstacle, Phase, Request, Step, Verdict, View};
+use super::{Answer, Condition, Obstacle, Phase, Request, Status, Step, Verdict, View};
 use crate::backoff::Backoff;
 
 /// The interval at which a host asks while the turns are taken. Such a request writes nothing.
@@ -101,19 +101,6 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// The situation of a hook, for its status line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Status {
-    UpToDate,
-    Changing,
-    Waiting(Obstacle),
-    /// The cluster did not take a step, with this error.
-    Unreachable(String),
-    Rejected(String),
-    RolledBack(String),
-    Failed(String),
-}
-
 /// The earliest time for the next attempt at something.
 #[derive(Clone, Copy, Debug, Default)]
 struct Timer {
@@ -127,8 +114,9 @@ pub(crate) struct Machine {
     options: Options,
     target: Option<Target>,
     progress: Progress,
-    /// The progress on the disk, or the error of the last attempt to write it.
-    saved: Result<Progress, String>,
+    /// The progress on the disk; not known after `save_error`.
+    saved: Option<Progress>,
+    save_error: Option<String>,
     /// The progress before a change that may begin, and has not yet.
     before: Option<Progress>,
     /// Whether the operator has asked to try a state again.
@@ -195,7 +183,8 @@ impl Machine {
             options,
             target: None,
             progress: saved.clone(),
-            saved: Ok(saved),
+            saved: Some(saved),
+            save_error: None,
             before: None,
             is_retry_ordered: false,
             seen: 0,
@@ -263,7 +252,7 @@ impl Machine {
     }
 
     fn decide(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<Action> {
-        let is_saved = self.saved.as_ref() == Ok(&self.progress);
+        let is_saved = self.saved.as_ref() == Some(&self.progress);
         if !is_saved && self.saving.is_due(now, wake) {
             return Some(Action::Save(self.progress.clone()));
         }
@@ -422,9 +411,10 @@ impl Machine {
     }
 
     /// Takes the result of [`Action::Save`].
-    pub(crate) fn saved(&mut self, result: Result<(), String>, now: Instant) {
-        self.saved = result.map(|()| self.progress.clone());
-        if self.saved.is_ok() {
+    pub(crate) fn saved(&mut self, result: Result<(), impl Display>, now: Instant) {
+        self.saved = result.is_ok().then(|| self.progress.clone());
+        self.save_error = result.err().map(|error| error.to_string());
+        if self.saved.is_some() {
             self.saving = Timer::default();
         } else {
             self.saving.back_off(now);
@@ -433,7 +423,7 @@ impl Machine {
     }
 
     /// Takes the result of [`Action::Send`].
-    pub(crate) fn answered(&mut self, answer: Result<Answer, String>, now: Instant) {
+    pub(crate) fn answered(&mut self, answer: Result<Answer, impl Display>, now: Instant) {
         let Some(step) = self.sent.take() else {
             return;
         };
@@ -445,7 +435,7 @@ impl Machine {
         let Answer { revision, verdict } = match answer {
             Ok(answer) => answer,
             Err(error) => {
-                (self.error, self.obstacle) = (Some(error), None);
+                (self.error, self.obstacle) = (Some(error.to_string()), None);
                 self.sending = Timer::until(now + PAUSE);
                 return;
             }
@@ -513,17 +503,17 @@ impl Machine {
     }
 
     /// Takes the result of [`Action::RollBack`].
-    pub(crate) fn rolled_back(&mut self, result: Result<(), String>, now: Instant) {
+    pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
         let Progress::Failed { attempt, reason } = &mut self.progress else {
             return;
         };
         if let Some(target) = &mut self.target {
             target.is_current = false;
         }
+        const MARK: &str = "; the rollback failed: ";
+        reason.truncate(reason.find(MARK).unwrap_or(reason.len()));
         if let Err(error) = result {
-            const MARK: &str = "; the rollback failed: ";
-            let cause = reason.split(MARK).next().unwrap_or_default();
-            *reason = format!("{cause}{MARK}{error}");
+            *reason = format!("{reason}{MARK}{error}");
             self.rolling_back.back_off(now);
         } else {
             let (view, reason) = (attempt.view.clone(), reason.clone());
@@ -552,8 +542,13 @@ impl Machine {
         let is_current = target.is_some_and(|target| target.is_current);
         let is_wanted =
             |view: &View| !is_current && target.is_none_or(|one| one.view.is_like(view));
-        match (&self.progress, &self.saved, &self.error, &self.obstacle) {
-            (Progress::Failed { reason, .. }, ..) | (_, Err(reason), ..) => {
+        match (
+            &self.progress,
+            &self.save_error,
+            &self.error,
+            &self.obstacle,
+        ) {
+            (Progress::Failed { reason, .. }, ..) | (_, Some(reason), ..) => {
                 Status::Failed(reason.clone())
             }
             (
@@ -576,28 +571,6 @@ impl Machine {
             (Progress::Settled | Progress::Undone { .. }, ..) if is_current => Status::UpToDate,
             (.., Some((obstacle, _))) => Status::Waiting(obstacle.clone()),
             (.., None) => Status::Changing,
-        }
-    }
-}
-
-impl Status {
-    /// Returns whether somebody should look at this host.
-    pub(crate) fn is_failure(&self) -> bool {
-        !matches!(self, Self::UpToDate | Self::Changing | Self::Waiting(_))
-    }
-}
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UpToDate => f.write_str("up to date"),
-            Self::Changing => f.write_str("changing"),
-            Self::Waiting(halt @ Obstacle::Halted { .. }) => write!(f, "halted: {halt}"),
-            Self::Waiting(obstacle) => write!(f, "waiting for its turn: {obstacle}"),
-            Self::Unreachable(error) => write!(f, "cannot take its turn: {error}"),
-            Self::Rejected(reason) => write!(f, "nothing was changed: {reason}"),
-            Self::RolledBack(reason) => write!(f, "rolled back: {reason}"),
-            Self::Failed(reason) => write!(f, "failed: {reason}"),
         }
     }
 }

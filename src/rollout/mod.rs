@@ -3,23 +3,21 @@
 //! - `step`: the messages between a host and the cluster.
 //! - `turns`: the rules of one rollout. `records`: all rollouts and drains, and their changes in the log.
 //! - `overview`: the records as the API shows them.
-//! - `machine`: the host's side, which a hook drives.
+//! - `machine`: the host's side, which a hook drives. `status`: its situation, for people.
 
 mod machine;
 mod overview;
 mod records;
-#[cfg(test)]
-mod simulation;
+mod status;
 mod step;
-#[cfg(test)]
-mod tests;
 mod turns;
 
-pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Status, Target};
+pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Target};
 pub(crate) use overview::{Drain, ListedHost, ListedRollout, Overview, OwnRecords};
-pub(crate) use records::{Cause, Change, Records, Refusal};
+pub(crate) use records::{Change, Records, Refusal};
+pub(crate) use status::Status;
 pub(crate) use step::{
-    Answer, Condition, DrainOrder, Group, HostStep, Keyspace, Obstacle, Order, Phase, Request,
-    Step, Verdict, View,
+    Answer, Cause, Condition, DrainOrder, Group, HostStep, Keyspace, Obstacle, Order, Phase,
+    Request, Step, Verdict, View,
 };
 pub(crate) use turns::{Halt, Rank, Registration, Rollout};

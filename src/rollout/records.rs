@@ -1,9 +1,8 @@
 //! The replicated rollouts and drains. They are outside both keyspaces, and have no TTL.
 
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
 
-use super::{Group, Request, Rollout, Step, Verdict};
+use super::{Cause, Group, Request, Rollout, Step, Verdict};
 
 /// The largest number of registrations, and of drains.
 pub(super) const RECORDS_MAX: usize = 20_000;
@@ -17,14 +16,6 @@ pub(super) const REASON_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 255;
 const KEY_BYTES_MAX: usize = 1024;
 const DIGEST_BYTES_MAX: usize = 64;
-
-/// The origin of a drain. A host can have one of each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Cause {
-    Operator,
-    Reboot,
-}
 
 /// All rollouts and drains.
 #[derive(Clone, Debug, PartialEq, Eq)]

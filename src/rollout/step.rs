@@ -7,8 +7,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Cause;
-
 /// The keyspace of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -189,6 +187,14 @@ pub(crate) struct Order {
     pub(crate) host: Option<String>,
     /// The current revision, if it is absent.
     pub(crate) seen: Option<u64>,
+}
+
+/// The origin of a drain. A host can have one of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Cause {
+    Operator,
+    Reboot,
 }
 
 /// A request to begin a drain or, without a reason, to end it.

@@ -65,6 +65,11 @@ impl Exit {
             .ok_or_else(|| Self::plain(UNHEALTHY, ""))
     }
 
+    /// Creates the failure of a rollout that has not reached all hosts.
+    pub(super) fn incomplete(message: impl Into<String>) -> Self {
+        Self::error(UNHEALTHY, message)
+    }
+
     /// More than one cluster responded.
     pub(super) fn split(message: impl Into<String>) -> Self {
         Self::error(UNHEALTHY, message)

@@ -402,7 +402,7 @@ fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
 }
 
 /// Parses a number of seconds, or a duration with units as in etcdctl 2.
-fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+pub(super) fn parse_seconds(text: &str) -> Result<f64, &'static str> {
     text.parse()
         .or_else(|_| text.parse().map(|time: SignedDuration| time.as_secs_f64()))
         .map_err(|_| "expected a number of seconds, or a duration such as 500ms or 1m30s")

@@ -20,6 +20,7 @@ mod lock;
 mod manual;
 mod mode;
 mod number;
+mod rollout;
 mod security;
 mod session;
 mod terminal;
@@ -93,6 +94,7 @@ const GROUPS: &[Group] = &[
         heading: "Hooks",
         verbs: &[
             verb(hook::command, hook::run),
+            verb(rollout::command, rollout::run),
             verb(hook::exec_watch::command, hook::exec_watch::run),
         ],
     },
@@ -377,7 +379,7 @@ fn command(mode: Mode) -> Command {
              2  No member can be reached.\n  \
              3  A certificate was not accepted, by this host or by the server.\n  \
              4  The cluster refused the request or did not respond, or a key or value is missing.\n  \
-             5  A member is unhealthy, doctor found a problem, or more than one cluster responded.\n\n\
+             5  A member is unhealthy, doctor found a problem, a rollout is incomplete, or more than one cluster responded.\n\n\
              With -o json, an error is a JSON object on stderr, with exitCode and message.",
         ))
         .subcommands(groups.into_iter().flat_map(|(_, commands)| commands));

@@ -50,7 +50,9 @@ pub(crate) use event::run::RunError;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
-pub(crate) use reconcile::{ClaimError, Previewer, StatePlan, check_templates, request_retry};
+pub(crate) use reconcile::{
+    ClaimError, Previewer, StatePlan, check_templates, read_state, request_retry,
+};
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::file::from_node;
 pub(crate) use schema::keys::{HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};

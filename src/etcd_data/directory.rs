@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unreadable};
 use super::replay::{Replay, sets_password};
 use super::tree::Tree;
-use super::v2::{CLIENT_KEYS, Member, is_v3_request};
+use super::v2::{CLIENT_KEYS, Member, describe_clash, is_v3_request};
 use crate::etcd3::log::{Log, Position};
 use crate::etcd3::{self, CORRUPT, Database, Origin};
 use crate::store::encoding::hash;
@@ -188,7 +188,12 @@ impl Directory {
                 applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
             }
         }
-        tree.apply_entries(&v2_entries);
+        if let Some(key) = tree.apply_entries(&v2_entries).first() {
+            let clash = describe_clash(key);
+            return Err(Error::Unsupported(format!(
+                "{clash}; {GO_BACK}, and remove one of them"
+            )));
+        }
         drop(v2_entries);
         let members = tree.members();
         let (store, origin) = replay.finish();

@@ -17,4 +17,4 @@ mod v2;
 
 pub(crate) use directory::{Content, Directory, Error, Summary, Writes};
 pub(crate) use replay::Replay;
-pub(crate) use v2::{CLIENT_KEYS, Member, is_v3_request};
+pub(crate) use v2::{CLIENT_KEYS, Member, describe_clash, is_v3_request};

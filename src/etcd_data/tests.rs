@@ -65,7 +65,8 @@ proptest! {
                 v2_entries.push(entry);
             }
         }
-        tree.apply_entries(&v2_entries);
+        let merged = tree.apply_entries(&v2_entries);
+        prop_assert!(merged.iter().all(|key| key.contains(char::REPLACEMENT_CHARACTER)));
         prop_assert!(tree.members().iter().all(|member| !tree.is_removed(member.id)));
         let (store, _) = replay.finish();
         let saved = image::encode(&store).collect::<Vec<_>>().concat();

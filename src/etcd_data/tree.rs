@@ -287,6 +287,21 @@ impl Tree {
         self.deadlines.extend(expires.map(|time| (time, key)));
     }
 
+    /// Converts all names and values. Returns the keys at which one node has replaced another.
+    pub(super) fn recode(&mut self, convert: impl Fn(&str) -> String) -> Vec<String> {
+        let mut merged = Vec::new();
+        self.deadlines.clear();
+        for (key, mut node) in std::mem::take(&mut self.nodes) {
+            let key = convert(&key);
+            if self.nodes.contains_key(&key) {
+                merged.push(key.clone());
+            }
+            node.value = node.value.as_deref().map(&convert);
+            self.insert(key, node);
+        }
+        merged
+    }
+
     /// Returns the value of a file.
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
         self.nodes.get(key)?.value.as_deref()

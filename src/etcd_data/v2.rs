@@ -49,12 +49,17 @@ struct Attributes {
 impl Tree {
     /// Applies the entries since the snapshot, all by the rules of the last cluster version: an upgraded etcd has replayed the
     /// earlier ones by its own rules too, and has checked later conditions against that result.
-    pub(crate) fn apply_entries(&mut self, entries: &[Entry]) {
+    ///
+    /// etcd compares names and values as bytes, so they are widened meanwhile, and become text only at the end. Returns the
+    /// keys that are then the text of two different names.
+    #[must_use]
+    pub(crate) fn apply_entries(&mut self, entries: &[Entry]) -> Vec<String> {
         let mut requests = entries.iter().rev().filter_map(find_request);
         let last = requests.find(|it| it.method == b"PUT" && it.path == VERSION_KEY.as_bytes());
-        let version = last.map_or_else(|| self.version(), |it| parse_version(&to_text(&it.value)));
+        let version = last.map_or_else(|| self.version(), |it| parse_version(&widen(&it.value)));
         self.pads_names = version >= Some((2, 2));
         self.refuses_directory_updates = version >= Some((3, 5));
+        self.recode(|text| widen(text.as_bytes()));
         for entry in entries {
             if entry.kind != 0 {
                 self.change_members(&entry.data);
@@ -65,11 +70,12 @@ impl Tree {
                 self.apply(change);
             }
         }
+        self.recode(to_text)
     }
 
     /// Returns whether a request would change a root directory, which is read-only, or is the late announcement of a removed member.
     fn is_ignored(&self, request: &V2Request) -> bool {
-        let key = clean_key(&to_text(&request.path));
+        let key = clean_key(&widen(&request.path));
         let is_root = key == "/0" || key == CLIENT_KEYS;
         let announcer = key
             .strip_prefix("/0/members/")
@@ -120,7 +126,7 @@ impl Tree {
             return;
         };
         let (id, members) = (change.node_id, self.members());
-        let asked: Attributes = serde_json::from_slice(&change.context).unwrap_or_default();
+        let asked: Attributes = serde_json::from_str(&widen(&change.context)).unwrap_or_default();
         let urls = asked.peer_urls.unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|one| one.id == id);
         let mut taken = others.iter().flat_map(|other| &other.peer_urls);
@@ -172,13 +178,26 @@ pub(crate) fn is_v3_request(entry: &Entry) -> bool {
     entry.kind == 0 && !entry.data.is_empty() && find_request(entry).is_none()
 }
 
+/// Describes a key that [`Tree::apply_entries`] has returned.
+pub(crate) fn describe_clash(key: &str) -> String {
+    let key = key.strip_prefix(CLIENT_KEYS).unwrap_or(key);
+    format!("two v2 keys have names that are not UTF-8, and both become {key:?}")
+}
+
 fn parse_version(text: &str) -> Option<(u32, u32)> {
     let mut numbers = text.split('.').map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// Replaces each byte that is not UTF-8, as etcd does in its responses and snapshots.
-fn to_text(bytes: &[u8]) -> String {
+/// Returns one character for each byte, which loses nothing.
+fn widen(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
+
+/// Undoes [`widen`], and replaces each byte that is not UTF-8, as etcd does in its responses and snapshots.
+fn to_text(widened: &str) -> String {
+    let narrow = |character| u8::try_from(character).unwrap_or(u8::MAX);
+    let bytes: Vec<u8> = widened.chars().map(narrow).collect();
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
@@ -207,18 +226,18 @@ fn find_request(entry: &Entry) -> Option<V2Request> {
 fn to_change(request: &V2Request) -> Option<Change> {
     let time = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).ok();
     let condition = Condition {
-        value: to_text(&request.prev_value),
+        value: widen(&request.prev_value),
         index: request.prev_index,
     };
     let write = Write {
-        key: to_text(&request.path),
-        value: to_text(&request.value),
+        key: widen(&request.path),
+        value: widen(&request.value),
         directory: request.dir,
         expires: time(request.expiration).filter(|_| request.expiration != 0),
         keeps_value: request.refresh,
     };
     let compares = condition.index > 0 || !condition.value.is_empty();
-    Some(match to_text(&request.method).as_str() {
+    Some(match widen(&request.method).as_str() {
         "POST" => Change::CreateInOrder(write),
         "PUT" => match request.prev_exist {
             Some(false) => Change::Create(write),

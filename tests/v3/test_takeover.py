@@ -169,6 +169,32 @@ def assert_refused(cluster, member, *texts, status=DATA_ERROR, **options):
 
 
 @both_versions
+def test_v2_names_and_conditions_are_replayed_as_bytes(start_etcd):
+    cluster = start_etcd(size=1, options=["--enable-v2"])
+    (member,) = cluster.members
+
+    def put(key, **form):
+        return member.request("PUT", f"/v2/keys/{key}", form)[1]
+
+    for name in ("k%e4", "k%f6", "k%c3%a4"):
+        assert put(name, value=b"\xe4", prevExist="false")["action"] == "create"
+    assert put("k%c3%a4", value="no", prevValue=b"\xf6")["errorCode"] == 101
+    put("k%c3%a4", value="grün", prevValue=b"\xe4")
+    last = put("z", value="new", prevIndex=put("z", value="old")["node"]["modifiedIndex"])["node"]
+    member.kill()
+    assert_refused(cluster, member, 'not UTF-8, and both become "/k\ufffd"', "remove one of them")
+    cluster.go_back(member)
+    assert member.request("DELETE", "/v2/keys/k%f6")[0] == 200
+    nodes = member.request("GET", "/v2/keys/?sorted=true")[1]["node"]["nodes"]
+    member.kill()
+    cluster.switch(member)
+    ours = member.request("GET", "/v2/keys/")[1]["node"]["nodes"]
+    assert {node["key"]: node for node in ours} == {node["key"]: node for node in nodes}
+    assert {node["key"]: node["value"] for node in ours} == {"/k\ufffd": "\ufffd", "/kä": "grün", "/z": "new"}
+    assert last in ours
+
+
+@both_versions
 def test_unusable_data_is_refused_with_a_remedy(start_etcd):
     cluster = start_etcd(size=1)
     (member,) = cluster.members

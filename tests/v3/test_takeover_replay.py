@@ -113,9 +113,9 @@ def send_random_v2_request(member, choices):
     pick = choices.choice
     path = "/v2/keys/" + "/".join(choices.choices(["a", "b", "_c"], k=pick([0, 1, 1, 2, 2, 2, 3, 3])))
     index = member.request("GET", path)[1].get("node", {}).get("modifiedIndex", 1)
-    # The last value is not UTF-8, and the last TTL overflows.
-    values, ttls = ["", "x", "y", b"\xe2\x82"], [900, 5000, 9999999999]
-    condition = pick([{}, {}, {}, {"prevIndex": index}, {"prevIndex": index + 1}, {"prevValue": "x"}])
+    # The last values are not UTF-8, and the last TTL overflows.
+    values, ttls = ["", "x", "ä", b"\xe2\x82", b"\xe2\x83"], [900, 5000, 9999999999]
+    condition = pick([{}, {}, {}, {"prevIndex": index}, {"prevIndex": index + 1}, {"prevValue": pick(values[1:])}])
     exists = pick([{}, {}, {"prevExist": "true"}, {"prevExist": "false"}])
     ttl = {"ttl": pick(ttls[:2] if condition or exists.get("prevExist") == "true" else ttls)}
     content = pick([{"value": pick(values)}, {"value": pick(values), **ttl}, {"refresh": "true", **ttl}, ttl])

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::Found;
 use crate::etcd_data::files::{list_files, open_log, read_newest_snapshot, unreadable};
-use crate::etcd_data::{CLIENT_KEYS, is_v3_request};
+use crate::etcd_data::{CLIENT_KEYS, describe_clash, is_v3_request};
 use crate::etcd3::log::Position;
 use crate::plural::counted;
 
@@ -53,7 +53,9 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
             v2_entries.push(entry);
         }
     }
-    tree.apply_entries(&v2_entries);
+    for key in tree.apply_entries(&v2_entries) {
+        notes.push(format!("{}; one is left out", describe_clash(&key)));
+    }
     if skipped > 0 {
         notes.push(format!(
             "skipped {} of the v3 API in the log: only keys of the v2 API are exported; {}",

@@ -181,7 +181,7 @@ impl Member {
         self.process.as_ref().expect("it runs").id()
     }
 
-    /// Send it a signal.
+    /// Sends it a signal. After `-STOP` it waits for all threads: they run on until the one that gets the signal is scheduled.
     pub fn signal(&self, name: &str) {
         let pid = self.pid().to_string();
         let status = Command::new("kill")
@@ -189,6 +189,15 @@ impl Member {
             .status()
             .expect("kill");
         assert!(status.success());
+        let is_stopped = || {
+            let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
+            threads
+                .filter_map(|thread| {
+                    std::fs::read_to_string(thread.ok()?.path().join("status")).ok()
+                })
+                .all(|status| status.contains("\nState:\tT"))
+        };
+        wait(|| name != "-STOP" || is_stopped(), || self.log());
     }
 
     /// Wait for the exit of the process, at most `timeout`.

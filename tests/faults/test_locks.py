@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import pytest
 from fixture.gateway import UNAVAILABLE, NoAnswer, Refused, encode, get_revision, to_range
-from fixture.processes import wait_for
+from fixture.processes import pause, wait_for
 
 # The ids of the leases. The holder comes first, then the client that retries, then the one behind it.
 HOLDER, RETRIER, NEXT = 1, 2, 3
@@ -79,7 +79,7 @@ def give_up(call):
 @contextlib.contextmanager
 def paused(*members):
     for member in members:
-        member.process.send_signal(signal.SIGSTOP)
+        pause(member.process)
     try:
         yield
     finally:

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from fixture.gateway import UNAVAILABLE, NoAnswer, Refused
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, pause, wait_for
 from v3_load import Load
 
 # The leader keeps 16 MiB of entries behind a snapshot; a follower that is further behind gets the snapshot.
@@ -73,7 +73,7 @@ def test_paused_leader(cluster, load):
     lease = load.retry(lambda: load.renew(old), "a grant succeeds").lease
     load.write(old, {"/leases/paused": load.create_value()}, lease=lease)
     with ThreadPoolExecutor() as pool:
-        old.process.send_signal(signal.SIGSTOP)
+        pause(old.process)
         try:
             new = cluster.leader(without=old)
             wait_for(lambda: (read := load.read(new, "/leases/paused")).end and not read.keys, "the lease expires")

@@ -10,7 +10,7 @@ import pytest
 from fixture.gateway import Gateway, Refused, encode
 from fixture.members import ROOT, Member, UpstreamCluster
 from fixture.ports import free_ports
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, pause, wait_for
 
 DATA_ERROR = 65
 
@@ -298,7 +298,7 @@ def test_a_founder_serves_only_with_a_majority_and_yields_to_a_lower_one(program
         host.start()
         wait_for(lambda host=host: "waiting for a majority" in host.read_log(), f"{host.name} founds a cluster")
         assert not host.is_serving()
-        host.process.send_signal(signal.SIGSTOP)
+        pause(host.process)
     for host in (middle, lowest):
         host.process.send_signal(signal.SIGCONT)
     assert middle.process.wait(TIMEOUT) == 1

@@ -9,7 +9,7 @@ import socket
 from fixture.gateway import get_revision
 from fixture.members import Member
 from fixture.memory import read_memory, read_peak, run_measured
-from fixture.processes import TIMEOUT, run, wait_for
+from fixture.processes import TIMEOUT, pause, run, wait_for
 
 MB = 1_000_000
 WATCHERS = 10_000
@@ -108,7 +108,7 @@ def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
         address = ("127.0.0.1", member.client_port)
         watchers = [stack.enter_context(socket.create_connection(address, TIMEOUT)) for _ in range(WATCHERS)]
         # It finds all requests at once, however fast it is.
-        member.process.send_signal(signal.SIGSTOP)
+        pause(member.process)
         for watcher in watchers:
             watcher.sendall(b"GET /v2/keys/w?wait=true&recursive=true HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
         member.process.send_signal(signal.SIGCONT)

@@ -11,6 +11,7 @@ use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
 use super::join::Membership;
+use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
 use super::requests::{
     AdminRequest, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
@@ -30,6 +31,8 @@ pub struct Answers {
     policy: Arc<AdmissionPolicy>,
     /// The addresses of a static member list; empty without one.
     listed: Arc<[Address]>,
+    /// None without `-tls managed`.
+    presence: Option<PresenceHandler>,
     log_limit: Arc<LogLimit<IpAddr>>,
 }
 
@@ -57,6 +60,7 @@ impl Answers {
             administration,
             policy: Arc::new(policy),
             listed: Arc::default(),
+            presence: None,
             log_limit: Arc::default(),
         }
     }
@@ -65,6 +69,11 @@ impl Answers {
     pub(crate) fn with_static_list(mut self, listed: &[Address]) -> Self {
         self.listed = listed.into();
         self
+    }
+
+    /// Sets the handler of requests about enrolled hosts, which a member has with `-tls managed`.
+    pub(crate) fn with_presence(self, presence: Option<PresenceHandler>) -> Self {
+        Self { presence, ..self }
     }
 
     /// Returns the function for the listener.
@@ -195,6 +204,11 @@ impl Answers {
     async fn handle_administration(&self, request: &Request) -> Result<Bytes, Refusal> {
         if let [CHANGE_MEMBER, json @ ..] = &request.body[..] {
             return self.administration.handle_member_change(json).await;
+        }
+        if let ([PRESENCE, body @ ..], Some(handle)) = (&request.body[..], &self.presence)
+            && let Some(presence) = Presence::decode(body)
+        {
+            return Ok(handle(&presence).to_string().into());
         }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {

@@ -24,9 +24,6 @@ pub(crate) struct Verdict {
     /// The reason for refusing the worker, or only its new token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) message: Option<String>,
-    /// The client URL of the leader, if that is another member.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) leader: Option<String>,
 }
 
 /// The request to add a client.

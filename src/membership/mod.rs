@@ -8,7 +8,7 @@
 //! - [`admin`]: removing members and changing the settings. `reconfiguration`: the changes of the v3 API.
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
-//! - `enrolment`: the JSON with which hosts are enrolled and listed.
+//! - `enrolment`: the JSON with which hosts are enrolled and listed. `presence`: their check-ins, on the way to the leader.
 //! - [`status`]: the status of one member, and how another member requests it.
 
 pub mod access;
@@ -21,6 +21,7 @@ pub(crate) mod enrolment;
 pub mod join;
 pub mod members_file;
 mod permit;
+pub(crate) mod presence;
 pub(crate) mod probe;
 mod reconfiguration;
 pub mod requests;

@@ -22,6 +22,7 @@ use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::{End, Handle, Running, Settings, Start};
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
+use crate::membership::presence::PresenceHandler;
 use crate::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,
 };
@@ -128,13 +129,17 @@ impl Member {
         let administration = Administration::new(handle.clone(), local.clone())
             .with_etcd3(config.is_etcd3)
             .with_policy(&policy);
+        let for_hosts = (managed.as_ref()).map(|own| (own.tls.clone(), administration.clone()));
+        let service = Service::with_tls(handle.clone(), config.etcd3.limits, for_hosts);
         let answers = Answers::new(
             local.clone(),
             membership.clone(),
             administration.clone(),
             policy,
         );
-        let answers = answers.with_static_list(config.cluster_size.map_or(&[], |_| &config.peers));
+        let answers = answers
+            .with_static_list(config.cluster_size.map_or(&[], |_| &config.peers))
+            .with_presence(managed.is_some().then(|| handle_presence(service.clone())));
         let superseded =
             OtherClusters::start(config, access, &handle, &known, &directory, &member)?;
         let search = Search::new(config, &local, member.clone().into())?;
@@ -155,9 +160,8 @@ impl Member {
         let (stop, stopped) = watch::channel(false);
         let policy = super::connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
-        let member_tls = managed.as_ref().map(|managed| managed.tls.clone());
-        let service = Service::with_tls(handle.clone(), config.etcd3.limits, member_tls);
         tasks.spawn(service.clone().follow_withdrawals());
+        tasks.spawn(service.clone().relay_check_ins());
         if let Some(rule) = config.etcd3.auto_compaction {
             tasks.spawn(service.clone().compact_automatically(rule));
         }
@@ -437,6 +441,11 @@ fn peers(
         open,
         stats.clone(),
     )
+}
+
+/// Returns the handler of the requests of followers about enrolled hosts.
+fn handle_presence(service: Arc<Service>) -> PresenceHandler {
+    Arc::new(move |request| service.handle_presence(request))
 }
 
 /// Whether a member leads in a term, as far as the member behind `handle` knows.

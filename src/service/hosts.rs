@@ -13,12 +13,17 @@ use crate::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, Hos
 use crate::access::{Principal, ROOT};
 use crate::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
 use crate::consensus::{Role, wall_clock};
+use crate::membership::Administration;
+use crate::membership::presence::{KEYS_MAX, Presence};
 use crate::net::managed::MemberTls;
 use crate::net::tls;
 use crate::store::codec::encode_host_change;
 
 /// The time for which the leader must have heard nothing from a host before another key gets its name.
 const SILENCE: Duration = Duration::from_secs(60);
+
+/// The interval at which a follower passes check-ins on to the leader.
+const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The rate at which a member writes new keys to the log.
 const ENROLMENTS: Rate = Rate {
@@ -38,6 +43,7 @@ const CLOSE_DELAY: Duration = Duration::from_millis(200);
 /// The state of managed TLS that is not replicated.
 pub(super) struct Registrar {
     tls: Arc<MemberTls>,
+    administration: Administration,
     activity: Mutex<Activity>,
     /// The number of withdrawals, and the CAs: when they change, connections check their keys again.
     epoch: watch::Sender<(u64, Vec<P256Key>)>,
@@ -46,7 +52,7 @@ pub(super) struct Registrar {
 /// The recent requests of hosts.
 #[derive(Default)]
 struct Activity {
-    /// The last check-in of each key, or the first request for its name.
+    /// The last check-in of each key, here or at a follower of this member, or the first request for its name.
     heard: BTreeMap<KeyId, Instant>,
     /// The time at which a whole burst is allowed again: for each enrolled key, and for all new ones together.
     rested: BTreeMap<Option<KeyId>, Instant>,
@@ -109,9 +115,10 @@ impl From<Refused> for HostError {
 }
 
 impl Registrar {
-    pub(super) fn new(tls: Arc<MemberTls>) -> Self {
+    pub(super) fn new(tls: Arc<MemberTls>, administration: Administration) -> Self {
         Self {
             tls,
+            administration,
             activity: Mutex::default(),
             epoch: watch::Sender::default(),
         }
@@ -161,14 +168,6 @@ impl Service {
             .unwrap_or_default()
     }
 
-    /// Returns the client URL of the leader, if that is another member.
-    pub(crate) fn find_other_leader(&self) -> Option<String> {
-        let applied = self.applied();
-        let status = applied.raft_status;
-        let leader = status.leader.filter(|_| status.role != Role::Leader)?;
-        Some(applied.store.member(leader)?.client_url.clone())
-    }
-
     /// Returns the name and the enrolment of the host with this key, if this member may serve it.
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
@@ -207,6 +206,48 @@ impl Service {
             drop(hosts);
             tokio::time::sleep(CLOSE_DELAY).await;
         }
+    }
+
+    /// Passes check-ins on to the leader, since a worker may reach only this member. Ends at once without managed TLS.
+    pub(crate) async fn relay_check_ins(self: Arc<Self>) {
+        let mut since = Instant::now();
+        while let Ok(registrar) = self.registrar() {
+            tokio::time::sleep(RELAY_INTERVAL).await;
+            let since = std::mem::replace(&mut since, Instant::now());
+            let keys: Vec<_> = (registrar.activity().heard.iter())
+                .filter_map(|(key, heard)| (*heard >= since).then_some(*key))
+                .collect();
+            for keys in keys.chunks(KEYS_MAX) {
+                // After a failure, the next check-ins follow in a few seconds.
+                let request = Presence::Heard(keys.to_vec());
+                let _ = registrar.administration.send_presence(&request).await;
+            }
+        }
+    }
+
+    /// Handles a request about hosts, as the leader. Returns whether it asks for a host that is silent.
+    pub(crate) fn handle_presence(&self, request: &Presence) -> bool {
+        let (led, now) = (self.find_time_as_leader(), Instant::now());
+        // A former leader would pass these keys on as check-ins.
+        let Some(registrar) = self.registrar.as_ref().filter(|_| !led.is_zero()) else {
+            return false;
+        };
+        let mut activity = registrar.activity();
+        match request {
+            Presence::Heard(keys) => {
+                activity.heard.extend(keys.iter().map(|key| (*key, now)));
+                false
+            }
+            Presence::IsSilent(key) => activity.is_silent(*key, led, now),
+        }
+    }
+
+    /// Returns whether the leader confirms that the host with this key is silent.
+    async fn is_silent(&self, key: KeyId) -> Result<bool, HostError> {
+        let request = Presence::IsSilent(key);
+        let asked = self.registrar()?.administration.send_presence(&request);
+        let response = asked.await.map_err(|_| Refused::NoLeader)?;
+        Ok(response.unwrap_or_else(|| self.handle_presence(&request)))
     }
 
     /// Enrols a worker, or notes that an enrolled host is alive. Such a host needs no valid token; if it has a new one that
@@ -286,15 +327,10 @@ impl Service {
             replaces,
         };
         self.try_change(&change)?;
-        if let Some(holder) = replaces {
-            let led = self.find_time_as_leader();
-            if !self
-                .registrar()?
-                .activity()
-                .is_silent(holder, led, Instant::now())
-            {
-                return Err(HostError::NameInUse(name.clone()));
-            }
+        if let Some(holder) = replaces
+            && !self.is_silent(holder).await?
+        {
+            return Err(HostError::NameInUse(name.clone()));
         }
         self.take_turn(holder.filter(|holder| holder == key))?;
         self.commit(&change).await?;

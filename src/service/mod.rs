@@ -28,6 +28,7 @@ use crate::config::V3Limits;
 use crate::consensus::Handle;
 use crate::consensus::input::DriverHealth;
 pub(crate) use crate::consensus::{AppliedState, Position, Refused};
+use crate::membership::Administration;
 use crate::net::managed::MemberTls;
 use crate::store::{self, ClusterTime, WallTime};
 
@@ -102,11 +103,11 @@ impl Service {
     pub(crate) fn with_tls(
         handle: Handle,
         limits: V3Limits,
-        tls: Option<Arc<MemberTls>>,
+        managed: Option<(Arc<MemberTls>, Administration)>,
     ) -> Arc<Self> {
         Arc::new(Self {
             handle,
-            registrar: tls.map(hosts::Registrar::new),
+            registrar: managed.map(|(tls, members)| hosts::Registrar::new(tls, members)),
             limits,
             watches: AtomicU64::new(0),
             tokens: v3::Tokens::new(limits.token_ttl),

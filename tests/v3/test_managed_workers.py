@@ -1,7 +1,6 @@
-"""Managed TLS: an enrolled worker with another token, another name, or no way to the leader. Needs root."""
+"""Managed TLS: an enrolled worker with another token or another name. Needs root."""
 
 from fixture.fleet import Fleet, connect, request
-from fixture.ports import free_ports
 from fixture.processes import run, wait_for
 
 
@@ -48,15 +47,3 @@ def check_a_host_has_its_own_rate(fleet):
 
     # Far below the burst of enrolments.
     assert next((status for status in map(change_cas, range(100)) if status != 200), None) == 429
-
-
-def test_a_worker_warns_if_the_leader_cannot_hear_it(programs, processes):
-    fleet = Fleet(programs, processes, 2)
-    for member, closed in zip(fleet.members, free_ports(2), strict=True):
-        addresses = ["-addr", f"127.0.0.1:{closed}", "-bind-addr", f"127.0.0.1:{member.port}"]
-        fleet.start_member(member, *addresses, "-peers", fleet.peers, "-cluster-size", "2")
-    # One of them asks the follower.
-    for member in fleet.members:
-        fleet.start_worker(f"at-{member.label}", fleet.make_token(), "-peers", f"127.0.0.1:{member.peer_port}")
-    warning = "cannot check in at the leader, so a host with a token of this role may take this name"
-    wait_for(lambda: warning in processes.read_log("at-n1") + processes.read_log("at-n2"), "a worker warns")

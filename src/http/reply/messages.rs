@@ -76,8 +76,8 @@ pub(in crate::http) fn refused_access(refusal: &access::Refusal) -> Reply {
     message(status, refusal)
 }
 
-/// Returns the refusal of a host, or of a change of the hosts. A worker asks `leader` next.
-pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -> Reply {
+/// Returns the refusal of a host, or of a change of the hosts.
+pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
     use {HostError as E, HostRefusal as R};
     let status = match error {
         E::Unavailable(refused) => return refused_message(*refused),
@@ -106,7 +106,6 @@ pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -
     let verdict = Verdict {
         cas: Vec::new(),
         message: Some(error.to_string()),
-        leader,
     };
     whole(status, JSON, json::encode(&verdict))
 }

@@ -68,7 +68,7 @@ pub(crate) async fn handle(
         HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
     };
     if let Err(error) = api.service.change_hosts(&change).await {
-        return reply::refused_host(&error, None);
+        return reply::refused_host(&error);
     }
     match route {
         HostRoute::Host(name) => info!(name, "host forgotten"),
@@ -106,16 +106,14 @@ pub(crate) async fn check_in(
     let Some(application) = body.ok().and_then(|body| parse_check_in(key, &body)) else {
         return reply::invalid_message("expected a JSON object with name, token and cas");
     };
-    let leader = api.service.find_other_leader();
     match api.service.check_in(&application).await {
         Ok(warning) => respond(&Verdict {
             cas: api.service.cas().iter().map(P256Key::to_string).collect(),
             message: warning.as_ref().map(HostError::to_string),
-            leader,
         }),
         Err(error) => {
             Denied::Enrolment(error.to_string()).log(source, request);
-            reply::refused_host(&error, leader)
+            reply::refused_host(&error)
         }
     }
 }
@@ -150,7 +148,7 @@ async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
             info!(name, "client enrolled");
             respond(&Issued { certificate, ca })
         }
-        Err(error) => reply::refused_host(&error, None),
+        Err(error) => reply::refused_host(&error),
     }
 }
 

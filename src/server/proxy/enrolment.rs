@@ -1,5 +1,5 @@
 //! The enrolment of a worker. It checks in for as long as it runs: that enrols it, also again after a restore, tells the
-//! leader that its name is in use, and brings it the CAs of new secrets.
+//! cluster that its name is in use, and brings it the CAs of new secrets.
 
 use std::io;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(super) struct Enrolment {
     token: Option<JoinToken>,
     peers: Vec<Address>,
     discovery: Option<TokenDirectory>,
-    /// The connections to the member in use and to the leader.
+    /// The connection to the member in use.
     pool: Pool,
     refusal: watch::Sender<Option<String>>,
 }
@@ -134,7 +134,7 @@ impl Enrolment {
             token,
             peers: config.peers.clone(),
             discovery: crate::server::tls::token_directory(config)?,
-            pool: Pool::new(2, 2 * INTERVAL),
+            pool: Pool::new(1, 2 * INTERVAL),
             refusal: watch::Sender::new(Some("not enrolled yet".to_owned())),
         }))
     }
@@ -149,19 +149,15 @@ impl Enrolment {
         let mut warnings = RepeatFilter::default();
         loop {
             let members = route.borrow().members.clone();
-            let (verdict, unheard) = self.check_in(members).await;
+            let verdict = self.check_in(members).await;
             let mut is_done = !verdict.cas.is_empty();
             if is_done {
                 if self.refusal.send_replace(None).is_some() {
                     info!(name = self.record.name, "enrolled");
                 }
-                let unused = verdict
-                    .message
-                    .map(|why| format!("the new join token is not used: {why}"));
-                let unheard = unheard.map(|why| {
-                    format!("cannot check in at the leader, so a host with a token of this role may take this name: {why}")
-                });
-                let mut problems: Vec<_> = unused.into_iter().chain(unheard).collect();
+                let unused = verdict.message.into_iter();
+                let unused = unused.map(|why| format!("the new join token is not used: {why}"));
+                let mut problems: Vec<_> = unused.collect();
                 match self.trust(&verdict.cas) {
                     // The members learn of a change by the next check-in.
                     Ok(has_changed) => is_done = !has_changed,
@@ -182,9 +178,8 @@ impl Enrolment {
         }
     }
 
-    /// Returns the verdict of the leader, or else of any member, or else the reasons why none responded. With the verdict of
-    /// another member comes the reason why the leader gave none.
-    async fn check_in(&self, members: Vec<Address>) -> (Verdict, Option<String>) {
+    /// Returns the verdict of any member, or else the reasons why none responded.
+    async fn check_in(&self, members: Vec<Address>) -> Verdict {
         let known = members.into_iter().chain(self.peers.clone());
         let mut reasons = Vec::new();
         let mut verdict = self.ask_any(known.collect(), &mut reasons).await;
@@ -197,32 +192,21 @@ impl Enrolment {
         }
         let Some(mut verdict) = verdict else {
             reasons.sort_by(|one, other| one.0.cmp(&other.0));
-            let refusal = Verdict {
+            return Verdict {
                 message: Some(format!(
                     "no member accepts this worker: {}",
                     list_reasons(&reasons)
                 )),
                 ..Verdict::default()
             };
-            return (refusal, None);
         };
-        let mut unheard = None;
-        if let Some(Ok(leader)) = verdict.leader.as_deref().map(Address::parse) {
-            let decided = self.ask_any(vec![leader.clone()], &mut reasons).await;
-            if let Some(decided) = decided {
-                verdict = decided;
-            } else {
-                reasons.retain(|(address, _)| address.is_same_endpoint(&leader));
-                unheard = Some(list_reasons(&reasons));
-            }
-        }
         if verdict.cas.is_empty() {
             verdict.message = Some(format!(
                 "enrolment refused: {}",
                 verdict.message.unwrap_or_default()
             ));
         }
-        (verdict, unheard)
+        verdict
     }
 
     /// Asks one address after the other, except those that have failed, until a member decides.

@@ -69,7 +69,7 @@ pub(super) enum JoinAttempt {
 ///
 /// # Errors
 ///
-/// [`Failure`]: the data directory cannot be read or written.
+/// [`Failure`]: the data directory cannot be read or written, or the cluster needs `-tls managed`.
 pub(super) async fn try_to_join(
     mut directory: DataDir,
     spec: MemberSpec,
@@ -96,6 +96,9 @@ pub(super) async fn try_to_join(
             Some(Refusal::Removed) => {
                 info!("removed from the cluster before; joining with a new id");
                 directory.retire_member()?;
+            }
+            Some(refusal) if *refusal == Refusal::lacks_tls_mode() => {
+                return Err(Failure::Options(refusal.to_string()));
             }
             Some(_) | None => return Ok(JoinAttempt::Failed(Box::new(directory), failure)),
         }

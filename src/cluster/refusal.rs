@@ -7,6 +7,10 @@ const HOW_TO_PROVE: &str = "give all members and this host the same secret (etcd
      -peer-secret-file, or with the package, copy it to /etc/credstore/etcd.peer-secret), or start this host with the \
      discovery token of the cluster. Members with -peer-open-join admit any host";
 
+/// The same advice in a cluster with managed TLS.
+const HOW_TO_PROVE_MANAGED: &str = "this cluster uses managed TLS, so start this host with -tls managed and the \
+     cluster's secret (set -peer-secret-file, or with the package, copy it to /etc/credstore/etcd.peer-secret)";
+
 /// The advice for a host that needs no secret and has another one.
 const OTHER_SECRET: &str = "the cluster does not have the secret of this host: give all members the same \
      -peer-secret-file, or start this host without it (a token of -discovery is such a secret, too)";
@@ -180,6 +184,25 @@ impl Refusal {
         Self::Reported {
             kind: RefusalKind::Conflict,
             message: message.into(),
+        }
+    }
+
+    /// Returns the refusal of a host that has neither `-tls managed` nor `-tls off`, in a cluster with managed TLS.
+    pub(crate) fn lacks_tls_mode() -> Self {
+        Self::conflict(
+            "this cluster uses managed TLS: start this member with -tls managed and the cluster's secret, or with -tls \
+             off to serve hosts that are not enrolled",
+        )
+    }
+
+    /// Replaces advice that does not apply at a member with `-tls managed`, where only the secret is a proof.
+    pub(crate) fn for_managed_tls(self) -> Self {
+        let Self::Unproved { has_secret } = self else {
+            return self;
+        };
+        Self::Reported {
+            kind: RefusalKind::Unproved,
+            message: format!("{}: {HOW_TO_PROVE_MANAGED}", describe_unproved(has_secret)),
         }
     }
 

@@ -14,7 +14,7 @@ use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
 use super::requests::{
-    AdminRequest, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
+    AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
 };
 use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Secret, Transcript};
@@ -99,7 +99,9 @@ impl Answers {
     /// Responds to a request to join. The host must prove that it may before anything else is done.
     async fn handle_join(&self, request: Request) -> Vec<u8> {
         let refuse = |refusal: Refusal| encode_response(Err(refusal), &NO_PROOF);
-        let (proofs, member) = match decode_join(&request.caller, &request.body) {
+        let marked = request.body.strip_prefix(&[HAS_TLS_MODE]);
+        let body = marked.unwrap_or(&request.body);
+        let (proofs, member) = match decode_join(&request.caller, body) {
             Ok(decoded) => decoded,
             Err(refusal) => return refuse(refusal),
         };
@@ -115,7 +117,10 @@ impl Answers {
         let authorized = self.authorize(&request, &member, &proofs, &transcript);
         let (grounds, secret) = match authorized.await {
             Ok(authorized) => authorized,
-            Err(refusal) => {
+            Err(mut refusal) => {
+                if self.presence.is_some() {
+                    refusal = refusal.for_managed_tls();
+                }
                 let Member {
                     name, id, peer_url, ..
                 } = &member;
@@ -127,7 +132,12 @@ impl Answers {
             }
         };
         let (name, id) = (member.name.clone(), member.id);
-        let response = self.admit(&request, member, grounds).await;
+        // It would stop as soon as it has the data, and its slot could cost the quorum.
+        let response = if marked.is_none() && self.is_managed() {
+            Err(Refusal::lacks_tls_mode())
+        } else {
+            self.admit(&request, member, grounds).await
+        };
         match &response {
             Ok(_) => info!(name, %id, "member admitted"),
             Err(refusal) => info!(name, %id, reason = %refusal, "request to join refused"),
@@ -135,6 +145,11 @@ impl Answers {
         let proof = secret.map(|secret| secret.prove(Prover::Member, &transcript));
         let json = response.map(|response| api::encode_join_answer(&response));
         encode_response(json, &proof.unwrap_or(NO_PROOF))
+    }
+
+    /// Returns whether the cluster uses managed TLS, or this member is about to turn it on.
+    fn is_managed(&self) -> bool {
+        self.presence.is_some() || self.membership.handle.applied().store.hosts().is_managed
     }
 
     /// Checks that a host may join. Also returns the secret that this member proves in return.

@@ -11,7 +11,9 @@ use tracing::info;
 
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
-use super::requests::{AdminRequest, JoinProofs, decode_response, encode_join};
+use super::requests::{
+    AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_response, encode_join,
+};
 use crate::cluster::secret::{Prover, Secret, Transcript};
 use crate::cluster::{
     Address, ClusterId, JoinAnswer, Member, MemberList, Refusal, RefusalKind, Succession,
@@ -311,12 +313,13 @@ async fn ask_to_join(
     applicant: &Applicant,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let secrets = access.known_secrets();
-    match ask_with_proofs(access, peer, applicant, &secrets).await {
+    let has_tls_mode = access.port.has_tls_mode;
+    match ask_with_proofs(access, peer, applicant, &secrets, has_tls_mode).await {
         // The cluster has none of these secrets. This host joins it all the same, and may need no proof there.
         Err(JoinAttemptError::Refused(refusal))
             if refusal.kind() == RefusalKind::Unproved && !secrets.is_empty() =>
         {
-            ask_with_proofs(access, peer, applicant, &[]).await
+            ask_with_proofs(access, peer, applicant, &[], has_tls_mode).await
         }
         response => response,
     }
@@ -329,6 +332,7 @@ async fn ask_with_proofs(
     peer: &Address,
     applicant: &Applicant,
     secrets: &[Secret],
+    has_tls_mode: bool,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let Applicant {
         local,
@@ -350,11 +354,16 @@ async fn ask_with_proofs(
         secrets: secrets.iter().map(prove).collect(),
         succession: *succession,
     };
-    let response = link
-        .ask(&encode_join(&proofs, client_url), JOIN_TIMEOUT)
-        .await?;
+    let mut request = Vec::from_iter(has_tls_mode.then_some(HAS_TLS_MODE));
+    request.extend(encode_join(&proofs, client_url));
+    let response = link.ask(&request, JOIN_TIMEOUT).await?;
     let not_valid = || JoinAttemptError::NotAMember("not a valid answer".to_owned());
     let (response, proof) = decode_response(&response).ok_or_else(not_valid)?;
+    let is_invalid = matches!(&response, Err(refusal) if refusal.kind() == RefusalKind::Invalid);
+    if has_tls_mode && is_invalid && proof == NO_PROOF {
+        // The peer is of a release without `-tls`.
+        return Box::pin(ask_with_proofs(access, peer, applicant, secrets, false)).await;
+    }
     let is_proved = |secret: &Secret| secret.verifies(&proof, Prover::Member, &transcript);
     let mut known = known.iter();
     let is_known = known.any(|member| (member.id, member.key) == (listener.id, listener.key));

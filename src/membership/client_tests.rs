@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::super::requests::{NO_PROOF, encode_response};
+use super::super::requests::{NO_PROOF, decode_join, encode_response};
 use super::super::secrets::Secrets;
 use super::*;
 use crate::cluster::{AdmissionChain, MemberId};
 use crate::transport::tests::endpoint::{local, serve_requests};
+use crate::transport::{Answer, PeerPort};
 
 /// Joins as a host without secrets.
 async fn join(
@@ -131,6 +132,25 @@ async fn a_host_with_a_secret_trusts_only_members_that_have_it_too() {
     let failure = failure.expect_err("refused").to_string();
     assert!(failure.contains("start this host without it"), "{failure}");
     let peer = member_with(Some(ours), |_| Ok(response())).await;
+    let joined = super::join(&access, &[peer], &request(), ONCE).await;
+    assert_eq!(joined, Ok(response()));
+}
+
+#[tokio::test]
+async fn a_host_with_a_tls_mode_joins_an_earlier_release() {
+    let access = PeerAccess::without_files().expect("a certificate");
+    let access = PeerAccess {
+        port: PeerPort::with_tls_mode(access.port.tls().clone(), true),
+        ..access
+    };
+    // Its decoder is that of the earlier releases.
+    let handler: Answer = Arc::new(|request| {
+        let decoded = decode_join(&request.caller, &request.body);
+        let json = decoded.map(|_| api::encode_join_answer(&response()));
+        Box::pin(std::future::ready(encode_response(json, &NO_PROOF)))
+    });
+    let port = serve_requests(local(9, 1), handler).await;
+    let peer = peer_address(&format!("127.0.0.1:{port}")).expect("an address");
     let joined = super::join(&access, &[peer], &request(), ONCE).await;
     assert_eq!(joined, Ok(response()));
 }

@@ -1,7 +1,7 @@
 //! The requests that a host sends on a link, and their responses.
 //!
 //! ```text
-//! to join         count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
+//! to join         128, if the host has -tls · count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
 //! administrative  kind u8 · name of a member, settings as JSON, client URL, or nothing
 //! response        status u16 · proof 32 · JSON
 //! ```
@@ -15,6 +15,9 @@ use crate::transport::Identity;
 
 /// The most proofs in a request: one for each secret in a file, and one for a discovery token.
 const PROOFS_MAX: usize = SECRETS_MAX + 1;
+
+/// The byte before the request to join of a host with `-tls managed` or `-tls off`. Earlier releases refuse it as invalid.
+pub(super) const HAS_TLS_MODE: u8 = 128;
 
 /// The status of a response that is not a refusal.
 const DONE: u16 = 200;

@@ -10,6 +10,7 @@ use tracing::{info, warn};
 use crate::access::Permissions;
 use crate::access::hosts::{HostChange, HostRefusal};
 use crate::bootstrap::PreparedMember;
+use crate::cluster::Refusal;
 use crate::cluster::join_token::JoinToken;
 use crate::config::{MemberConfig, hostname, roles};
 use crate::host::{Failure, systemd};
@@ -104,11 +105,7 @@ pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     if config.managed.is_on || config.managed.is_declined {
         return Ok(());
     }
-    Err(Failure::Options(
-        "this cluster uses managed TLS: start this member with -tls managed and the cluster's secret, or with -tls off to \
-         serve hosts that are not enrolled"
-            .to_owned(),
-    ))
+    Err(Failure::Options(Refusal::lacks_tls_mode().to_string()))
 }
 
 /// Warns if a member whose cluster uses managed TLS serves without it.
@@ -127,9 +124,12 @@ fn read_roles(path: &Path) -> Result<BTreeMap<String, Permissions>, Failure> {
     let text = text.map_err(|error| failed(&format!("cannot read {name}: {error}")))?;
     let mut report = Report::default();
     let roles = read(&text, &mut report).map(|node| roles::read(&node, &mut report));
-    roles
-        .filter(|_| report.is_clean())
-        .ok_or_else(|| failed(&report.to_text(&name)))
+    roles.filter(|_| report.is_clean()).ok_or_else(|| {
+        let findings = report.to_text(&name);
+        failed(&format!(
+            "the cluster takes its roles only once, so no part may be wrong or ignored: {findings}"
+        ))
+    })
 }
 
 /// Reads the token of `-join-token-file`.

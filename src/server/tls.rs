@@ -96,7 +96,10 @@ impl Tls {
             peer,
             managed,
             access: PeerAccess {
-                port: PeerPort::new(links),
+                port: PeerPort::with_tls_mode(
+                    links,
+                    config.managed.is_on || config.managed.is_declined,
+                ),
                 pages,
                 secrets,
                 token: discovery.and_then(DiscoveryUrl::secret),

@@ -21,8 +21,12 @@ def test_a_member_keeps_its_protection(programs, processes):
     assert "cannot be disabled" in request(member.as_root(), "POST", "/v3/auth/disable", {})[1]
     member.stop()
 
-    assert "this cluster uses managed TLS" in run(*member.command("-peer-secret-file", fleet.secret_file), status=78)
-    member.start("-tls", "off").wait_until_served().wait_for_log("serves hosts that are not enrolled")
+    secret = ["-peer-secret-file", fleet.secret_file]
+    assert "this cluster uses managed TLS" in run(*member.command(*secret), status=78)
+    member.start("-tls", "off", *secret).wait_until_served().wait_for_log("serves hosts that are not enrolled")
+    joiner = Host(fleet, "unaware").command(*secret, "-peers", fleet.peers)
+    assert "this cluster uses managed TLS" in run(*joiner, status=78)
+    assert "unaware" not in member.ctl("member", "list")
     member.ctl("auth", "disable")
     member.stop()
     fleet.start_member(member, "-cipher-suites", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256").wait_until_served()
@@ -54,6 +58,9 @@ def test_an_existing_cluster_turns_it_on(programs, processes):
     first.ctl("config", "set", "activeSize", "5")
     joiner = Host(fleet, "joiner").command("-peer-secret-file", fleet.secret_file, "-peers", fleet.peers)
     assert "this cluster uses managed TLS" in run(*joiner, status=78)
+    assert "joiner" not in first.ctl("member", "list")
+    declined = ["-tls", "off", "-peer-secret-file", fleet.secret_file, "-peers", fleet.peers]
+    Host(fleet, "declined").start(*declined).wait_for_log("serves hosts that are not enrolled")
 
 
 def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):

@@ -50,6 +50,8 @@ impl fmt::Display for ForeignMember {
 /// The peer port of this host, for links.
 pub struct PeerPort {
     tls: LinkTls,
+    /// Whether the host has `-tls managed` or `-tls off`. A cluster with managed TLS admits no other.
+    pub(crate) has_tls_mode: bool,
     dispatch: RwLock<Dispatch>,
     /// Notified when the host begins to join a cluster: then its port must be open.
     joining: Notify,
@@ -78,8 +80,14 @@ enum Role {
 impl PeerPort {
     /// Creates the port of a host that is neither a member nor a standby yet.
     pub fn new(tls: LinkTls) -> Arc<Self> {
+        Self::with_tls_mode(tls, false)
+    }
+
+    /// Creates the port as [`PeerPort::new`] does, for a host that may have `-tls`.
+    pub(crate) fn with_tls_mode(tls: LinkTls, has_tls_mode: bool) -> Arc<Self> {
         Arc::new(Self {
             tls,
+            has_tls_mode,
             dispatch: RwLock::new(Dispatch {
                 role: Role::Starting,
                 joining: None,

@@ -112,17 +112,23 @@ step_faults() {
   counted tests/faults/run --programs "$programs"
 }
 
-define v3 any 'python3 python3-venv openssl strace haproxy postgresql' 'the pytest suites: v3 under faults, and with real clients'
+define v3 any 'python3 python3-venv openssl strace haproxy postgresql faketime chromium libnss3-tools' \
+  'the pytest suites: v3 under faults, and with real clients'
 step_v3() {
   await_release
   # In two halves side by side, since most of these tests wait. The first call installs their tools.
-  local half='test_takeover or test_members or test_etcd_commands' before
+  local half='test_takeover or test_members or test_etcd_commands' waiting=test_managed_reinstall before job
   tests/v3/run --collect-only >/dev/null
   tests/v3/run --programs "$programs" -k "$half" >"$work/v3.log" 2>&1 &
   running[v3]=$!
-  counted tests/v3/run --programs "$programs" -k "not ($half)"
-  before=$failed
-  await_job v3 || [ "$failed" != "$before" ] || failed=$((failed + 1))
+  # This one is idle for a minute.
+  tests/v3/run --programs "$programs" -k "$waiting" >"$work/reinstall.log" 2>&1 &
+  running[reinstall]=$!
+  counted tests/v3/run --programs "$programs" -k "not ($half or $waiting)"
+  for job in v3 reinstall; do
+    before=$failed
+    await_job "$job" || [ "$failed" != "$before" ] || failed=$((failed + 1))
+  done
 }
 
 define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'

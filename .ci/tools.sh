@@ -11,6 +11,7 @@ has_tool() {
     golang-github-docker-libkv-dev) test -d /usr/share/gocode/src/github.com/docker/libkv ;;
     haproxy) test -x /usr/sbin/haproxy ;;
     iproute2) command -v ip ;;
+    libnss3-tools) command -v pk12util ;;
     libssl-dev) pkg-config --exists openssl ;;
     nginx-light) test -x /usr/sbin/nginx ;;
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;

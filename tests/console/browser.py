@@ -23,8 +23,12 @@ class Failed(Exception):
 class Browser:
     """One browser with one page."""
 
-    def __init__(self, program):
+    def __init__(self, program, preferences=None, environment=None):
         self.profile = tempfile.mkdtemp(prefix='console-browser-')
+        if preferences:
+            os.mkdir(f'{self.profile}/Default')
+            with open(f'{self.profile}/Default/Preferences', 'w', encoding='utf-8') as file:
+                json.dump(preferences, file)
         read_commands, self.commands = os.pipe()
         self.answers, write_answers = os.pipe()
         options = ['--headless=new', '--remote-debugging-pipe', f'--user-data-dir={self.profile}', '--no-sandbox',
@@ -33,7 +37,8 @@ class Browser:
         # The protocol uses the file descriptors 3 and 4.
         redirect = f'exec "$@" 3<&{read_commands} 4>&{write_answers}'
         self.process = subprocess.Popen(['bash', '-c', redirect, 'bash', program, *options], stderr=subprocess.DEVNULL,
-                                        stdout=subprocess.DEVNULL, pass_fds=(read_commands, write_answers))
+                                        stdout=subprocess.DEVNULL, pass_fds=(read_commands, write_answers),
+                                        env=environment)
         os.close(read_commands)
         os.close(write_answers)
         self.buffer = b''

@@ -1,9 +1,12 @@
 """Managed TLS: replacing the secret, and restoring a backup. Needs root."""
 
+import contextlib
 import signal
 import subprocess
+from functools import partial
 
 from fixture.fleet import Fleet, Host, connect, repeating, request, write_private
+from fixture.gateway import encode
 from fixture.processes import TIMEOUT, wait_for
 
 
@@ -51,6 +54,64 @@ def test_replacing_the_secret_and_restoring(programs, processes):
     check_a_new_token_trusts_only_its_ca(fleet, paused, old)
     check_a_refused_secret_admits_nobody(fleet)
     check_restore(fleet, running)
+
+
+def test_three_members_replace_the_secret_and_are_restored(programs, processes):
+    fleet = Fleet(programs, processes, 3)
+    # An election would fail requests, and a busy machine must not cause one.
+    options = ["-peers", fleet.peers, "-cluster-size", "3", "-peer-election-timeout", "10000"]
+    for member in fleet.members:
+        fleet.start_member(member, *options)
+    worker = fleet.start_worker("w1", fleet.make_token())
+    for host in [*fleet.members, worker]:
+        host.wait_until_served()
+    client = fleet.add_client("client", "worker")
+    check_replacement_under_load(fleet, worker, client)
+
+    fleet.members[1].ctl("set", "/config/a", "saved")
+    fleet.members[1].ctl("snapshot", "save", fleet.folder / "backup")
+    later = fleet.start_worker("later", fleet.make_token()).wait_until_served()
+    for member in fleet.members:
+        member.process.kill()
+        member.process.wait()
+        member.data = fleet.folder / f"{member.label}-restored"
+    fleet.ctl("snapshot", "restore", fleet.folder / "backup", "--data-dir", fleet.members[0].data, "--name", "n1")
+    for member in fleet.members:
+        fleet.start_member(member, *options)
+    for host in [*fleet.members, worker, later]:
+        assert host.wait_until_served().ctl("get", "/config/a") == "saved\n"
+        host.ctl("set", f"/services/{host.label}", "restored")
+    assert set(fleet.list_hosts()) == {"w1", "later", "client"}
+    assert fleet.members[0].ctl("member", "list").count("https://") == 6
+    for member in fleet.members:
+        assert request(connect(member.port, client, client / "etcd.ca"), "GET", "/v2/keys/config/a")[0] == 200
+
+
+def check_replacement_under_load(fleet, worker, client):
+    """Reload one member after the other, while a worker and a client of each member write."""
+    old, new = fleet.secret, fleet.ctl("secret", "new")
+    openers = [lambda port=member.port: connect(port, client, client / "etcd.ca") for member in fleet.members]
+    steps = [partial(write_in_both_keyspaces, opener) for opener in [*openers, worker.as_root]]
+    with contextlib.ExitStack() as stack:
+        loads = [stack.enter_context(repeating(step)) for step in steps]
+        for count, secrets in enumerate([old + new, new + old, new], 1):
+            write_private(fleet.secret_file, secrets)
+            for member in fleet.members:
+                member.process.send_signal(signal.SIGHUP)
+                member.wait_for_log("certificates and secrets reloaded", count)
+                for load, before in [(load, len(load)) for load in loads]:
+                    wait_for(lambda load=load, before=before: len(load) > before + 1, "a request in this state")
+            if count == 1:
+                fleet.add_client("client", "worker")
+                wait_for(lambda: len(fleet.list_hosts()["w1"]["cas"]) == 2, "the worker has the new CA")
+    assert {result for load in loads for result in load} <= {(200, 200), (201, 200)}
+    # Its connections were older than the new CA.
+    fleet.restart_worker(worker, None).wait_until_served()
+
+
+def write_in_both_keyspaces(open_stream):
+    v2 = request(open_stream(), "PUT", "/v2/keys/services/a", "value=1")
+    return v2[0], request(open_stream(), "POST", "/v3/kv/put", {"key": encode("/services/a")})[0]
 
 
 def check_the_old_ca_stays_dropped(fleet, worker):

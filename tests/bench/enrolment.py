@@ -4,10 +4,8 @@
 Takes about a minute, and needs root and a host that is otherwise idle.
 """
 
-import argparse
 import contextlib
 import json
-import signal
 import sys
 import tempfile
 import threading
@@ -15,29 +13,28 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import page
+from options import ROOT, describe_run, parse, prepare_parser
 from tables import median_with_spread, table
 
-import host
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(ROOT / "tests"))
 from fixture.fleet import Fleet, Host, connect, request, write_private
 from fixture.processes import TIMEOUT, Processes
 
-ROOT = Path(__file__).resolve().parents[2]
 PATHS = ["/config/*", "/etcdctl-bench-*"]
 WORKLOADS, CLIENTS = ("get", "put"), 64
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser = prepare_parser(__doc__)
     add = parser.add_argument
-    add("--programs", type=Path, default=ROOT / "target/dist", help="folder with etcd and etcdctl")
-    add("--build", default="the `dist` profile (fat LTO)", help="how they were built, for the report")
-    add("--dir", type=Path, default=ROOT / "target", help="folder for data directories")
     add("--workers", type=int, default=200, help="simulated workers that enrol at once")
     add("--rounds", type=int, default=7, help="turns of each side for each load")
     add("--duration", type=float, default=2, help="seconds of a turn")
-    return parser.parse_args()
+    args = parse(parser)
+    if args.write and args.duration < 2:
+        parser.error("--write needs turns of at least 2 s")
+    return args
 
 
 @contextlib.contextmanager
@@ -114,15 +111,19 @@ def measure_rates(args, fleet, sides, workload):
 
 def main():
     args = parse_arguments()
-    about = f"Host: {host.describe(args.dir)}. Built with {args.build}."
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with prepare_fleet(args) as managed, prepare_fleet(args) as other:
         sides = [start_managed(managed), start_with_password(other)]
         rows = [measure_rates(args, managed, sides, workload) for workload in WORKLOADS]
         seconds = measure_enrolments(managed, args.workers)
-    print(table([f"{CLIENTS} clients at a worker's socket", "enrolled", "with a password", "ratio"], rows))
-    print(f"\n{args.workers} workers enrol at three members in {seconds:.2f} s.")
-    print(f"\n{about}")
+    parts = [
+        table([f"{CLIENTS} clients at a worker's socket", "enrolled", "with a password", "ratio"], rows),
+        f"{args.workers} workers enrol at three members in {seconds:.2f} s.",
+        f"{describe_run(args)} {args.rounds} interleaved turns of {args.duration:g} s for each side.",
+    ]
+    report = "\n\n".join(parts)
+    print(report)
+    if args.write:
+        page.replace(ROOT / "docs", "enrolment.py", report)
 
 
 if __name__ == "__main__":

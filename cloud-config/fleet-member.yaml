@@ -13,7 +13,7 @@ coreos:
     secret: "@SECRET@"
   # The roles that join tokens can name. They are created once; later, use etcdctl role.
   etcd-roles:
-    worker: {write: [/services/web/*, /locks/*]}
+    worker: {read: [/services/*], write: [/services/web/*, /locks/*]}
     balancer: {read: [/services/*]}
   units:
     - name: etcd.service

@@ -89,8 +89,11 @@ case_fleet_pki() {
 }
 
 case_fleet() {
-  local host first second poller polls=$HOSTS_STATE/h1/polls
-  fleet_make_disks "$(print_block docs/fleet.md "Make the user-data" 1)" member member member worker worker balancer
+  local host first second poller polls=$HOSTS_STATE/h1/polls commands
+  commands=$(print_block docs/fleet.md "Make the user-data" 1)
+  is 2 grep -c . <<<"$commands"
+  commands+=$'\n'$(print_block docs/fleet.md "Make the user-data" 2)
+  fleet_make_disks "$commands" member member member worker worker balancer
   fleet_poll >"$polls" &
   poller=$!
   # shellcheck disable=SC2064 # The variable is local.
@@ -109,7 +112,7 @@ case_fleet() {
   trap - EXIT
   grep -E '^(2..|404) ' "$polls" && fail "an anonymous client was served"
   host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
-  is "h4 worker h5 worker h6 balancer" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
+  is "h4 worker h5 worker h6 worker" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
   fleet_check_rights
   fleet_check_hidden h1 etcd.peer-secret
   fleet_check_hidden h4 etcd.join-token

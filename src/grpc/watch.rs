@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, Fuse};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
@@ -71,21 +72,26 @@ pub(super) async fn watch(
 impl Session {
     /// Waits for the next response. Requests are read only here, so a client that does not read cannot queue any.
     async fn next(&mut self) -> Result<WatchResponse, Status> {
+        if let Some(fragment) = self.fragments.pop_front() {
+            return Ok(fragment);
+        }
+        self.permit = None;
+        // It keeps its place in the queue until there is a response. Beyond that it would take capacity for a stalled stream.
+        let mut acquiring = None;
         loop {
-            if let Some(fragment) = self.fragments.pop_front() {
-                return Ok(fragment);
+            if let (Some((.., events)), None) = (&self.waiting, &acquiring) {
+                let (unsent, length) = (self.call.unsent.clone(), measure(events));
+                acquiring = Some(Box::pin(async move { unsent.acquire(length).await }));
             }
-            self.permit = None;
-            let waiting_bytes = self.waiting.as_ref().map(|(.., events)| measure(events));
             // The end of the requests does not end the watches.
             let request = tokio::select! {
                 Some(request) = self.requests.next() => request?.request_union,
-                next = self.watches.next(), if waiting_bytes.is_none() => match self.translate(next?) {
+                next = self.watches.next(), if self.waiting.is_none() => match self.translate(next?) {
                     Some(response) => return Ok(response),
                     None => continue,
                 },
-                permit = self.call.unsent.acquire(waiting_bytes.unwrap_or(0)), if waiting_bytes.is_some() => {
-                    self.permit = permit;
+                Some(permit) = OptionFuture::from(acquiring.as_mut()) => {
+                    (self.permit, acquiring) = (permit, None);
                     match self.waiting.take() {
                         Some((id, header, events)) => return Ok(self.with_events(id, header, &events)),
                         None => continue,

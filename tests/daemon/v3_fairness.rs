@@ -231,6 +231,26 @@ async fn stalled_watches_delay_only_the_long_events_of_their_own_client() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_asks_for_progress_keeps_its_turn_for_capacity() {
+    let cluster = Cluster::start(1);
+    let address = cluster.members[0].client;
+    Keys::at(address).put("a", &"v".repeat(900_000));
+    let channel = Channel::connect_with_window(address, 1000).await;
+    let mut stalled = Vec::new();
+    // As many as fit a connection's capacity.
+    for _ in 0..18 {
+        stalled.push(watch_history(&channel, "a").await);
+    }
+    let mut first = watch_history(&channel, "a").await;
+    let _second = watch_history(&channel, "a").await;
+    first.send(frame(r#"{"progress_request":{}}"#));
+    // A round trip, since that request has no response yet.
+    let _third = watch_history(&channel, "a").await;
+    stalled.pop();
+    assert_eq!(first.next().await["events"][0]["kv"]["key"], "YQ==");
+}
+
 #[test]
 fn an_unread_watch_over_http1_ends_at_the_write_timeout() {
     let cluster = Cluster::start_with(1, &["-http-write-timeout=1"]);

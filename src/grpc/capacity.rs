@@ -34,15 +34,35 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    /// Takes the capacity for a response of this length, and returns the response.
+    /// Runs a call that returns its response and the length of that, and takes the capacity for it.
     ///
-    /// A long read that does not fit is dropped, so that it takes no memory while it waits. Then this returns `None` once it
-    /// has the capacity, and the caller reads again. A write cannot be repeated, and waits only for its connection.
+    /// A long read that does not fit is dropped, so that it takes no memory while it waits, and is run again once it has the
+    /// capacity. A write cannot be repeated, and waits only for its connection.
     ///
     /// # Errors
     ///
-    /// `ResourceExhausted`: the port allows no long response.
-    pub(crate) async fn admit<T>(
+    /// That of the call; `ResourceExhausted` if the port allows no long response.
+    pub(crate) async fn run<T, F>(
+        client: &Client,
+        unsent: &UnsentBytes,
+        is_read: impl Fn() -> bool,
+        mut call: impl FnMut() -> F,
+    ) -> Result<(T, usize, Self), Status>
+    where
+        F: Future<Output = Result<(T, usize), Status>>,
+    {
+        let mut capacity = Self::default();
+        loop {
+            let (response, length) = call().await?;
+            let admitted = capacity.admit(client, unsent, (response, length), &is_read);
+            if let Some(response) = admitted.await? {
+                return Ok((response, length, capacity));
+            }
+        }
+    }
+
+    /// Returns the response if it fits; otherwise none, once the capacity for it is taken.
+    async fn admit<T>(
         &mut self,
         client: &Client,
         unsent: &UnsentBytes,

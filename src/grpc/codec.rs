@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::framing::{PREFIX_BYTES, hold, set_prefix, to_prefix};
-use super::{Call, Capacity, Messages, UNCOUNTED_BYTES_MAX};
+use super::{Capacity, Messages, UNCOUNTED_BYTES_MAX};
 
 /// The longest response that a client thread encodes itself: its other connections wait meanwhile.
 const ENCODED_HERE_MAX: usize = 256 << 10;
@@ -88,28 +88,18 @@ impl Format {
         Ok(frame)
     }
 
-    /// Encodes the response of a unary call, within the limits on the memory that unsent responses take. Returns `None` if
-    /// the call has to be run again, as [`Capacity::admit`] does.
+    /// Encodes the response of a unary call, which [`Capacity::run`] has returned. The frame holds the capacity.
     pub(super) async fn encode_unary<T>(
         self,
-        call: &Call,
-        response: T,
-        capacity: &mut Capacity,
-        is_read: impl FnOnce() -> bool,
-    ) -> Result<Option<Bytes>, Status>
+        (response, length, capacity): (T, usize, Capacity),
+    ) -> Result<Bytes, Status>
     where
         T: prost::Message + Serialize + 'static,
     {
-        let length = response.encoded_len();
         if length <= UNCOUNTED_BYTES_MAX {
-            return Ok(Some(self.encode(&response)?.into()));
+            return Ok(self.encode(&response)?.into());
         }
-        let admitted = capacity.admit(&call.client, &call.unsent, (response, length), is_read);
-        let Some(response) = admitted.await? else {
-            return Ok(None);
-        };
-        let capacity = std::mem::take(capacity);
-        let encode = move || Ok(Some(hold(self.encode(&response)?, capacity)));
+        let encode = move || Ok(hold(self.encode(&response)?, capacity));
         if length <= ENCODED_HERE_MAX {
             return encode();
         }

@@ -15,12 +15,7 @@ pub(super) async fn check(
     call: &Call,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    match read_status(call, request.service.is_empty()).await {
-        ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
-        status @ (ServingStatus::Unknown | ServingStatus::Serving | ServingStatus::NotServing) => {
-            Ok(to_response(status))
-        }
-    }
+    require_known_service(read_health(call, request.service.is_empty()).await)
 }
 
 /// Sends the status, and then each change of it.
@@ -32,9 +27,10 @@ pub(super) async fn watch(
     let is_server = request.service.is_empty();
     let changes = stream::unfold((call, None), move |(call, last)| async move {
         loop {
-            let status = read_status(&call, is_server).await;
-            if last != Some(status) {
-                return Some((Ok(to_response(status)), (call, Some(status))));
+            let health = read_health(&call, is_server).await;
+            if last != Some(health.status) {
+                let state = (call, Some(health.status));
+                return Some((Ok(health), state));
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -42,19 +38,29 @@ pub(super) async fn watch(
     Ok(changes.boxed())
 }
 
+async fn read_health(call: &Call, is_server: bool) -> HealthCheckResponse {
+    let is_stalled = is_server && call.service.find_stall().await.is_some();
+    to_health(is_server, is_stalled)
+}
+
 /// Returns the status of the server as a whole, which has the empty name. No single service has one.
-async fn read_status(call: &Call, is_server: bool) -> ServingStatus {
-    if !is_server {
+pub(crate) fn to_health(is_server: bool, is_stalled: bool) -> HealthCheckResponse {
+    let status = if !is_server {
         ServingStatus::ServiceUnknown
-    } else if call.service.find_stall().await.is_some() {
+    } else if is_stalled {
         ServingStatus::NotServing
     } else {
         ServingStatus::Serving
-    }
+    } as i32;
+    HealthCheckResponse { status }
 }
 
-fn to_response(status: ServingStatus) -> HealthCheckResponse {
-    HealthCheckResponse {
-        status: status as i32,
+/// Returns the result of `Check`. Only `Watch` reports an unknown service in a message.
+pub(crate) fn require_known_service(
+    health: HealthCheckResponse,
+) -> Result<HealthCheckResponse, Status> {
+    if health.status == ServingStatus::ServiceUnknown as i32 {
+        return Err(Status::not_found("unknown service"));
     }
+    Ok(health)
 }

@@ -35,6 +35,7 @@ pub(crate) use codec::Format;
 pub(crate) use counts::{Counts, Started};
 pub(crate) use framing::{Framing, PREFIX_BYTES, Splitter, hold, to_frame};
 pub(crate) use gzip::decompress;
+pub(crate) use health::{require_known_service, to_health};
 pub(crate) use kv::to_op;
 pub(crate) use maintenance::VERSION;
 pub(crate) use table::{Handler, Method};

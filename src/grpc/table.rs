@@ -57,14 +57,14 @@ macro_rules! unary {
         Handler::Unary(|method, call, format, request| {
             Box::pin(async move {
                 $($check(&call, format, &request)?;)?
-                let mut capacity = Capacity::default();
-                loop {
+                let is_read = || method.is_read(format, &request).unwrap_or(false);
+                let run = || async {
                     let response = super::$($name)::+(&call, format.decode(request.clone())?).await?;
-                    let is_read = || method.is_read(format, &request).unwrap_or(false);
-                    if let Some(frame) = format.encode_unary(&call, response, &mut capacity, is_read).await? {
-                        return Ok(frame);
-                    }
-                }
+                    let length = prost::Message::encoded_len(&response);
+                    Ok((response, length))
+                };
+                let admitted = Capacity::run(&call.client, &call.unsent, is_read, run).await?;
+                format.encode_unary(admitted).await
             })
         })
     };

@@ -17,16 +17,13 @@ use super::channels::Channel;
 use super::forward::{HEAD_TIMEOUTS, describe_failure};
 use super::upstream::{SendError, Upstream};
 use crate::cluster::Address;
-use crate::grpc::{Format, Handler, Method, to_frame};
+use crate::grpc::{Format, Handler, Method, require_known_service, to_frame, to_health};
 use crate::http::Source;
 use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
 use crate::http::auth::enrolled::AS_HOST;
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
-use crate::proto::{
-    HealthCheckRequest, HealthCheckResponse, Member, MemberListResponse, ServingStatus,
-    StatusResponse,
-};
+use crate::proto::{HealthCheckRequest, Member, MemberListResponse, StatusResponse};
 use crate::store::mvcc::Error;
 
 /// The metadata that is forwarded.
@@ -151,17 +148,12 @@ impl ProxyApi {
 /// Serves gRPC's health service. Like `/livez`, it is about this process and needs no member.
 fn check_health(method: Method, format: Format, request: &[u8]) -> Result<Payload, Status> {
     let request: HealthCheckRequest = format.decode(request)?;
-    let is_unary = matches!(method.handler, Handler::Unary(_));
-    let status = match (request.service.is_empty(), is_unary) {
-        (true, _) => ServingStatus::Serving,
-        (false, true) => return Err(Status::not_found("unknown service")),
-        (false, false) => ServingStatus::ServiceUnknown,
-    } as i32;
-    let response = Payload::One(format.encode(&HealthCheckResponse { status })?.into());
-    if is_unary {
-        return Ok(response);
+    let health = to_health(request.service.is_empty(), false);
+    let encode = |health| Ok(Payload::One(format.encode(&health)?.into()));
+    if matches!(method.handler, Handler::Unary(_)) {
+        return encode(require_known_service(health)?);
     }
-    let unchanging = response.into_stream().chain(stream::pending());
+    let unchanging = encode(health)?.into_stream().chain(stream::pending());
     Ok(Payload::Many(unchanging.boxed()))
 }
 

@@ -243,23 +243,27 @@ impl Session {
         method: Method,
         format: Format,
         head: &Parts,
-        mut requests: Payload,
+        requests: Payload,
     ) -> Result<Payload, Status> {
-        let (request, mut capacity) = (requests.single(), Capacity::default());
-        loop {
-            let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
-            let response = match forwarded.await? {
-                Payload::One(response) => response,
-                responses @ Payload::Many(_) => return Ok(responses),
-            };
-            let is_read = || method.is_read(format, &request).unwrap_or(false);
-            let length = response.len();
-            let admitted = capacity.admit(&self.client, &self.unsent, (response, length), is_read);
-            if let Some(response) = admitted.await? {
-                return Ok(Payload::One(hold(response, capacity)));
+        let (request, mut first) = (requests.single(), Some(requests));
+        let is_read = || method.is_read(format, &request).unwrap_or(false);
+        let forward = || {
+            let requests = first
+                .take()
+                .unwrap_or_else(|| Payload::One(request.clone()));
+            async move {
+                let forwarded = proxy.forward_call(method, format, head, &self.source, requests);
+                let response = forwarded.await?;
+                let length = response.single_length();
+                Ok((response, length))
             }
-            requests = Payload::One(request.clone());
-        }
+        };
+        let (response, _, capacity) =
+            Capacity::run(&self.client, &self.unsent, is_read, forward).await?;
+        Ok(match response {
+            Payload::One(response) => Payload::One(hold(response, capacity)),
+            responses @ Payload::Many(_) => responses,
+        })
     }
 
     async fn dispatch(

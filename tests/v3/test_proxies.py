@@ -98,10 +98,10 @@ def check_plain_requests(curl):
 
 
 def check_targets(curl):
-    """The targets that etcd 0.4 served. For some, curl is told to fall back to HTTP/1.1."""
+    """The targets that etcd 0.4 served, as curl sends them."""
     for value in ['{"a":1}', "<ü>", "v" * 40_000]:
         response = curl("/v2/keys/queue?value=" + value, "--globoff", "-XPOST")
-        assert json.loads(response.body)["node"]["value"] == value
+        assert (response.version, json.loads(response.body)["node"]["value"]) == ("HTTP/2", value)
     assert len(json.loads(curl("/v2/keys/queue").body)["node"]["nodes"]) == 3
     assert json.loads(curl("/v2/keys/<a>", "-XPUT", body=b"value=1").body)["node"]["key"] == "/<a>"
     assert curl("/version", "-H", "Cookie: " + "c" * 30_000).status == 200

@@ -30,7 +30,7 @@ const BODY_GRACE: Duration = Duration::from_secs(1);
 pub(crate) const SKIPPED_BYTES_MAX: u64 = 4 << 10;
 
 /// A request up to this length is not counted in the budget of bytes.
-const FREE_BYTES_MAX: usize = 64 << 10;
+pub(super) const FREE_BYTES_MAX: usize = 64 << 10;
 
 /// The amount taken from that budget at once.
 const CHARGE_BYTES: usize = 256 << 10;

@@ -22,17 +22,14 @@ use tokio::task::coop::unconstrained;
 use tracing::debug;
 
 use super::activity::{Activity, BodyLength, IdleEvent, RequestGuard};
-use super::authority::Received;
-use super::downgrade::Sent;
+use super::frames::Received;
 use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt};
+use crate::http::http1::head::HEAD_BYTES_MAX;
 use crate::http::v3::stall::{Stalls, TimedCall};
 
 /// The open calls of a connection. A client queues further ones.
 const STREAMS_MAX: u32 = 4096;
-
-/// The target and the headers of a request, as long as the headers of HTTP/1.
-const HEAD_BYTES_MAX: u32 = 128 << 10;
 
 /// The bytes that a client may send before a handler reads them. Only streams leave them unread, and those are counted.
 const STREAM_WINDOW: u32 = 128 << 10;
@@ -62,7 +59,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
 struct Wire {
     stream: Box<dyn Io>,
     received: Received,
-    sent: Sent,
     unsent: BytesMut,
     activity: Arc<Activity>,
 }
@@ -91,8 +87,7 @@ pub(super) async fn serve(
 ) {
     let wire = Shared::new(Wire {
         stream,
-        received: Received::new(&early),
-        sent: Sent::default(),
+        received: Received::new(&early, activity.client().clone()),
         unsent: BytesMut::new(),
         activity: activity.clone(),
     });
@@ -113,7 +108,7 @@ pub(super) async fn serve(
     let mut connection = pin!(
         http2::Builder::new(calls.new.clone())
             .auto_date_header(false)
-            .max_header_list_size(HEAD_BYTES_MAX)
+            .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
             .max_concurrent_streams(STREAMS_MAX)
             .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -234,7 +229,7 @@ impl AsyncRead for Shared<Wire> {
         let mut wire = self.lock();
         let start = buffer.filled().len();
         loop {
-            buffer.put_slice(&wire.received.take(buffer.remaining()));
+            buffer.put_slice(&wire.received.take(buffer.remaining())?);
             if buffer.filled().len() > start {
                 return Poll::Ready(Ok(()));
             }
@@ -259,10 +254,7 @@ impl AsyncWrite for Shared<Wire> {
             ready!(wire.poll_send(context))?;
         }
         let taken = bytes.len().min(WRITE_BYTES_MAX);
-        let Wire { sent, unsent, .. } = &mut *wire;
-        let start = unsent.len();
-        unsent.extend_from_slice(&bytes[..taken]);
-        sent.rewrite(&mut unsent[start..]);
+        wire.unsent.extend_from_slice(&bytes[..taken]);
         Poll::Ready(Ok(taken))
     }
 

@@ -14,10 +14,11 @@ use hyper::header::{CONTENT_LENGTH, DATE, HOST, HeaderValue, ORIGIN};
 use hyper::{Method, Request, Response};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::activity::Activity;
 use super::connection::Connection;
+use super::repair::{has_placeholder, restore_target};
 use crate::grpc::hold;
 use crate::http::auth::denied::Denied;
 use crate::http::http1::body::{self, Body};
@@ -25,9 +26,12 @@ use crate::http::reply::{self, Reply};
 use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
 use crate::http::v3::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
-use crate::limits::{Client, Resource};
+use crate::limits::{Client, Resource, Share};
 
 type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
+
+/// The connection that a plain request counts as: its own, or a further one.
+type Slot = (Option<OwnedSemaphorePermit>, Option<Share>);
 
 /// The body of a response.
 pub(super) enum ResponseBody {
@@ -65,7 +69,8 @@ impl Requests {
     /// Handles one request.
     pub(super) async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         self.connection.attach_host(&mut request);
-        let format = grpc::read_format(&request).filter(|_| self.may_call(&mut request));
+        let format = grpc::read_format(&request)
+            .filter(|_| !has_placeholder(&request) && self.may_call(&mut request));
         match (format, &self.session) {
             (Some(format), Ok(session)) => grpc::respond(session, &self.stalls, format, request)
                 .await
@@ -91,22 +96,15 @@ impl Requests {
     }
 
     async fn respond_to_plain(&self, mut request: Request<Incoming>) -> Response<PlainBody> {
-        set_host(&mut request);
         let is_head = request.method() == Method::HEAD;
-        let held = match self.first.clone().try_acquire_owned() {
-            Ok(permit) => Ok((Some(permit), None)),
-            Err(_) => {
-                let share = self.client.take(Resource::Connections, 1);
-                share.map(|share| (None, Some(share)))
-            }
-        };
-        let mut reply = match &held {
-            Ok(_) => self.handle(request).await,
-            Err(exceeded) => {
-                body::discard(request.body_mut()).await;
-                let mut reply = reply::exceeded(exceeded, self.connection.endpoint.index());
+        let (mut reply, held) = match self.admit(&mut request) {
+            Ok((activity, slot)) => (self.handle(request, activity).await, Some(slot)),
+            Err(mut reply) => {
                 self.connection.add_headers(request.headers(), &mut reply);
-                reply
+                // The head is in no budget, and must not wait with the body.
+                let mut body = request.into_body();
+                body::discard(&mut body).await;
+                (*reply, None)
             }
         };
         complete(&mut reply, is_head);
@@ -125,6 +123,19 @@ impl Requests {
         })
     }
 
+    /// Completes the head of a plain request, and counts it as HTTP/1 does. The error is its refusal.
+    fn admit(&self, request: &mut Request<Incoming>) -> Result<(Arc<Activity>, Slot), Box<Reply>> {
+        let index = || self.connection.endpoint.index();
+        let exceeded = |exceeded| reply::exceeded(&exceeded, index());
+        let length = restore_target(request).map_err(|reason| reply::bad_head(reason, index()))?;
+        set_host(request);
+        let activity = Activity::new(self.client.clone());
+        activity.charge(length).map_err(exceeded)?;
+        let permit = self.first.clone().try_acquire_owned().ok();
+        let share = (permit.is_none()).then(|| self.client.take(Resource::Connections, 1));
+        Ok((activity, (permit, share.transpose().map_err(exceeded)?)))
+    }
+
     /// Applies the write timeout to the chunks of a body that are longer than `untimed_bytes`.
     fn limit_stalls(&self, body: PlainBody, untimed_bytes: usize) -> PlainBody {
         let limit = self.connection.endpoint.policy().limits.write;
@@ -134,8 +145,8 @@ impl Requests {
         StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
     }
 
-    async fn handle(&self, mut request: Request<Incoming>) -> Reply {
-        let (connection, activity) = (&self.connection, Activity::new(self.client.clone()));
+    async fn handle(&self, mut request: Request<Incoming>, activity: Arc<Activity>) -> Reply {
+        let connection = &self.connection;
         let mut guard = activity.start_request(body::length(&request));
         if let Some((method, session)) = connection.route_to_gateway(&request, &activity) {
             return connection

@@ -2,17 +2,18 @@
 
 pub(super) mod accept;
 pub(super) mod activity;
-mod authority;
 pub(super) mod balance;
 mod burst;
 mod connection;
-mod downgrade;
+mod frames;
+mod hpack;
 mod http2;
 mod http2_requests;
 pub(super) mod interrupts;
 pub(super) mod listener;
 pub(super) mod policy;
 pub(super) mod protocols;
+mod repair;
 pub(super) mod serve;
 pub(super) mod source;
 pub(super) mod threads;

@@ -16,6 +16,9 @@ pub const REQUEST_LINE_BYTES_MAX: usize = 1 << 20;
 /// too, to 100.
 pub const HEADER_BYTES_MAX: usize = 128 << 10;
 
+/// Maximum length of both together.
+pub(crate) const HEAD_BYTES_MAX: usize = REQUEST_LINE_BYTES_MAX + HEADER_BYTES_MAX;
+
 /// The query string of a longer target is taken out of it. Escaped, a target is at most three times as long, which
 /// hyper still accepts.
 const TARGET_BYTES_MAX: usize = 16 << 10;
@@ -87,26 +90,34 @@ pub(crate) fn can_begin(byte: u8) -> bool {
 
 /// Returns whether hyper reads the target of this head as etcd 0.4 did.
 pub(crate) fn is_plain(head: &[u8]) -> bool {
-    let target = &head[find_target(head)];
+    is_plain_target(&head[find_target(head)])
+}
+
+/// Returns whether hyper reads this target as etcd 0.4 did.
+pub(crate) fn is_plain_target(target: &[u8]) -> bool {
     target.len() <= TARGET_BYTES_MAX && target.iter().all(|&byte| PLAIN[usize::from(byte)])
 }
 
 /// Returns the head with an escaped target.
 pub(crate) fn escape(head: &[u8]) -> Escaped {
     let range = find_target(head);
-    let target = &head[range.clone()];
-    let (target, query) = match memchr(b'?', target) {
-        Some(at) if target.len() > TARGET_BYTES_MAX => (
-            &target[..at],
-            Some(Bytes::copy_from_slice(&target[at + 1..])),
-        ),
-        _ => (target, None),
-    };
+    let (target, query) = split_long_query(&head[range.clone()]);
     let mut out = BytesMut::with_capacity(head.len() - range.len() + target.len() * 3);
     out.extend_from_slice(&head[..range.start]);
     escape_into(&mut out, target);
     out.extend_from_slice(&head[range.end..]);
     Escaped { head: out, query }
+}
+
+/// Returns the part of a target that stays in the URI, and the query string if the target is long.
+pub(crate) fn split_long_query(target: &[u8]) -> (&[u8], Option<Bytes>) {
+    match memchr(b'?', target) {
+        Some(at) if target.len() > TARGET_BYTES_MAX => (
+            &target[..at],
+            Some(Bytes::copy_from_slice(&target[at + 1..])),
+        ),
+        _ => (target, None),
+    }
 }
 
 /// Appends a part of a target, escaped.

@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::chunks::Chunks;
-use super::head::{self, HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
+use super::head::{self, HEAD_BYTES_MAX};
 use crate::http::conn::activity::{Activity, BodyLength, SKIPPED_BYTES_MAX};
 
 /// Maximum number of bytes received during a watch. If a client sends more, the connection is closed.
@@ -282,7 +282,7 @@ impl Input {
             }
             activity.note_head(self.waiting.len() - length);
             self.next = Next::RestOfHead(length);
-        } else if self.has_ended || self.waiting.len() > REQUEST_LINE_BYTES_MAX + HEADER_BYTES_MAX {
+        } else if self.has_ended || self.waiting.len() > HEAD_BYTES_MAX {
             self.next = Next::Raw;
         } else {
             // An empty line has up to three bytes.

@@ -192,7 +192,7 @@ pub(in crate::http) fn read_only() -> Reply {
     failed(StatusCode::NOT_IMPLEMENTED, &error)
 }
 
-fn unread(status: StatusCode, cause: String, index: u64) -> Reply {
+pub(super) fn unread(status: StatusCode, cause: String, index: u64) -> Reply {
     failed(
         status,
         &store::Error {

@@ -1,11 +1,33 @@
-//! The replacement for hyper's own response to a malformed request.
+//! The responses to malformed requests. With HTTP/1 they replace hyper's own.
 
 use bytes::{Bytes, BytesMut};
+use hyper::StatusCode;
 
-use super::SERVER_NAME;
-use super::errors::error_json;
+use super::errors::{error_json, unread};
+use super::{Reply, SERVER_NAME};
 use crate::cluster::ClusterId;
 use crate::store::{self, Code};
+
+const LONG_TARGET: &str = "the request line is too long";
+const LONG_HEADERS: &str = "the headers are too long or too many";
+
+/// The reason why the head of a request of HTTP/2 is refused.
+#[derive(Clone, Copy)]
+pub(in crate::http) enum BadHead {
+    InvalidTarget,
+    LongTarget,
+    LongHeaders,
+}
+
+/// Returns the refusal of such a head, with the status that HTTP/1 has for it.
+pub(in crate::http) fn bad_head(reason: BadHead, index: u64) -> Reply {
+    let (status, cause) = match reason {
+        BadHead::InvalidTarget => (StatusCode::BAD_REQUEST, "not a valid request target"),
+        BadHead::LongTarget => (StatusCode::URI_TOO_LONG, LONG_TARGET),
+        BadHead::LongHeaders => (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, LONG_HEADERS),
+    };
+    unread(status, cause.to_owned(), index)
+}
 
 /// Returns the response to send instead of `head`, if `head` is hyper's own response to a malformed request: an error
 /// without a body and without the `Server` header that every other response has.
@@ -17,11 +39,8 @@ pub(in crate::http) fn malformed(
     let code = head.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
     let (line, cause) = match code {
         b"400" => ("400 Bad Request", "not a valid HTTP/1.1 request"),
-        b"414" => ("414 URI Too Long", "the request line is too long"),
-        b"431" => (
-            "431 Request Header Fields Too Large",
-            "the headers are too long or too many",
-        ),
+        b"414" => ("414 URI Too Long", LONG_TARGET),
+        b"431" => ("431 Request Header Fields Too Large", LONG_HEADERS),
         _ => return None,
     };
     // Neither JSON nor its framing contains such a line, so no part of a body is mistaken for a head.

@@ -23,7 +23,7 @@ pub(super) use errors::{
     busy_passwords, denied, exceeded, leaderless, not_forwarded, read_only, refused,
     refused_change, rejected, service_error, unknown_coding, unmade,
 };
-pub(super) use malformed::malformed;
+pub(super) use malformed::{BadHead, bad_head, malformed};
 pub(super) use messages::{
     bad_gateway, busy_passwords_message, denied_message, invalid_message, refused_access,
     refused_host, refused_member, refused_member_change, refused_message, v2_disabled,

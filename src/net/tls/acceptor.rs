@@ -43,7 +43,7 @@ pub struct Acceptor {
 pub(crate) enum Alpn {
     /// No negotiation, which means HTTP/1.
     None,
-    /// HTTP/2 only for a client without HTTP/1, such as one of gRPC. Only HTTP/1 takes all request targets of etcd 0.4.
+    /// HTTP/2 only for a client without HTTP/1, such as one of gRPC. libcurl sends a long target only over HTTP/1.
     Http1First,
     /// HTTP/2 if the client has it: a reverse proxy offers both, and may forward gRPC.
     Http2First,

@@ -52,7 +52,8 @@ pub(crate) struct Hosts {
 /// A change of the hosts, as it is in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HostChange {
-    /// Enables access control, takes all rights from `guest`, and creates those of the roles that are missing. Acts once.
+    /// Enables access control, takes all rights from `guest`, and creates those of the roles that are missing. Acts once,
+    /// and again after access control was disabled.
     Secure(BTreeMap<String, Permissions>),
     /// Adds a host, or updates the one with the same key or with the key `replaces`.
     Enrol {
@@ -147,7 +148,7 @@ impl Hosts {
         (self.find(host.key)).is_ok_and(|(_, enrolment)| enrolment.identity == **host)
     }
 
-    /// Carries out [`HostChange::Enrol`]. A worker passes its name only to a worker with the same role. Its key keeps the
+    /// Carries out [`HostChange::Enrol`]. A worker passes its name only to a worker with the same role. A key keeps the
     /// role and the token that enrolled it, so that a leaked token can be traced to all its hosts.
     pub(crate) fn enrol(
         &mut self,
@@ -176,7 +177,7 @@ impl Hosts {
             if is_worker != new.token.is_some() || is_reinstalled && !may_replace {
                 return Err(HostRefusal::NameTaken(name.to_owned()));
             }
-            if is_worker && !is_reinstalled {
+            if !is_reinstalled {
                 if old.role != new.identity.role {
                     return Err(HostRefusal::OtherRole(old.role.clone()));
                 }

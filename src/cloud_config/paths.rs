@@ -21,6 +21,10 @@ pub(super) const ANNOUNCE_DIRECTORY: &str = "/etc/etcd/announce.d/";
 /// The directory from which systemd passes credentials to services.
 pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
 
+/// The other directories to which an operator may have moved a credential.
+pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
+    ["/etc/credstore.encrypted/", "/run/credstore/"];
+
 /// The name and the digest of each credential that earlier runs wrote. It lasts as long as these do.
 pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 

@@ -116,9 +116,13 @@ impl JoinToken {
 
     /// Returns whether a text begins as a token does, even if the rest is damaged.
     pub(crate) fn resembles(text: &str) -> bool {
-        let rest = text.trim_start().strip_prefix(PREFIX);
-        let parts = rest.and_then(|rest| rest.split_once('.'));
-        parts.is_some_and(|(id, _)| ShortId::parse(id).is_some())
+        Self::find_id(text).is_some()
+    }
+
+    /// Returns the id of a token, even if the rest is damaged.
+    pub(crate) fn find_id(text: &str) -> Option<ShortId> {
+        let (id, _) = text.trim_start().strip_prefix(PREFIX)?.split_once('.')?;
+        ShortId::parse(id)
     }
 
     fn decode(text: &str) -> Option<Self> {

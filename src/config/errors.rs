@@ -5,6 +5,8 @@ use std::io;
 use super::origin::Source;
 use super::table::etcd2;
 use super::values::InvalidValue;
+use crate::cluster::join_token::JoinToken;
+use crate::cluster::secret::Secret;
 
 /// An invalid configuration. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,9 +141,12 @@ fn advise_file(kind: io::ErrorKind) -> &'static str {
     }
 }
 
-/// Quote a text: on one line, and not longer than a line.
+/// Quote a text: on one line, and not longer than a line. A join token or a secret is left out.
 fn quote(text: &str) -> String {
     const SHOWN_MAX: usize = 200;
+    if JoinToken::resembles(text) || Secret::parse_list(text).is_ok() {
+        return "\"...\"".to_owned();
+    }
     let mut shown: String = text.chars().take(SHOWN_MAX).collect();
     if shown.len() < text.len() {
         shown.push_str("...");

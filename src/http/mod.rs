@@ -319,8 +319,10 @@ impl ApiState {
         let identify =
             auth::caller::identify(listener, source, headers, &rules, &self.service.passwords);
         let mut caller = Box::pin(identify).await;
-        if matches!((port, &caller), (Port::Client, Ok(Principal::Anonymous)))
-            && let Some(host) = auth::enrolled::identify_host(request.extensions(), headers)
+        if matches!(
+            (port, &caller),
+            (Port::Client | Port::Peer(_), Ok(Principal::Anonymous))
+        ) && let Some(host) = auth::enrolled::identify_host(request.extensions(), headers)
         {
             let denied = Unidentified::Denied(Denied::Credentials);
             caller = self.service.admits(&host).then_some(host).ok_or(denied);

@@ -61,9 +61,10 @@ impl ManagedTls {
         }))
     }
 
-    /// Waits until this member has applied the first rules, and proposes them if the cluster has none. It is safe to cancel.
+    /// Waits until this member has applied the first rules, and proposes them if the cluster has none or has disabled access
+    /// control. It is safe to cancel.
     pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
-        let is_secured = || service.hosts().is_managed;
+        let is_secured = || service.applied().store.is_secured();
         while !is_secured() {
             systemd::status("waiting for a leader, to turn on access control");
             if service.barrier().await.is_ok() && !is_secured() {

@@ -45,8 +45,8 @@ pub(super) struct Registrar {
     tls: Arc<MemberTls>,
     administration: Administration,
     activity: Mutex<Activity>,
-    /// The number of withdrawals, and the CAs: when they change, connections check their keys again.
-    epoch: watch::Sender<(u64, Vec<P256Key>)>,
+    /// The number of withdrawals, the CAs, and whether access control is on: at a change, connections check their keys again.
+    epoch: watch::Sender<(u64, Vec<P256Key>, bool)>,
 }
 
 /// The recent requests of hosts.
@@ -97,6 +97,10 @@ pub(crate) enum HostError {
         seconds = SILENCE.as_secs()
     )]
     NameInUse(String),
+    #[error(
+        "access control is disabled, so a member with -tls managed serves no host: run etcdctl auth enable as root on a member"
+    )]
+    Unprotected,
     #[error("too many enrolments, or changes of this host; try again")]
     TooFast,
     /// Another change was committed first.
@@ -172,6 +176,9 @@ impl Service {
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
         let (name, enrolment) = hosts.find(key)?;
+        if !self.has_access_control() {
+            return Err(HostError::Unprotected);
+        }
         if !self.cas().iter().any(|ca| enrolment.cas.contains(&ca.id())) {
             return Err(HostError::LacksCa(name.to_owned()));
         }
@@ -195,7 +202,11 @@ impl Service {
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             let hosts = self.hosts();
-            let epoch = (hosts.withdrawals, registrar.tls.cas());
+            let epoch = (
+                hosts.withdrawals,
+                registrar.tls.cas(),
+                self.has_access_control(),
+            );
             if *registrar.epoch.borrow() != epoch {
                 registrar.epoch.send_replace(epoch);
                 let mut activity = registrar.activity();

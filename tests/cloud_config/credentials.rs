@@ -69,6 +69,32 @@ fn a_secret_goes_to_the_store_and_a_reboot_keeps_its_replacement() {
     assert_eq!(read(SECRET), new);
     apply(&host, &member(&format!("[{new}, {old}]")), &new);
     assert_eq!(read(SECRET), format!("{new}\n{old}\n"));
+    fs::remove_file(host.path(SECRET)).expect("removed");
+    apply(&host, &member(&format!("[{new}, {old}]")), &new);
+    assert_eq!(read(SECRET), format!("{new}\n{old}\n"));
+}
+
+#[test]
+fn a_secret_on_a_worker_or_one_that_is_not_random_is_an_error() {
+    let (secret, patterned) = (etcdctl(&["secret", "new"]), "ab".repeat(32));
+    for (options, expected, is_written) in [
+        (
+            format!("proxy: on, join-token: x, secret: {secret}"),
+            "is only for members",
+            false,
+        ),
+        (
+            format!("tls: managed, secret: {patterned}"),
+            "will not start: coreos.etcd.secret is not random",
+            true,
+        ),
+    ] {
+        let host = Host::new(&case(""));
+        let text = format!("#cloud-config\ncoreos: {{etcd: {{{options}}}}}\n");
+        let findings = stderr_of(&run(&host, &text, &[]));
+        assert!(findings.contains(expected), "{findings}");
+        assert_eq!(host.path(SECRET).exists(), is_written);
+    }
 }
 
 #[test]
@@ -113,7 +139,12 @@ fn a_credential_that_leaves_the_document_leaves_the_host() {
         (worker, [false, false]),
         (&member, [true, true]),
     ] {
-        assert_eq!(apply(&host, coreos, &secret), "");
+        let findings = apply(&host, coreos, &secret);
+        if coreos == "etcd: {tls: managed}" {
+            assert!(findings.contains("note: tls: managed needs secret"));
+        } else {
+            assert_eq!(findings, "");
+        }
         assert_eq!(find(), expected, "{coreos}");
     }
     fs::write(host.path(SECRET), other).expect("replaced");

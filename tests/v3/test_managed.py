@@ -32,7 +32,7 @@ def test_a_fleet_from_one_secret(programs, processes):
     fleet = Fleet(programs, processes, 3)
     token = fleet.make_token()
     first = fleet.start_worker("w1", token)
-    first.wait_for_status("connection refused")
+    first.wait_for_status(", ".join(sorted(fleet.peers.split(","))) + ": connection refused")
     with repeating(lambda: [try_anonymously(member) for member in fleet.members]) as polls:
         for member in fleet.members:
             v3 = ["-v3-addr", f"127.0.0.1:{member.v3_port}"]
@@ -213,7 +213,7 @@ def check_impostors_get_no_token(fleet, worker, token):
             server.settimeout(TIMEOUT)
         steps = [(servers[0], stolen), (servers[1], fleet.folder / "alice"), (servers[2], None)]
         seen = [stack.enter_context(repeating(lambda step=step: impersonate(*step))) for step in steps]
-        victim.wait_for_status("it is no member with the CA of this worker")
+        victim.wait_for_status("it is not a member with the CA of this worker")
     victim.stop()
     assert all(isinstance(one, OSError) for results in seen[:2] for one in results), seen
     assert all(isinstance(one, OSError) or one in (b"", b"\x16") for one in seen[2]) and b"\x16" in seen[2]

@@ -5,7 +5,7 @@ import json
 import re
 from pathlib import Path
 
-from fixture.fleet import Fleet, Host, connect, request
+from fixture.fleet import NO_ELECTIONS, Fleet, Host, connect, request
 
 
 def shift_clock(years):
@@ -21,7 +21,7 @@ def test_no_clock_matters(programs, processes):
     for host, years in shifts.items():
         host.environment = shift_clock(years)
     for member in fleet.members:
-        fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3")
+        fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3", *NO_ELECTIONS)
     # Each is enrolled by the member whose clock is furthest from its own.
     for worker, member in zip(workers, fleet.members[::-2], strict=True):
         fleet.restart_worker(worker, token, "-peers", f"127.0.0.1:{member.port}")
@@ -37,7 +37,8 @@ def test_no_clock_matters(programs, processes):
         assert "up" in worker.ctl("v3", "get", key)
         assert worker.ctl("lock", "/locks/job", "--", "echo", "held") == "held\n"
         for member in fleet.members:
-            status, body = request(connect(member.port, client, client / "etcd.ca"), "GET", f"/v2/keys{key}?quorum=true")
+            stream = connect(member.port, client, client / "etcd.ca")
+            status, body = request(stream, "GET", f"/v2/keys{key}?quorum=true")
             assert status == 200 and 0 < json.loads(body)["node"]["ttl"] <= 600
     for host in shifts:
         # The library leaves them behind after an exec.

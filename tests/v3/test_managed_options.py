@@ -32,8 +32,7 @@ def test_a_member_keeps_its_protection(programs, processes):
     fleet.start_member(member, "-cipher-suites", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256").wait_until_served()
     with connect(member.port, newest=ssl.TLSVersion.TLSv1_2) as stream:
         assert stream.cipher()[0] == "ECDHE-ECDSA-AES128-GCM-SHA256"
-    assert '"problem","check":"managed TLS","finding":"access control is disabled' in member.diagnose()
-    member.ctl("auth", "enable")
+    assert '"enabled":true' in request(member.as_root(), "GET", "/v2/auth/enable")[1], "it is on again"
     assert '"ok","check":"managed TLS"' in member.diagnose()
 
 
@@ -47,6 +46,9 @@ def test_an_existing_cluster_turns_it_on(programs, processes):
     first = fleet.members[0]
     wait_for(lambda: any("voters=3" in processes.read_log(member.label) for member in fleet.members), "three voters")
     assert request(first.wait_until_served().as_guest(), "PUT", "/v2/keys/config/a", "value=kept")[0] == 201
+    early = fleet.start_worker("early", fleet.make_token())
+    early.wait_for_status("do the members run with -tls managed?")
+    early.stop()
     assert "does not use managed TLS" in first.ctl("host", "revoke", "w1", status=4)
     for member in fleet.members:
         member.stop()
@@ -54,13 +56,22 @@ def test_an_existing_cluster_turns_it_on(programs, processes):
     worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
     assert worker.ctl("get", "/config/a") == "kept\n"
     assert request(worker.as_guest(), "GET", "/v2/keys/config/a")[0] == 401
+    fleet.start_worker("tokenless", None).wait_for_status("with -tls managed, give this worker a join token")
     wait_for(lambda: first.ctl("member", "list").count("https://") == 6, "all members advertise TLS")
     first.ctl("config", "set", "activeSize", "5")
     joiner = Host(fleet, "joiner").command("-peer-secret-file", fleet.secret_file, "-peers", fleet.peers)
     assert "this cluster uses managed TLS" in run(*joiner, status=78)
     assert "joiner" not in first.ctl("member", "list")
     declined = ["-tls", "off", "-peer-secret-file", fleet.secret_file, "-peers", fleet.peers]
-    Host(fleet, "declined").start(*declined).wait_for_log("serves hosts that are not enrolled")
+    check_no_host_is_served_without_access_control(first, worker, Host(fleet, "declined").start(*declined))
+
+
+def check_no_host_is_served_without_access_control(member, worker, declined):
+    declined.wait_until_served().ctl("auth", "disable")
+    worker.wait_for_status("access control is disabled, so a member with -tls managed serves no host")
+    assert '"problem","check":"managed TLS","finding":"access control is disabled' in member.diagnose()
+    member.ctl("auth", "enable")
+    worker.wait_until_served()
 
 
 def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):
@@ -84,11 +95,14 @@ def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):
         ([*member, "-roles-file", file("worker: {read: /a}")], "a list"),
         ([*member, "-roles-file", file("worker: {read: [/a/*/b]}")], "is not a pattern"),
         ([*member, "-roles-file", file("root: {read: [/a]}")], "the role root cannot be changed"),
+        ([*member, "-roles-file", file("")], "no part may be wrong or ignored"),
         ([*member, "-tls-max-version", "TLS1.2"], "needs TLS 1.3"),
         ([*worker, "-join-token-file", file(token), "-tls-max-version", "TLS1.2"], "needs TLS 1.3"),
         ([*managed, fleet.secret.strip()], "is a secret"),
         ([*worker, "-join-token-file", token], "is a join token"),
         ([*worker, "-join-token-file", token[:80], "-print-config"], "is a join token"),
+        ([token], "unexpected argument"),
+        (["-tls", fleet.secret.strip()], "is not a mode of TLS"),
         (["-roles-file", fleet.roles_file], "is only for members with -tls managed"),
         (["-join-token-file", file(token)], "is only for workers"),
         ([*worker, "-tls", "managed"], "a worker needs -join-token-file"),
@@ -99,3 +113,5 @@ def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):
     for options, message in cases:
         errors = run(*fleet.members[0].command(*options), status=78)
         assert message in errors and token[30:60] not in errors and fleet.secret.strip() not in errors, options
+    errors = fleet.ctl("token", "new", "--role", "worker", "--secret-file", fleet.secret.strip(), status=1)
+    assert "not a secret" in errors and fleet.secret.strip() not in errors

@@ -1,6 +1,6 @@
 """Managed TLS: the name of a reinstalled worker. Needs root, and waits for more than a minute."""
 
-from fixture.fleet import Fleet, Host, connect, request
+from fixture.fleet import NO_ELECTIONS, Fleet, Host, connect, request
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, wait_for
 
@@ -10,8 +10,8 @@ def test_only_a_silent_worker_loses_its_name(programs, processes):
     fleet = Fleet(programs, processes, 2)
     (founder, follower), [closed], token = fleet.members, free_ports(1), fleet.make_token()
     addresses = ["-addr", f"127.0.0.1:{closed}", "-bind-addr", f"127.0.0.1:{founder.port}"]
-    fleet.start_member(founder, *addresses).wait_until_served()
-    fleet.start_member(follower, "-peers", fleet.peers).wait_until_served()
+    fleet.start_member(founder, *addresses, *NO_ELECTIONS).wait_until_served()
+    fleet.start_member(follower, "-peers", fleet.peers, *NO_ELECTIONS).wait_until_served()
     peers = ["-peers", f"127.0.0.1:{follower.port}"]
     alive, old = (fleet.start_worker(name, token, *peers).wait_until_served() for name in ["alive", "w1"])
     thief = fleet.make_stranger("thief")

@@ -5,7 +5,7 @@ import signal
 import subprocess
 from functools import partial
 
-from fixture.fleet import Fleet, Host, connect, repeating, request, write_private
+from fixture.fleet import NO_ELECTIONS, Fleet, Host, connect, repeating, request, write_private
 from fixture.gateway import encode
 from fixture.processes import TIMEOUT, wait_for
 
@@ -33,7 +33,7 @@ def test_replacing_the_secret_and_restoring(programs, processes):
 
     with repeating(read_as_client) as reads, repeating(write_as_worker) as writes:
         reload(1, old, new)
-        fleet.add_client("updated", "reader")
+        member.ctl("host", "add", "updated", "--dir", updated)
         wait_for(lambda: 'lack the new CA: forgotten, stopped"' in member.diagnose(), "doctor names the others")
         reload(2, new, old)
         with_old_token = fleet.start_worker("between", old_token).wait_until_served()
@@ -41,6 +41,9 @@ def test_replacing_the_secret_and_restoring(programs, processes):
         paused = fleet.start_worker("paused", old_token).wait_until_served()
         wait_for(lambda: len(fleet.list_hosts()["paused"]["cas"]) == 2, "it gets the new CA")
         paused.stop()
+        recent = fleet.start_worker("recent", fleet.make_token()).wait_until_served()
+        wait_for(lambda: len(fleet.list_hosts()["recent"]["cas"]) == 2, "it gets the old CA")
+        recent.stop()
         reload(3, new)
         assert 'no current CA: forgotten, stopped"' in member.diagnose()
         assert "no CA of the current" in request(connect(member.port, forgotten), "GET", "/v2/keys/config/a")[1]
@@ -51,15 +54,14 @@ def test_replacing_the_secret_and_restoring(programs, processes):
         fleet.restart_worker(stopped, fleet.make_token()).wait_until_served()
     assert set(reads) == {200} and set(writes) <= {200, 201}
     check_the_old_ca_stays_dropped(fleet, with_old_token)
-    check_a_new_token_trusts_only_its_ca(fleet, paused, old)
+    check_a_new_token_trusts_only_its_ca(fleet, paused, recent, old)
     check_a_refused_secret_admits_nobody(fleet)
     check_restore(fleet, running)
 
 
 def test_three_members_replace_the_secret_and_are_restored(programs, processes):
     fleet = Fleet(programs, processes, 3)
-    # An election would fail requests, and a busy machine must not cause one.
-    options = ["-peers", fleet.peers, "-cluster-size", "3", "-peer-election-timeout", "10000"]
+    options = ["-peers", fleet.peers, "-cluster-size", "3", *NO_ELECTIONS]
     for member in fleet.members:
         fleet.start_member(member, *options)
     worker = fleet.start_worker("w1", fleet.make_token())
@@ -127,15 +129,20 @@ def check_the_old_ca_stays_dropped(fleet, worker):
     assert count_cas() == 1
 
 
-def check_a_new_token_trusts_only_its_ca(fleet, worker, old):
-    """The worker has not heard that the old secret was dropped, and finds a server that has it."""
+def check_a_new_token_trusts_only_its_ca(fleet, worker, recent, old):
+    """The workers have not heard that the old secret was dropped, and find a server that has it."""
     other = Host(fleet, "other").start("-tls", "managed", "-peer-secret-file", write_private(fleet.folder / "old", old))
     other.wait_until_served()
     before, token = worker.read_enrolment(), fleet.make_token()
     fleet.members[0].stop()
     fleet.restart_worker(worker, token, "-peers", f"127.0.0.1:{other.peer_port}")
-    worker.wait_for_status("it is no member with the CA of this worker")
+    worker.wait_for_status("it is not a member with the CA of this worker")
     assert worker.read_enrolment() == before and len(before["cas"]) == 2
+    # This one was enrolled with a token of the new secret.
+    options = ["-peers", f"127.0.0.1:{other.peer_port}", "-join-token-file", fleet.folder / "recent.token"]
+    recent.start("-proxy", "on", *options).wait_for_status("enrolment refused: this key is not enrolled")
+    recent.stop()
+    assert "not made from a secret" not in fleet.processes.read_log("other")
     other.stop()
     fleet.start_member(fleet.members[0]).wait_until_served()
     fleet.restart_worker(worker, token).wait_until_served()

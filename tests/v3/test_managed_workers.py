@@ -1,7 +1,9 @@
 """Managed TLS: an enrolled worker with another token or another name. Needs root."""
 
+import subprocess
+
 from fixture.fleet import Fleet, connect, request
-from fixture.processes import run, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 
 
 def test_an_enrolled_worker(programs, processes):
@@ -14,6 +16,9 @@ def test_an_enrolled_worker(programs, processes):
     check_a_host_has_its_own_rate(fleet)
     fleet.restart_worker(worker, fleet.make_token(), "-name", "renamed").wait_until_served()
     wait_for(lambda: worker.read_enrolment()["name"] == "renamed", "an accepted name is saved")
+    check_a_client_keeps_its_role(fleet)
+    check_a_worker_has_no_warning_but_of_the_secret(fleet, worker)
+    check_a_removed_role_is_reported(fleet)
 
 
 def check_a_wrong_start_destroys_nothing(fleet, worker, token):
@@ -33,7 +38,7 @@ def check_a_key_keeps_its_token_and_role(fleet, worker, token):
     fleet.restart_worker(worker, fleet.make_token(role="reader")).wait_until_served()
     worker.wait_for_log("the new join token is not used: this host is enrolled with the role worker")
     assert fleet.list_hosts() == before
-    assert "stay enrolled: w1" in fleet.members[0].ctl("token", "revoke", token.split(".")[1])
+    assert "stay enrolled: w1" in fleet.members[0].ctl("token", "revoke", token)
     fleet.members[0].ctl("host", "forget", "w1")
     wait_for(lambda: fleet.list_hosts().get("w1", {}).get("role") == "reader", "it enrols with the new role")
 
@@ -47,3 +52,32 @@ def check_a_host_has_its_own_rate(fleet):
 
     # Far below the burst of enrolments.
     assert next((status for status in map(change_cas, range(100)) if status != 200), None) == 429
+
+
+def check_a_client_keeps_its_role(fleet):
+    [member], files = fleet.members, fleet.add_client("monitor", "reader")
+    add = ["host", "add", "monitor", "--dir", files]
+    assert "is enrolled with the role reader" in member.ctl(*add, "--role", "root", status=4)
+    member.ctl(*add)
+    assert fleet.list_hosts()["monitor"]["role"] == "reader"
+    add = ["host", "add", "typo", "--dir", fleet.folder / "typo"]
+    assert "--role is required" in member.ctl(*add, status=1)
+    assert "does not exist" in member.ctl(*add, "--role", "raeder", status=4)
+    assert not (fleet.folder / "typo").exists()
+    for client, status in [(files, 401), (fleet.add_client("alice", "root"), 200)]:
+        assert request(connect(member.peer_port, client), "PUT", "/v2/admin/config", {"activeSize": 5})[0] == status
+
+
+def check_a_worker_has_no_warning_but_of_the_secret(fleet, worker):
+    assert '{"level":"ok","check":"managed TLS"' in worker.diagnose()
+    warning = "this worker has the secret of the cluster"
+    assert warning not in fleet.processes.read_log(worker.label)
+    fleet.restart_worker(worker, None, "-name", "renamed", "-peer-secret-file", fleet.secret_file).wait_for_log(warning)
+
+
+def check_a_removed_role_is_reported(fleet):
+    [member] = fleet.members
+    command = [fleet.programs / "etcdctl", "-C", f"unix://{member.socket}", "role", "remove", "worker"]
+    removed = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
+    assert "until the role worker is added again: renamed" in removed.stderr
+    assert "since their role worker does not exist: renamed" in member.diagnose()

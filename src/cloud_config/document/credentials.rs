@@ -65,8 +65,38 @@ pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, repor
     credentials.insert(ROLES, Located { value, position });
 }
 
+/// Checks the credentials against each other and against the options.
+pub(super) fn check(document: &Document, report: &mut Report) {
+    let (values, credentials) = (&document.etcd.values, &document.credentials);
+    let has_token = credentials.contains_key(JOIN_TOKEN);
+    let managed = values
+        .get("ETCD_TLS")
+        .filter(|mode| mode.value == "managed");
+    let is_patterned = |text: &str| {
+        Secret::parse_list(text).is_ok_and(|all| !all.iter().all(Secret::looks_random))
+    };
+    match (credentials.get(PEER_SECRET), managed) {
+        (Some(secret), _) if has_token => report.error(
+            secret.position,
+            "coreos.etcd.secret gives all rights and is only for members: a worker needs only join-token",
+        ),
+        (Some(secret), Some(_)) if is_patterned(&secret.value) => report.no_start(
+            secret.position,
+            "coreos.etcd.secret is not random: make one with etcdctl secret new",
+        ),
+        (None, Some(mode)) if !has_token && !values.contains_key("ETCD_PEER_SECRET_FILE") => {
+            report.note(
+                mode.position,
+                "tls: managed needs secret on a member, or join-token on a worker, unless the host has that credential",
+            );
+        }
+        _ => {}
+    }
+    warn_if_unused(document, report);
+}
+
 /// Warns of a credential without the option that it needs. The image may set that option.
-pub(super) fn warn_if_unused(document: &Document, report: &mut Report) {
+fn warn_if_unused(document: &Document, report: &mut Report) {
     for (credential, variable, message) in [
         (
             ROLES,

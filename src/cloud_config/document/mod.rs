@@ -192,7 +192,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
         }
     }
     document.use_etcd2(report);
-    credentials::warn_if_unused(&document, report);
+    credentials::check(&document, report);
     document
 }
 

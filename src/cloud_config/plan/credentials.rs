@@ -7,7 +7,7 @@ use ring::digest::{SHA256, digest};
 
 use super::step::{File, Notify, Plan, Step};
 use crate::cloud_config::document::Document;
-use crate::cloud_config::paths::{CREDENTIAL_RECORD, CREDENTIAL_STORE};
+use crate::cloud_config::paths::{CREDENTIAL_RECORD, CREDENTIAL_STORE, OTHER_CREDENTIAL_STORES};
 use crate::cloud_config::report::{Position, Report};
 use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 use crate::config::validate::proxy::parse_mode;
@@ -15,8 +15,8 @@ use crate::config::validate::proxy::parse_mode;
 const SERVICE: &str = "etcd.service";
 
 impl Plan {
-    /// Writes the credentials that differ from those that earlier runs wrote, and removes those that the document has dropped.
-    /// Neither undoes what an operator has put in their place.
+    /// Writes the credentials that are missing or differ from those that earlier runs wrote, and removes those that the document
+    /// has dropped. Neither undoes what an operator has put in their place.
     pub(in crate::cloud_config) fn add_credentials(
         &mut self,
         document: &Document,
@@ -31,7 +31,9 @@ impl Plan {
         let (steps, notify) = (self.steps.len(), || Notify::Service(SERVICE.to_owned()));
         for (name, text) in &document.credentials {
             let new = to_digest(&text.value);
-            if digests.insert(name, new.clone()) != Some(new) {
+            let mut stores = [CREDENTIAL_STORE].iter().chain(&OTHER_CREDENTIAL_STORES);
+            let is_missing = stores.all(|store| read_file(&format!("{store}{name}")).is_none());
+            if digests.insert(name, new.clone()) != Some(new) || is_missing {
                 self.write_private(format!("{CREDENTIAL_STORE}{name}"), &text.value, notify());
             }
         }

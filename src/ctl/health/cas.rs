@@ -1,11 +1,14 @@
-//! The check of `doctor` for managed TLS: who lacks a CA while the secret is replaced.
+//! The check of `doctor` for managed TLS: who lacks a CA while the secret is replaced, or a role.
 
 use std::collections::BTreeSet;
 
 use super::finding::{Finding, Level, finding};
 use super::survey::Survey;
-use crate::ctl::security::host;
+use crate::access::ROOT;
+use crate::ctl::Exit;
+use crate::ctl::security::{host, role};
 use crate::ctl::session::Session;
+use crate::membership::enrolment::ListedHost;
 
 const CHECK: &str = "managed TLS";
 
@@ -27,8 +30,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
     let mut findings = Vec::new();
     // A member without managed TLS may have disabled it.
     if matches!(host::has_access_control(session).await, Ok(false)) {
-        let text =
-            "access control is disabled, so every host and every caller of a worker has all keys";
+        let text = "access control is disabled, so members with -tls managed serve no host, and the others serve everybody";
         findings.push(finding(
             Level::Problem,
             CHECK,
@@ -53,8 +55,16 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         "members that lack a secret of the others, or -tls managed",
         "give all members the same secrets, and restart or reload them",
     );
-    let mut hosts = match host::list(session).await {
-        Ok(list) => list.hosts,
+    let (mut hosts, roles) = match list_hosts_and_roles(session).await {
+        Ok(Some(lists)) => lists,
+        // As on a worker.
+        Ok(None) => {
+            let text = "all members have every CA; only root can check the enrolled hosts";
+            if findings.is_empty() {
+                findings.push(finding(Level::Good, CHECK, text, ""));
+            }
+            return findings;
+        }
         Err(error) => {
             let text = format!("cannot list the hosts: {}", error.reason());
             findings.push(finding(
@@ -92,6 +102,17 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         "hosts that are locked out, since they have no current CA",
         "give workers a new token, and repeat etcdctl host add for other clients; or run etcdctl host forget",
     );
+    let missing = hosts.iter().map(|host| &host.role);
+    let missing = missing.filter(|role| *role != ROOT && !roles.contains(role));
+    for role in missing.collect::<BTreeSet<_>>() {
+        let hosts = hosts.iter().filter(|host| host.role == *role);
+        report(
+            Level::Problem,
+            hosts.map(|host| host.name.as_str()).collect(),
+            &format!("hosts without rights, since their role {role} does not exist"),
+            "run etcdctl role add and role grant, or etcdctl host forget",
+        );
+    }
     if findings.is_empty() {
         let text = format!(
             "all members and enrolled hosts ({}) have every CA ({})",
@@ -101,4 +122,14 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
     findings
+}
+
+/// Fetches the enrolled hosts and the names of the roles; none if the caller may not list them.
+async fn list_hosts_and_roles(
+    session: &Session,
+) -> Result<Option<(Vec<ListedHost>, Vec<String>)>, Exit> {
+    let Some(list) = host::list_if_allowed(session).await? else {
+        return Ok(None);
+    };
+    Ok(Some((list.hosts, role::list_names(session).await?)))
 }

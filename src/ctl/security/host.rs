@@ -1,7 +1,8 @@
 //! `etcdctl host`: the workers and clients that are enrolled with managed TLS.
 
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
@@ -20,6 +21,9 @@ use crate::host::atomic_file::{self, PRIVATE};
 use crate::membership::enrolment::{HostList, Issued, NewClient, Verdict};
 use crate::net::managed::HostKey;
 use crate::user_file;
+
+const CLIENT_ERRORS: Range<u16> = 400..500;
+const UNAUTHORIZED: u16 = 401;
 
 /// Returns the command line.
 pub(crate) fn command() -> Command {
@@ -41,7 +45,7 @@ pub(crate) fn command() -> Command {
                 )
                 .args([
                     name(),
-                    args::option("role", "ROLE", "Role of the client.").required(true),
+                    args::option("role", "ROLE", "Role of the client; not needed if it is enrolled."),
                     args::option("dir", "DIR", "Directory for the files (default: NAME)."),
                     args::switch("browser", "Also write etcd.p12, the PKCS#12 file that browsers import. Needs openssl."),
                 ]),
@@ -84,6 +88,14 @@ pub(in crate::ctl) async fn list(session: &Session) -> Result<HostList, Exit> {
     auth::parse(&send(session, Method::GET, "hosts", None).await?)
 }
 
+/// Fetches the enrolled hosts; none if the caller may not list them.
+pub(in crate::ctl) async fn list_if_allowed(session: &Session) -> Result<Option<HostList>, Exit> {
+    let answer = request(session, Method::GET, "hosts", None).await?;
+    (answer.status != UNAUTHORIZED)
+        .then(|| auth::parse(&expect(answer)?))
+        .transpose()
+}
+
 /// Fetches whether access control is enabled.
 pub(in crate::ctl) async fn has_access_control(session: &Session) -> Result<bool, Exit> {
     let state: Value = auth::parse(&send(session, Method::GET, "auth/enable", None).await?)?;
@@ -97,12 +109,24 @@ pub(super) async fn send(
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
+    expect(request(session, method, path, json).await?)
+}
+
+async fn request(
+    session: &Session,
+    method: Method,
+    path: &str,
+    json: Option<Value>,
+) -> Result<Answer, Exit> {
     let request = Request {
         method,
         body: json.map(|json| Body::Json(json.to_string().into())),
         ..Request::page(&format!("/v2/{path}"))
     };
-    let answer = session.client.send(&request).await?;
+    Ok(session.client.send(&request).await?)
+}
+
+fn expect(answer: Answer) -> Result<Answer, Exit> {
     if answer.is_success() {
         return Ok(answer);
     }
@@ -156,21 +180,23 @@ async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), 
     let failed = |file: &str, error: io::Error| {
         Exit::usage(format!("{}: {error}", directory.join(file).display()))
     };
-    let client = NewClient {
-        role: args::text(matches, "role").unwrap_or_default().to_owned(),
-        key: open_key(directory)
-            .map_err(|error| failed(KEY, error))?
-            .public()
-            .to_string(),
+    let role = match args::text(matches, "role") {
+        Some(role) => role.to_owned(),
+        None => find_role(session, name).await?,
     };
-    let answer = send(
-        session,
-        Method::PUT,
-        &format!("hosts/{name}"),
-        Some(json!(client)),
-    )
-    .await?;
-    let Issued { certificate, ca } = auth::parse(&answer)?;
+    let (had_directory, had_key) = (directory.exists(), directory.join(KEY).exists());
+    let key = open_key(directory).map_err(|error| failed(KEY, error))?;
+    let key = key.public().to_string();
+    let client = Some(json!(NewClient { role, key }));
+    let answer = request(session, Method::PUT, &format!("hosts/{name}"), client).await?;
+    // After another failure the key may be enrolled.
+    if CLIENT_ERRORS.contains(&answer.status) && !had_key {
+        let _ = fs::remove_file(directory.join(KEY));
+        if !had_directory {
+            let _ = fs::remove_dir(directory);
+        }
+    }
+    let Issued { certificate, ca } = auth::parse(&expect(answer)?)?;
     for (file, pem) in [(CERTIFICATE, certificate), (CA, ca)] {
         atomic_file::write(&directory.join(file), pem.as_bytes(), PRIVATE)
             .map_err(|error| failed(file, error))?;
@@ -185,6 +211,14 @@ async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), 
             directory.display()
         ),
     )
+}
+
+/// Fetches the role of a host that is enrolled.
+async fn find_role(session: &Session, name: &str) -> Result<String, Exit> {
+    let mut hosts = list(session).await?.hosts.into_iter();
+    let host = hosts.find(|host| host.name == name);
+    host.map(|host| host.role)
+        .ok_or_else(|| Exit::usage(format!("--role is required, since {name} is not enrolled")))
 }
 
 /// Reads the key in a directory, or makes both. The key is on disk before it is enrolled.

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
-use super::role_ranges;
+use super::{host, role_ranges};
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, session};
@@ -126,11 +126,33 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             }
             "remove" => {
                 expect(&send(session, Method::DELETE, &path, None).await?)?;
+                warn_of_hosts(session, name).await;
                 print_done(session, &format!("Role {name} removed"))
             }
             verb => change(session, verb, (name, &path), matches).await,
         }
     })
+}
+
+/// Fetches the names of the roles.
+pub(in crate::ctl) async fn list_names(session: &Session) -> Result<Vec<String>, Exit> {
+    let all: Roles = parse(&send(session, Method::GET, "roles", None).await?)?;
+    let roles = all.roles.into_iter().flatten();
+    Ok(roles.map(|role| role.role).collect())
+}
+
+/// Names the enrolled hosts that have a role that was removed. Other servers have no list of hosts.
+async fn warn_of_hosts(session: &Session, role: &str) {
+    let hosts = host::list(session).await.into_iter();
+    let hosts = hosts.flat_map(|list| list.hosts);
+    let hosts = hosts.filter(|host| host.role == role && !host.revoked);
+    let names: Vec<_> = hosts.map(|host| host.name).collect();
+    if !names.is_empty() {
+        stderr::line(format_args!(
+            "warning: these hosts have no rights until the role {role} is added again: {}",
+            names.join(", ")
+        ));
+    }
 }
 
 /// Grant or revoke a permission.

@@ -10,8 +10,9 @@ use serde_json::json;
 
 use super::{auth, host};
 use crate::access::{Change, Permissions, ROOT, Rules};
-use crate::cluster::join_token::{Claims, ShortId};
+use crate::cluster::join_token::{Claims, JoinToken, ShortId};
 use crate::cluster::secret::Secret;
+use crate::config::sources::protection;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 use crate::membership::secrets::{self, SecretsError};
@@ -26,7 +27,8 @@ can enrol any free name with its role, until it expires or is revoked.";
 /// Returns the command line.
 pub(crate) fn command() -> Command {
     let id = |text: &str| {
-        ShortId::parse(text).ok_or("expected the 16 hex digits between the dots of a token")
+        let id = ShortId::parse(text).or_else(|| JoinToken::find_id(text));
+        id.ok_or("expected a token, or the 16 hex digits between the dots of a token")
     };
     Command::new("token")
         .about("Create or revoke the tokens with which workers enrol.")
@@ -59,7 +61,7 @@ pub(crate) fn command() -> Command {
                         .value_name("ID")
                         .value_parser(id)
                         .required(true)
-                        .help("Id of the token, as in etcdctl host list."),
+                        .help("Id of the token, as in etcdctl host list, or the token."),
                 ),
         ])
 }
@@ -106,6 +108,11 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
 
 /// Reads the current secret. A file that a shell has just made for all to read gets a warning.
 fn read_secret(path: &Path) -> Result<Secret, Exit> {
+    if let Some(kind) = protection::find_secret("SECRET_FILE", &path.to_string_lossy()) {
+        return Err(Exit::usage(format!(
+            "--secret-file: expected the path of a file, not {kind}"
+        )));
+    }
     let text = match secrets::read_private(path) {
         Err(error @ SecretsError::OpenToAll(_)) => {
             stderr::line(format_args!("warning: {error}"));

@@ -87,6 +87,7 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         E::Refused(R::UnknownHost(_) | R::UnknownRole(_)) => StatusCode::NOT_FOUND,
         E::NameInUse(_)
         | E::Overtaken(_)
+        | E::Unprotected
         | E::Refused(
             R::NotManaged
             | R::Member(_)

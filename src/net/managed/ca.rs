@@ -127,7 +127,7 @@ impl HostKey {
     ) -> Result<(), Error> {
         let certificate = describe_client(name)?.self_signed(&self.0);
         let own = self.certify(certificate.map_err(Error::library)?.into())?;
-        let refusal = "it is no member with the CA of this worker: the join token is of another cluster, or its secret \
+        let refusal = "it is not a member with the CA of this worker: the join token is of another cluster, or its secret \
                        was replaced (etcdctl token new makes another)";
         connector.use_managed(own, Members::new(cas, refusal))
     }

@@ -1,6 +1,7 @@
 //! The enrolment of a worker. It checks in for as long as it runs: that enrols it, also again after a restore, tells the
 //! cluster that its name is in use, and brings it the CAs of new secrets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -16,17 +17,17 @@ use crate::access::hosts::check_name;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::Address;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
+use crate::cluster::secret::Secret;
 use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::Route;
-use crate::membership::client::list_reasons;
 use crate::membership::enrolment::{CheckIn, ENROLMENT_PATH, Verdict};
 use crate::net::http::Connection;
-use crate::net::managed::HostKey;
+use crate::net::managed::{Ca, HostKey};
 use crate::net::pool::Pool;
 use crate::net::tls::{self, Connector};
-use crate::net::{ConnectOptions, ProxyRule};
+use crate::net::{ConnectError, ConnectOptions, ProxyRule};
 use crate::server::managed::read_token;
 use crate::transport::http::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT};
 use crate::transport::timeouts::scaled;
@@ -139,6 +140,17 @@ impl Enrolment {
         }))
     }
 
+    /// Warns if one of `secrets` is that of the cluster.
+    pub(super) fn warn_of_secret(&self, secrets: &[Secret]) {
+        let mut cas = secrets.iter().flat_map(Ca::derive);
+        if cas.any(|ca| self.record.cas.contains(&ca.key)) {
+            warn!(
+                "this worker has the secret of the cluster, which gives all rights and which it does not need: remove \
+                 -peer-secret-file, or the credential etcd.peer-secret"
+            );
+        }
+    }
+
     /// Returns the reason why the last check-in failed, now and later.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
@@ -191,12 +203,8 @@ impl Enrolment {
             verdict = self.ask_any(registered, &mut reasons).await;
         }
         let Some(mut verdict) = verdict else {
-            reasons.sort_by(|one, other| one.0.cmp(&other.0));
             return Verdict {
-                message: Some(format!(
-                    "no member accepts this worker: {}",
-                    list_reasons(&reasons)
-                )),
+                message: Some(describe_failures(&reasons)),
                 ..Verdict::default()
             };
         };
@@ -233,19 +241,38 @@ impl Enrolment {
         None
     }
 
-    /// Sends one check-in. The token is sent only after the handshake has shown that the server is a member.
+    /// Checks in at one member. The token is offered only while the worker is not accepted, and only to a holder of the
+    /// token's own secret: another CA of this worker may be that of a stolen secret.
     async fn ask(&self, address: &Address) -> io::Result<Verdict> {
-        let options = ConnectOptions {
-            timeout: scaled(CONNECT_TIMEOUT),
-            keepalive: None,
-        };
-        let mut connection = match self.pool.take(address) {
+        let Record { name, key, cas, .. } = &self.record;
+        let is_due =
+            |token: &&JoinToken| self.refusal.borrow().is_some() && cas.contains(&token.claims.ca);
+        if let Some(token) = self.token.as_ref().filter(is_due) {
+            let pinned = Connector::required();
+            key.configure(&pinned, name, &[token.claims.ca])
+                .map_err(io::Error::other)?;
+            match connect(address, &pinned).await {
+                Ok(connection) => return self.send(connection, Some(token)).await,
+                // The member may have dropped that secret.
+                Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let connection = match self.pool.take(address) {
             Some(connection) => connection,
-            None => Connection::open(address, &self.tls, &ProxyRule::Direct, options).await?,
+            None => connect(address, &self.tls).await?,
         };
+        self.send(connection, None).await
+    }
+
+    async fn send(
+        &self,
+        mut connection: Connection,
+        token: Option<&JoinToken>,
+    ) -> io::Result<Verdict> {
         let body = serde_json::to_vec(&CheckIn {
             name: self.record.name.clone(),
-            token: self.token.as_ref().map(JoinToken::to_text),
+            token: token.map(JoinToken::to_text),
             cas: self
                 .record
                 .cas
@@ -292,6 +319,32 @@ impl Enrolment {
         info!(count = record.cas.len(), "CAs of the members recorded");
         Ok(!is_same)
     }
+}
+
+async fn connect(address: &Address, tls: &Connector) -> Result<Connection, ConnectError> {
+    let options = ConnectOptions {
+        timeout: scaled(CONNECT_TIMEOUT),
+        keepalive: None,
+    };
+    Connection::open(address, tls, &ProxyRule::Direct, options).await
+}
+
+/// Describes why no member responded, with each reason once.
+fn describe_failures(failures: &[(Address, io::Error)]) -> String {
+    let (mut groups, mut advice) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
+    for (address, error) in failures {
+        let group = groups.entry(error.to_string()).or_default();
+        group.insert(address.to_string());
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        if matches!(cause, Some(ConnectError::Tls(..))) {
+            advice = "; do the members run with -tls managed?";
+        }
+    }
+    let reasons = groups
+        .into_iter()
+        .map(|(reason, group)| format!("{}: {reason}", Vec::from_iter(group).join(", ")));
+    let reasons = reasons.collect::<Vec<_>>().join("; ");
+    format!("no member accepts this worker: {reasons}{advice}")
 }
 
 impl Record {

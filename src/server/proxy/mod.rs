@@ -66,6 +66,9 @@ impl Proxy {
         client.reserve_v3(&config).await?;
         let directory = bootstrap::open_for_proxy(&config, &tls.access)?;
         let enrolment = Enrolment::open(&config, directory.disk())?;
+        if let Some(enrolment) = &enrolment {
+            enrolment.warn_of_secret(&tls.access.secrets.current());
+        }
         let connector = enrolment.as_ref().map_or(&tls.access.pages, |own| &own.tls);
         let mut tracker = Tracker::new(&config, directory, connector.clone())?;
         tracker.refusal = enrolment.as_ref().map(Enrolment::refusal);

@@ -136,7 +136,7 @@ impl Tracker {
                 Err(fault) => Route {
                     fault: (self.refusal.as_ref())
                         .and_then(|refusal| refusal.borrow().clone())
-                        .or_else(|| Some(self.upstream.name_expiry(fault.to_string()))),
+                        .or_else(|| Some(self.explain(&fault))),
                     ..old.clone()
                 },
             };
@@ -154,6 +154,16 @@ impl Tracker {
             }
             sleep(INTERVAL).await;
         }
+    }
+
+    /// Describes a failed search, with advice for a proxy that has no TLS settings and meets TLS.
+    fn explain(&self, fault: &NoRoute) -> String {
+        let mut text = self.upstream.name_expiry(fault.to_string());
+        if text.contains("TLS") && !self.has_tls && self.refusal.is_none() && self.leader.is_none()
+        {
+            text.push_str("; if the members run with -tls managed, give this worker a join token");
+        }
+        text
     }
 
     /// Keeps the member in use while it has a leader; otherwise asks the other members, then the peers and the token.

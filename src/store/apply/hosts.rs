@@ -27,7 +27,7 @@ impl Store {
         let withdrawals = self.hosts.withdrawals;
         match change {
             _ if self.version < ClusterVersion::V4 => return Err(HostRefusal::NotManaged),
-            HostChange::Secure(_) if self.hosts.is_managed => {}
+            HostChange::Secure(_) if self.is_secured() => {}
             HostChange::Secure(roles) => self.secure(roles),
             _ if !self.hosts.is_managed => return Err(HostRefusal::NotManaged),
             HostChange::Enrol { name, .. }
@@ -58,6 +58,11 @@ impl Store {
             self.update_access_hash();
         }
         Ok(())
+    }
+
+    /// Returns whether [`HostChange::Secure`] was applied, and access control has not been disabled since.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.hosts.is_managed && self.access.enabled
     }
 
     /// Carries out [`HostChange::Secure`]. A step that is refused was done before: such a user or role stays as it is.

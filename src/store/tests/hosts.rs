@@ -83,10 +83,12 @@ fn securing_needs_version_4_and_acts_once() {
     assert!(rules.enabled && rules.roles[GUEST].is_empty());
     assert!(!rules.allows(&Principal::Anonymous, Need::Read, "/a"));
     run.done(Command::ChangeAccess(Change::RemoveRole("a".to_owned())));
-    run.done(Command::ChangeAccess(Change::Disable));
     let hash = run.store.hash();
     apply(&mut run.store, &[secure()]);
     assert_eq!(run.store.hash(), hash);
+    run.done(Command::ChangeAccess(Change::Disable));
+    apply(&mut run.store, &[secure()]);
+    assert!(run.store.access().enabled, "it acts again");
 }
 
 #[test]

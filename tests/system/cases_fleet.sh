@@ -75,6 +75,19 @@ fleet_check_hidden() {
     find /etc /run /var/lib/etcd* /var/log -type f -perm -o=r -exec grep -lsFf $file {} +; true"
 }
 
+# fleet_replace_secret: replace the secret on all members, by reloads.
+fleet_replace_secret() {
+  local file=/etc/credstore/etcd.peer-secret old new secrets host
+  old=$(host_run h1 cat "$file")
+  new=$(host_run h1 etcdctl secret new)
+  for secrets in "$old $new" "$new $old" "$new"; do
+    for host in h1 h2 h3; do
+      tr ' ' '\n' <<<"$secrets" | host_run "$host" "cat >$file; systemctl reload etcd"
+    done
+    within 60 host_run h1 "etcdctl doctor | grep -qF 'enrolled hosts (3) have every CA ($(wc -w <<<"$secrets"))'"
+  done
+}
+
 case_fleet_pki() {
   local host
   fleet_make_disks "$(print_block docs/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
@@ -116,6 +129,7 @@ case_fleet() {
   fleet_check_rights
   fleet_check_hidden h1 etcd.peer-secret
   fleet_check_hidden h4 etcd.join-token
+  fleet_replace_secret
 
   host_run h4 systemctl stop web
   within 30 fleet_serves h5

@@ -11,9 +11,10 @@ use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
 use super::join::Membership;
+use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
 use super::requests::{
-    AdminRequest, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
+    AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
 };
 use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Secret, Transcript};
@@ -30,6 +31,8 @@ pub struct Answers {
     policy: Arc<AdmissionPolicy>,
     /// The addresses of a static member list; empty without one.
     listed: Arc<[Address]>,
+    /// None without `-tls managed`.
+    presence: Option<PresenceHandler>,
     log_limit: Arc<LogLimit<IpAddr>>,
 }
 
@@ -57,6 +60,7 @@ impl Answers {
             administration,
             policy: Arc::new(policy),
             listed: Arc::default(),
+            presence: None,
             log_limit: Arc::default(),
         }
     }
@@ -65,6 +69,11 @@ impl Answers {
     pub(crate) fn with_static_list(mut self, listed: &[Address]) -> Self {
         self.listed = listed.into();
         self
+    }
+
+    /// Sets the handler of requests about enrolled hosts, which a member has with `-tls managed`.
+    pub(crate) fn with_presence(self, presence: Option<PresenceHandler>) -> Self {
+        Self { presence, ..self }
     }
 
     /// Returns the function for the listener.
@@ -90,7 +99,9 @@ impl Answers {
     /// Responds to a request to join. The host must prove that it may before anything else is done.
     async fn handle_join(&self, request: Request) -> Vec<u8> {
         let refuse = |refusal: Refusal| encode_response(Err(refusal), &NO_PROOF);
-        let (proofs, member) = match decode_join(&request.caller, &request.body) {
+        let marked = request.body.strip_prefix(&[HAS_TLS_MODE]);
+        let body = marked.unwrap_or(&request.body);
+        let (proofs, member) = match decode_join(&request.caller, body) {
             Ok(decoded) => decoded,
             Err(refusal) => return refuse(refusal),
         };
@@ -106,7 +117,10 @@ impl Answers {
         let authorized = self.authorize(&request, &member, &proofs, &transcript);
         let (grounds, secret) = match authorized.await {
             Ok(authorized) => authorized,
-            Err(refusal) => {
+            Err(mut refusal) => {
+                if self.presence.is_some() {
+                    refusal = refusal.for_managed_tls();
+                }
                 let Member {
                     name, id, peer_url, ..
                 } = &member;
@@ -118,7 +132,12 @@ impl Answers {
             }
         };
         let (name, id) = (member.name.clone(), member.id);
-        let response = self.admit(&request, member, grounds).await;
+        // It would stop as soon as it has the data, and its slot could cost the quorum.
+        let response = if marked.is_none() && self.is_managed() {
+            Err(Refusal::lacks_tls_mode())
+        } else {
+            self.admit(&request, member, grounds).await
+        };
         match &response {
             Ok(_) => info!(name, %id, "member admitted"),
             Err(refusal) => info!(name, %id, reason = %refusal, "request to join refused"),
@@ -126,6 +145,11 @@ impl Answers {
         let proof = secret.map(|secret| secret.prove(Prover::Member, &transcript));
         let json = response.map(|response| api::encode_join_answer(&response));
         encode_response(json, &proof.unwrap_or(NO_PROOF))
+    }
+
+    /// Returns whether the cluster uses managed TLS, or this member is about to turn it on.
+    fn is_managed(&self) -> bool {
+        self.presence.is_some() || self.membership.handle.applied().store.hosts().is_managed
     }
 
     /// Checks that a host may join. Also returns the secret that this member proves in return.
@@ -195,6 +219,11 @@ impl Answers {
     async fn handle_administration(&self, request: &Request) -> Result<Bytes, Refusal> {
         if let [CHANGE_MEMBER, json @ ..] = &request.body[..] {
             return self.administration.handle_member_change(json).await;
+        }
+        if let ([PRESENCE, body @ ..], Some(handle)) = (&request.body[..], &self.presence)
+            && let Some(presence) = Presence::decode(body)
+        {
+            return Ok(handle(&presence).to_string().into());
         }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {

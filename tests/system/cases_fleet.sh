@@ -75,6 +75,19 @@ fleet_check_hidden() {
     find /etc /run /var/lib/etcd* /var/log -type f -perm -o=r -exec grep -lsFf $file {} +; true"
 }
 
+# fleet_replace_secret: replace the secret on all members, by reloads.
+fleet_replace_secret() {
+  local file=/etc/credstore/etcd.peer-secret old new secrets host
+  old=$(host_run h1 cat "$file")
+  new=$(host_run h1 etcdctl secret new)
+  for secrets in "$old $new" "$new $old" "$new"; do
+    for host in h1 h2 h3; do
+      tr ' ' '\n' <<<"$secrets" | host_run "$host" "cat >$file; systemctl reload etcd"
+    done
+    within 60 host_run h1 "etcdctl doctor | grep -qF 'enrolled hosts (3) have every CA ($(wc -w <<<"$secrets"))'"
+  done
+}
+
 case_fleet_pki() {
   local host
   fleet_make_disks "$(print_block docs/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
@@ -89,8 +102,11 @@ case_fleet_pki() {
 }
 
 case_fleet() {
-  local host first second poller polls=$HOSTS_STATE/h1/polls
-  fleet_make_disks "$(print_block docs/fleet.md "Make the user-data" 1)" member member member worker worker balancer
+  local host first second poller polls=$HOSTS_STATE/h1/polls commands
+  commands=$(print_block docs/fleet.md "Make the user-data" 1)
+  is 2 grep -c . <<<"$commands"
+  commands+=$'\n'$(print_block docs/fleet.md "Make the user-data" 2)
+  fleet_make_disks "$commands" member member member worker worker balancer
   fleet_poll >"$polls" &
   poller=$!
   # shellcheck disable=SC2064 # The variable is local.
@@ -109,10 +125,11 @@ case_fleet() {
   trap - EXIT
   grep -E '^(2..|404) ' "$polls" && fail "an anonymous client was served"
   host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
-  is "h4 worker h5 worker h6 balancer" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
+  is "h4 worker h5 worker h6 worker" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
   fleet_check_rights
   fleet_check_hidden h1 etcd.peer-secret
   fleet_check_hidden h4 etcd.join-token
+  fleet_replace_secret
 
   host_run h4 systemctl stop web
   within 30 fleet_serves h5

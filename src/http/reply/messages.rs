@@ -78,8 +78,8 @@ pub(in crate::http) fn refused_access(refusal: &access::Refusal) -> Reply {
     message(status, refusal)
 }
 
-/// Returns the refusal of a host, or of a change of the hosts. A worker asks `leader` next.
-pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -> Reply {
+/// Returns the refusal of a host, or of a change of the hosts.
+pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
     use {HostError as E, HostRefusal as R};
     let status = match error {
         E::Unavailable(refused) => return refused_message(*refused),
@@ -89,6 +89,7 @@ pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -
         E::Refused(R::UnknownHost(_) | R::UnknownRole(_)) => StatusCode::NOT_FOUND,
         E::NameInUse(_)
         | E::Overtaken(_)
+        | E::Unprotected
         | E::Refused(
             R::NotManaged
             | R::Member(_)
@@ -108,7 +109,6 @@ pub(in crate::http) fn refused_host(error: &HostError, leader: Option<String>) -
     let verdict = Verdict {
         cas: Vec::new(),
         message: Some(error.to_string()),
-        leader,
     };
     whole(status, JSON, json::encode(&verdict))
 }

@@ -1,6 +1,7 @@
 //! The enrolment of a worker. It checks in for as long as it runs: that enrols it, also again after a restore, tells the
-//! leader that its name is in use, and brings it the CAs of new secrets.
+//! cluster that its name is in use, and brings it the CAs of new secrets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -16,17 +17,17 @@ use crate::access::hosts::check_name;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::Address;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
+use crate::cluster::secret::Secret;
 use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::Route;
-use crate::membership::client::list_reasons;
 use crate::membership::enrolment::{CheckIn, ENROLMENT_PATH, Verdict};
 use crate::net::http::Connection;
-use crate::net::managed::HostKey;
+use crate::net::managed::{Ca, HostKey};
 use crate::net::pool::Pool;
 use crate::net::tls::{self, Connector};
-use crate::net::{ConnectOptions, ProxyRule};
+use crate::net::{ConnectError, ConnectOptions, ProxyRule};
 use crate::server::managed::read_token;
 use crate::transport::http::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT};
 use crate::transport::timeouts::scaled;
@@ -54,7 +55,7 @@ pub(super) struct Enrolment {
     token: Option<JoinToken>,
     peers: Vec<Address>,
     discovery: Option<TokenDirectory>,
-    /// The connections to the member in use and to the leader.
+    /// The connection to the member in use.
     pool: Pool,
     refusal: watch::Sender<Option<String>>,
 }
@@ -134,9 +135,20 @@ impl Enrolment {
             token,
             peers: config.peers.clone(),
             discovery: crate::server::tls::token_directory(config)?,
-            pool: Pool::new(2, 2 * INTERVAL),
+            pool: Pool::new(1, 2 * INTERVAL),
             refusal: watch::Sender::new(Some("not enrolled yet".to_owned())),
         }))
+    }
+
+    /// Warns if one of `secrets` is that of the cluster.
+    pub(super) fn warn_of_secret(&self, secrets: &[Secret]) {
+        let mut cas = secrets.iter().flat_map(Ca::derive);
+        if cas.any(|ca| self.record.cas.contains(&ca.key)) {
+            warn!(
+                "this worker has the secret of the cluster, which gives all rights and which it does not need: remove \
+                 -peer-secret-file, or the credential etcd.peer-secret"
+            );
+        }
     }
 
     /// Returns the reason why the last check-in failed, now and later.
@@ -149,19 +161,15 @@ impl Enrolment {
         let mut warnings = RepeatFilter::default();
         loop {
             let members = route.borrow().members.clone();
-            let (verdict, unheard) = self.check_in(members).await;
+            let verdict = self.check_in(members).await;
             let mut is_done = !verdict.cas.is_empty();
             if is_done {
                 if self.refusal.send_replace(None).is_some() {
                     info!(name = self.record.name, "enrolled");
                 }
-                let unused = verdict
-                    .message
-                    .map(|why| format!("the new join token is not used: {why}"));
-                let unheard = unheard.map(|why| {
-                    format!("cannot check in at the leader, so a host with a token of this role may take this name: {why}")
-                });
-                let mut problems: Vec<_> = unused.into_iter().chain(unheard).collect();
+                let unused = verdict.message.into_iter();
+                let unused = unused.map(|why| format!("the new join token is not used: {why}"));
+                let mut problems: Vec<_> = unused.collect();
                 match self.trust(&verdict.cas) {
                     // The members learn of a change by the next check-in.
                     Ok(has_changed) => is_done = !has_changed,
@@ -182,9 +190,8 @@ impl Enrolment {
         }
     }
 
-    /// Returns the verdict of the leader, or else of any member, or else the reasons why none responded. With the verdict of
-    /// another member comes the reason why the leader gave none.
-    async fn check_in(&self, members: Vec<Address>) -> (Verdict, Option<String>) {
+    /// Returns the verdict of any member, or else the reasons why none responded.
+    async fn check_in(&self, members: Vec<Address>) -> Verdict {
         let known = members.into_iter().chain(self.peers.clone());
         let mut reasons = Vec::new();
         let mut verdict = self.ask_any(known.collect(), &mut reasons).await;
@@ -196,33 +203,18 @@ impl Enrolment {
             verdict = self.ask_any(registered, &mut reasons).await;
         }
         let Some(mut verdict) = verdict else {
-            reasons.sort_by(|one, other| one.0.cmp(&other.0));
-            let refusal = Verdict {
-                message: Some(format!(
-                    "no member accepts this worker: {}",
-                    list_reasons(&reasons)
-                )),
+            return Verdict {
+                message: Some(describe_failures(&reasons)),
                 ..Verdict::default()
             };
-            return (refusal, None);
         };
-        let mut unheard = None;
-        if let Some(Ok(leader)) = verdict.leader.as_deref().map(Address::parse) {
-            let decided = self.ask_any(vec![leader.clone()], &mut reasons).await;
-            if let Some(decided) = decided {
-                verdict = decided;
-            } else {
-                reasons.retain(|(address, _)| address.is_same_endpoint(&leader));
-                unheard = Some(list_reasons(&reasons));
-            }
-        }
         if verdict.cas.is_empty() {
             verdict.message = Some(format!(
                 "enrolment refused: {}",
                 verdict.message.unwrap_or_default()
             ));
         }
-        (verdict, unheard)
+        verdict
     }
 
     /// Asks one address after the other, except those that have failed, until a member decides.
@@ -249,19 +241,38 @@ impl Enrolment {
         None
     }
 
-    /// Sends one check-in. The token is sent only after the handshake has shown that the server is a member.
+    /// Checks in at one member. The token is offered only while the worker is not accepted, and only to a holder of the
+    /// token's own secret: another CA of this worker may be that of a stolen secret.
     async fn ask(&self, address: &Address) -> io::Result<Verdict> {
-        let options = ConnectOptions {
-            timeout: scaled(CONNECT_TIMEOUT),
-            keepalive: None,
-        };
-        let mut connection = match self.pool.take(address) {
+        let Record { name, key, cas, .. } = &self.record;
+        let is_due =
+            |token: &&JoinToken| self.refusal.borrow().is_some() && cas.contains(&token.claims.ca);
+        if let Some(token) = self.token.as_ref().filter(is_due) {
+            let pinned = Connector::required();
+            key.configure(&pinned, name, &[token.claims.ca])
+                .map_err(io::Error::other)?;
+            match connect(address, &pinned).await {
+                Ok(connection) => return self.send(connection, Some(token)).await,
+                // The member may have dropped that secret.
+                Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let connection = match self.pool.take(address) {
             Some(connection) => connection,
-            None => Connection::open(address, &self.tls, &ProxyRule::Direct, options).await?,
+            None => connect(address, &self.tls).await?,
         };
+        self.send(connection, None).await
+    }
+
+    async fn send(
+        &self,
+        mut connection: Connection,
+        token: Option<&JoinToken>,
+    ) -> io::Result<Verdict> {
         let body = serde_json::to_vec(&CheckIn {
             name: self.record.name.clone(),
-            token: self.token.as_ref().map(JoinToken::to_text),
+            token: token.map(JoinToken::to_text),
             cas: self
                 .record
                 .cas
@@ -308,6 +319,32 @@ impl Enrolment {
         info!(count = record.cas.len(), "CAs of the members recorded");
         Ok(!is_same)
     }
+}
+
+async fn connect(address: &Address, tls: &Connector) -> Result<Connection, ConnectError> {
+    let options = ConnectOptions {
+        timeout: scaled(CONNECT_TIMEOUT),
+        keepalive: None,
+    };
+    Connection::open(address, tls, &ProxyRule::Direct, options).await
+}
+
+/// Describes why no member responded, with each reason once.
+fn describe_failures(failures: &[(Address, io::Error)]) -> String {
+    let (mut groups, mut advice) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
+    for (address, error) in failures {
+        let group = groups.entry(error.to_string()).or_default();
+        group.insert(address.to_string());
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        if matches!(cause, Some(ConnectError::Tls(..))) {
+            advice = "; do the members run with -tls managed?";
+        }
+    }
+    let reasons = groups
+        .into_iter()
+        .map(|(reason, group)| format!("{}: {reason}", Vec::from_iter(group).join(", ")));
+    let reasons = reasons.collect::<Vec<_>>().join("; ");
+    format!("no member accepts this worker: {reasons}{advice}")
 }
 
 impl Record {

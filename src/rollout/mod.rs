@@ -10,6 +10,8 @@ mod overview;
 mod records;
 mod status;
 mod step;
+#[cfg(test)]
+mod tests;
 mod turns;
 
 pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Target};

@@ -7,6 +7,7 @@ mod images;
 mod membership;
 mod model;
 mod permits;
+mod records;
 mod transactions;
 mod verbs;
 mod versions;

@@ -1,0 +1,118 @@
+//! Rollouts and drains in the log and in an image.
+
+use data_encoding::HEXLOWER;
+
+use super::*;
+use crate::access::hosts::HostChange;
+use crate::rollout::{Cause, Change, Condition, Group, Keyspace, Phase, Request, Step, View};
+
+/// Returns a change of each kind, and of each kind of step. Each has an effect.
+fn all_changes() -> Vec<Change> {
+    let group = || Group {
+        api: Keyspace::V3,
+        key: "/app".to_owned(),
+        hook: "app".to_owned(),
+    };
+    let view = |index| View {
+        index,
+        state: format!("state {index}"),
+        content: "files".to_owned(),
+    };
+    let step = |seen, host: &str, step| Change::Step {
+        group: group(),
+        host: host.to_owned(),
+        request: Request {
+            seen,
+            at_once: 2,
+            recursive: true,
+            step,
+        },
+    };
+    let ask = || Step::Ask {
+        view: view(7),
+        condition: Condition::Unfinished,
+        is_retry: false,
+        is_overdue: true,
+    };
+    let failed = |phase| Step::Failed {
+        view: view(7),
+        phase,
+        reason: "exit 1".to_owned(),
+        is_new: false,
+    };
+    let drain = |seen, host: &str, cause, reason: Option<&str>| Change::Drain {
+        host: host.to_owned(),
+        cause,
+        reason: reason.map(str::to_owned),
+        seen,
+    };
+    vec![
+        step(1, "w1", Step::Applied { view: view(5) }),
+        step(2, "w1", ask()),
+        step(3, "w1", failed(Phase::RolledBack)),
+        Change::Resume {
+            group: group(),
+            seen: 4,
+        },
+        Change::Release {
+            group: group(),
+            host: "w1".to_owned(),
+            seen: 5,
+        },
+        step(6, "w2", failed(Phase::Failed)),
+        step(7, "w3", Step::Applied { view: view(9) }),
+        step(8, "w3", Step::Leave),
+        drain(9, "w1", Cause::Operator, Some("new disk")),
+        drain(10, "w1", Cause::Reboot, None),
+        drain(11, "w4", Cause::Reboot, Some("kernel")),
+        Change::Forget("w4".to_owned()),
+    ]
+}
+
+/// Applies a change through its log entry; returns whether it was accepted.
+fn apply(store: &mut Store, change: &Change) -> bool {
+    let body = codec::encode_record_change(change);
+    assert!(codec::is_forwardable(&body));
+    assert!((1..body.len()).all(|length| !codec::is_forwardable(&body[..length])));
+    let entry = codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, &body)).expect("valid");
+    store.apply_entry(&entry, 1, &mut Vec::new()).is_ok()
+}
+
+#[test]
+fn records_need_cluster_version_4() {
+    let mut store = Store::new(HistoryLimits::default());
+    assert!(!apply(&mut store, &all_changes()[0]) && !store.records().is_used());
+}
+
+#[test]
+fn records_are_in_the_hash_keep_their_bytes_and_move_no_index() {
+    let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+    let indices = (store.index(), store.keyspace().revision());
+    for change in all_changes() {
+        let hash = store.hash();
+        assert!(
+            apply(&mut store, &change) && store.hash() != hash,
+            "{change:?}"
+        );
+    }
+    assert_eq!((store.index(), store.keyspace().revision()), indices);
+    let encode = |store: &Store| image::encode(store).collect::<Vec<_>>().concat();
+    // The commands, and the image after them.
+    let commands = all_changes().into_iter();
+    let parts = commands.map(|change| codec::encode_record_change(&change).to_vec());
+    let parts = parts.chain([encode(&store)]);
+    let text: String = parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").collect();
+    let mut managed = store.clone();
+    (managed.change_hosts(&HostChange::Secure([].into()))).expect("secured");
+    for store in [store, managed] {
+        let decoded = image::decode(&encode(&store), HistoryLimits::default()).expect("valid");
+        assert_eq!(
+            (decoded.records(), decoded.hosts()),
+            (store.records(), store.hosts())
+        );
+    }
+    assert_eq!(
+        text,
+        include_str!("../../../tests/data/cluster-version-4/records.hex")
+    );
+}

@@ -119,6 +119,8 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress before a change that may begin, and has not yet.
     before: Option<Progress>,
+    /// The view that has passed, until that is reported. Otherwise keys that keep changing would leave the turn with one host.
+    passed: Option<View>,
     /// Whether the operator has asked to try a state again.
     is_retry_ordered: bool,
     seen: u64,
@@ -186,6 +188,7 @@ impl Machine {
             saved: Some(saved),
             save_error: None,
             before: None,
+            passed: None,
             is_retry_ordered: false,
             seen: 0,
             sent: None,
@@ -310,8 +313,11 @@ impl Machine {
         };
         let step = match &self.progress {
             Progress::Settled => {
-                let view = self.target.as_ref().filter(|target| target.is_current)?;
-                let view = view.view.clone();
+                let current = self.target.as_ref().filter(|target| target.is_current);
+                let view = current
+                    .map(|target| &target.view)
+                    .or(self.passed.as_ref())?
+                    .clone();
                 Step::Applied { view }
             }
             Progress::Failed { attempt, reason } => {
@@ -456,6 +462,9 @@ impl Machine {
                 if let Progress::Undone { is_reported, .. } = &mut self.progress {
                     *is_reported = true;
                 }
+                if self.passed.take().is_some() {
+                    self.asking = Timer::until(now + PAUSE);
+                }
                 self.reported = Some((step, now + REPORT_INTERVAL));
             }
             Verdict::Wait(obstacle) => self.wait_for(obstacle, now),
@@ -488,7 +497,7 @@ impl Machine {
         match outcome {
             Outcome::Passed => {
                 self.progress = Progress::Settled;
-                (self.applying, self.asking) = (Timer::default(), Timer::until(now + PAUSE));
+                (self.applying, self.passed) = (Timer::default(), Some(attempt.view));
                 if let Some(target) = &mut self.target {
                     (target.is_current, target.is_new) = (true, false);
                 }

@@ -93,7 +93,8 @@ def check_a_dead_host_keeps_its_turn_until_release(member, worker):
     index = set_key(member, 8081)
     assert take_step(worker, "ask", index) == "accepted"
     command = [member.fleet.programs / "etcdctl", "-C", f"unix://{member.socket}", "-o", "json", "rollout", "wait"]
-    done = subprocess.run([*command, "/config/app", "--timeout", "0.5"], capture_output=True, timeout=TIMEOUT, check=False)
+    command += ["/config/app", "--timeout", "0.5"]
+    done = subprocess.run(command, capture_output=True, timeout=TIMEOUT, check=False)
     assert (done.returncode, json.loads(done.stdout)["pending"]) == (5, ["n1", "w1"])
     assert "has the turn" in json.loads(done.stderr)["message"]
     assert call(worker.as_root(), "GET", "/v2/self")[1]["turns"] == [APP]

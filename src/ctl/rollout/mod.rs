@@ -96,11 +96,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ));
     };
     let selection = Selection::read(matches);
-    session::run(global, async |session| {
+    // For `wait`, `--timeout` is not that of each response.
+    let mut global = global.clone();
+    let limit = global.timeout.take_if(|_| verb == "wait");
+    session::run(&global, async |session| {
         let overview = session.client.fetch_rollouts().await?;
         let overview = selection.filter(overview)?;
         match verb {
-            "wait" => wait::run(session, &selection, overview, global.timeout).await,
+            "wait" => wait::run(session, &selection, overview, limit).await,
             "resume" => resume(session, overview).await,
             "release" => {
                 let host = args::text(matches, "host").unwrap_or_default();

@@ -16,8 +16,8 @@ use crate::rollout::{Group, ListedHost, ListedRollout, Overview, Phase};
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time for asking which hosts are silent, after the wait.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a response at the end of the wait, and after it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The index of the store and the digest of the keys when the wait began.
 ///
@@ -94,13 +94,15 @@ pub(super) async fn run(
     let limit = limit.unwrap_or(TIMEOUT);
     let deadline = Instant::now() + limit;
     let targets = Targets::read(session, &overview.rollouts).await?;
-    let (mut rollouts, mut outage) = (overview.rollouts, None);
+    let mut rollouts = overview.rollouts;
+    let mut outage;
     let verdict = loop {
         // The first overview is older than the targets.
-        match timeout_at(deadline, session.client.fetch_rollouts()).await {
+        let patience = deadline.max(Instant::now() + RESPONSE_TIMEOUT);
+        match timeout_at(patience, session.client.fetch_rollouts()).await {
             Ok(Ok(overview)) => (rollouts, outage) = (selection.filter(overview)?.rollouts, None),
             Ok(Err(error)) => outage = Some(Exit::from(error)),
-            Err(_) => break Some(format!("not complete after {} s", limit.as_secs_f64())),
+            Err(_) => outage = Some(Exit::refused("no response")),
         }
         if outage.is_none() {
             if rollouts
@@ -113,10 +115,13 @@ pub(super) async fn run(
                 break Some("halted".to_owned());
             }
         }
+        if Instant::now() >= deadline {
+            break Some(format!("not complete after {} s", limit.as_secs_f64()));
+        }
         sleep(POLL_INTERVAL).await;
     };
     let silent = if verdict.is_some() {
-        let survey = timeout(SURVEY_TIMEOUT, find_silent(session, &rollouts)).await;
+        let survey = timeout(RESPONSE_TIMEOUT, find_silent(session, &rollouts)).await;
         survey.unwrap_or_else(|_| Err("cannot tell which hosts are silent: no response".to_owned()))
     } else {
         Err(String::new())

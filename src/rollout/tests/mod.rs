@@ -271,15 +271,19 @@ fn the_records_are_bounded() {
     );
 }
 
-fn machine(at_once: Option<u32>, saved: Progress, state: &str) -> Machine {
-    let recursive = true;
-    let mut machine = Machine::new(Options { at_once, recursive }, saved);
-    machine.observe(Target {
+fn target(state: &str) -> Target {
+    Target {
         view: view(5, state),
         is_current: false,
         is_new: false,
         can_roll_back: true,
-    });
+    }
+}
+
+fn machine(at_once: Option<u32>, saved: Progress, state: &str) -> Machine {
+    let recursive = true;
+    let mut machine = Machine::new(Options { at_once, recursive }, saved);
+    machine.observe(target(state));
     machine
 }
 
@@ -351,4 +355,30 @@ fn a_host_fails_visibly_without_the_cluster_and_waits_only_so_long_for_another()
             "waiting for its turn: a goes first"
         );
     }
+}
+
+#[test]
+fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
+    let (mut disk, now) = (Progress::default(), Instant::now());
+    let mut machine = machine(Some(1), disk.clone(), "x");
+    let accepted = || {
+        Ok::<_, String>(Answer {
+            revision: 3,
+            verdict: Verdict::Accepted,
+        })
+    };
+    assert!(matches!(machine.next(now), Action::Send(_)));
+    machine.answered(accepted(), now);
+    assert_eq!(act(&mut machine, &mut disk, now), Action::Apply);
+    machine.applied(Outcome::Passed, now);
+    machine.observe(target("y"));
+    let Action::Send(Request { step, .. }) = act(&mut machine, &mut disk, now) else {
+        panic!("no request");
+    };
+    assert_eq!(step, Step::Applied { view: view(5, "x") });
+    machine.answered(accepted(), now);
+    assert!(
+        matches!(machine.next(now), Action::Wait(Some(_))),
+        "others go first"
+    );
 }

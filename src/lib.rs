@@ -100,6 +100,7 @@ mod nearest;
 pub mod net;
 mod plural;
 mod proto;
+mod report;
 mod rollout;
 #[doc(hidden)]
 pub mod server;

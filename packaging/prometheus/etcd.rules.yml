@@ -159,3 +159,19 @@ groups:
         annotations:
           summary: "The last backup on {{ $labels.instance }} failed, or the next one is overdue."
           action: "journalctl -u etcd-backup, on that host, has the reason. Then: systemctl start etcd-backup."
+
+      - alert: EtcdHostFailing
+        expr: max by (job, check) (oxetcd_hosts_failing{check!="silent"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts with a failing {{ $labels.check }}: {{ $value }}."
+          action: "etcdctl doctor, as root on a member, names them and the causes."
+
+      - alert: EtcdHostSilent
+        expr: min by (job) (oxetcd_hosts_failing{check="silent"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts that do not report and are not drained: {{ $value }}."
+          action: "etcdctl host list names them. Start etcd there, or run etcdctl host forget for one that is gone."

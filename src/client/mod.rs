@@ -16,6 +16,7 @@ mod probe;
 mod records;
 mod redirect;
 mod refusal;
+pub(crate) mod report;
 mod request;
 mod response;
 mod sync;

@@ -12,6 +12,7 @@ pub mod bench;
 mod client_config;
 mod cluster;
 mod exit_code;
+mod fleet;
 mod global;
 mod health;
 mod hook;

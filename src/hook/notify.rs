@@ -1,5 +1,5 @@
 //! Reporting the status of all watches of this process: to systemd, if it started the process with Type=notify,
-//! and to the status files.
+//! to the status files, and to the daemon of this host.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 use super::status::{self, EXTENSION, HookStatus, Statuses};
+use crate::client::report::Publisher;
 use crate::host::atomic_file;
 
 /// The shortest time between two reports.
@@ -29,6 +30,8 @@ pub(super) struct Notify {
     directory: Option<PathBuf>,
     /// The last status line that systemd was sent.
     sent: RefCell<String>,
+    /// None for `exec-watch`.
+    publisher: Option<Publisher>,
 }
 
 impl Notify {
@@ -40,6 +43,21 @@ impl Notify {
             changed: RefCell::default(),
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
+            publisher: None,
+        }
+    }
+
+    /// Reports to the daemon of this host too.
+    pub(super) fn with_publisher(self, publisher: Publisher) -> Self {
+        let publisher = Some(publisher);
+        Self { publisher, ..self }
+    }
+
+    /// Tells the daemon that the hooks end.
+    pub(super) async fn finish(&self) {
+        if let Some(publisher) = &self.publisher {
+            publisher.set(status::to_items(&self.hooks.borrow()));
+            publisher.finish().await;
         }
     }
 
@@ -103,6 +121,9 @@ impl Notify {
             return;
         };
         let hooks = self.hooks.borrow();
+        if let Some(publisher) = &self.publisher {
+            publisher.set(status::to_items(&hooks));
+        }
         for name in self.changed.take() {
             let path = directory.join(format!("{name}{EXTENSION}"));
             let written = match hooks.get(&name) {

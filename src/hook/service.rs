@@ -24,6 +24,7 @@ use super::shutdown::{Shutdown, Stage};
 use super::status;
 use super::subject::Api;
 use crate::client::Client;
+use crate::client::report::Publisher;
 
 /// The interval at which hook files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -114,8 +115,9 @@ pub(crate) async fn run_hooks(
     print: PrintLine,
 ) -> Result<(), RunError> {
     let names = hooks.keys().cloned();
+    let notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
     let mut service = Service {
-        notify: Rc::new(Notify::new(names, Some(&set.state))),
+        notify: Rc::new(notify),
         is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),
         changes: Changes::new(&set).map_err(RunError::Signal)?,
         set,
@@ -132,7 +134,9 @@ pub(crate) async fn run_hooks(
             None => service.refuse(name),
         }
     }
-    service.run_until_stopped(shutdown).await
+    let result = service.run_until_stopped(shutdown).await;
+    service.notify.finish().await;
+    result
 }
 
 /// A hook that runs, or that a failure has stopped.

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::plural::counted;
+use crate::report::{Item, Items, Level};
 use serde::{Deserialize, Serialize};
 
 /// The extension of a status file.
@@ -100,6 +101,15 @@ impl Condition {
             Self::UpToDate => "up to date",
         }
     }
+
+    /// Returns its severity in the report of this host.
+    fn level(self) -> Level {
+        match self {
+            Self::Waiting | Self::Failing | Self::Stopped | Self::RolledBack => Level::Problem,
+            Self::NotRunning | Self::Partial => Level::Warning,
+            Self::Running | Self::UpToDate => Level::Ok,
+        }
+    }
 }
 
 impl HookStatus {
@@ -185,6 +195,26 @@ impl HookStatus {
 impl std::fmt::Display for Failing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}, {}", self.cause, counted(self.tries, "try", "tries"))
+    }
+}
+
+/// Returns the hooks for the report of this host.
+pub(crate) fn to_items(hooks: &Statuses) -> Items {
+    let to_item = |(name, hook): (&String, &HookStatus)| {
+        let condition = hook.condition();
+        let least = hook
+            .elsewhere
+            .as_ref()
+            .map_or(Level::Ok, |_| Level::Warning);
+        let item = Item::new(name, condition.name(), condition.level().max(least));
+        Item {
+            index: hook.index,
+            ..item.with_key(&hook.key).with_detail(hook.detail(now()))
+        }
+    };
+    Items {
+        hooks: hooks.iter().map(to_item).collect(),
+        ..Items::default()
     }
 }
 

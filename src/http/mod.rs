@@ -11,6 +11,7 @@ mod auth;
 mod conn;
 mod endpoint;
 mod http1;
+mod local;
 mod ops;
 pub mod port;
 pub(crate) mod proxy;
@@ -66,6 +67,7 @@ use crate::config::V3Limits;
 use crate::consensus::Handle;
 use crate::membership::admin::Administration;
 use crate::net::tls::Connector;
+use crate::report::FLEET_PATH;
 use crate::service::Service;
 use crate::transport::Stats;
 use auth::caller::Unidentified;
@@ -181,6 +183,10 @@ impl ApiState {
                 route::client(&path).or_else(|| route::peer(&path))
             }
             Port::Client => route::client(&path),
+            // Standbys report here. The view is for clients, whom the client port may require more of.
+            Port::Peer(_) if path == FLEET_PATH && request.method() == Method::PUT => {
+                Some(Route::Fleet)
+            }
             Port::Peer(_) => route::peer(&path).or_else(|| {
                 ops::relay::parse_at_peer_port(self, source, &path).map(Route::Monitoring)
             }),
@@ -224,6 +230,10 @@ impl ApiState {
             Route::Records(route) => {
                 Box::pin(v2::records::handle(self, route, (source, &caller), request)).await
             }
+            Route::Fleet if request.method() == Method::PUT => {
+                Box::pin(v2::fleet::store(self, source, request)).await
+            }
+            Route::Fleet => Box::pin(v2::fleet::view(self, &caller)).await,
             Route::Version => v2::about::version(),
             Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
             Route::Relay(id, route) => {
@@ -234,7 +244,7 @@ impl ApiState {
             Route::ClusterVersion => {
                 Box::pin(v2::about::cluster_version(self, request.method())).await
             }
-            Route::Leader => v2::about::leader(self),
+            Route::Leader => v2::fleet::confirm(self, source, request, v2::about::leader(self)),
             Route::Machines => v2::about::machines(self),
             Route::SelfStats => v2::stats::own(self),
             Route::StoreStats => v2::stats::store(self),
@@ -335,7 +345,7 @@ impl ApiState {
         }
         let has_message = matches!(
             route,
-            Route::Member(_) | Route::Auth(_) | Route::Hosts(_) | Route::Records(_)
+            Route::Member(_) | Route::Auth(_) | Route::Hosts(_) | Route::Records(_) | Route::Fleet
         );
         let denied = match caller {
             Ok(caller) if need.is_none_or(|need| rules.allows(&caller, need, "")) => {

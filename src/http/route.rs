@@ -14,6 +14,7 @@ use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::membership::enrolment::ENROLMENT_PATH;
+use crate::report::FLEET_PATH;
 use crate::store::count_names;
 
 /// A route, on either port.
@@ -59,6 +60,8 @@ pub(super) enum Route<'a> {
     Hosts(HostRoute<'a>),
     /// Rollouts and drains.
     Records(RecordRoute<'a>),
+    /// The view of all hosts, and the report of one.
+    Fleet,
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -125,6 +128,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         "/" => Some(Route::Root),
         "/version" => Some(Route::Version),
         ENROLMENT_PATH => Some(Route::Enrolment),
+        FLEET_PATH => Some(Route::Fleet),
         "/v2/txn" => Some(Route::Transaction),
         "/v2/snapshot" => Some(Route::Backup),
         "/v2/alarms" => Some(Route::Alarms),
@@ -185,12 +189,13 @@ fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
 }
 
 impl Route<'_> {
-    /// Returns the permission that this method needs; `None` if it depends on the keys.
+    /// Returns the permission that this method needs; `None` if the handler decides.
     pub(super) fn need(self, method: &Method) -> Option<Need> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
             Self::Records(route) => return route.need(),
+            Self::Fleet if reads => return None,
             Self::Version
             | Self::Monitoring(_)
             | Self::Relay(..)
@@ -204,6 +209,7 @@ impl Route<'_> {
             | Self::Root
             | Self::Takeover
             | Self::Enrolment
+            | Self::Fleet
             | Self::Console(_) => Need::Nothing,
             Self::Auth(AuthRoute::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
                 Need::Nothing
@@ -268,7 +274,7 @@ impl Route<'_> {
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")
             }
-            Self::ClusterVersion | Self::Peer(PeerPage::Settings) => {
+            Self::ClusterVersion | Self::Fleet | Self::Peer(PeerPage::Settings) => {
                 (reads || *method == Method::PUT, "GET, HEAD, PUT, OPTIONS")
             }
             Self::Alarms | Self::Peer(PeerPage::Member(_)) => (

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::AdmissionPolicy;
 use super::client::ask_leader;
+use super::reports::Reports;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, Settings};
@@ -35,6 +36,7 @@ pub struct Administration {
     pub(super) is_etcd3: bool,
     /// Whether this member accepts a proof for joining that also counts with access control.
     accepts_proof: bool,
+    pub(crate) reports: Arc<Reports>,
 }
 
 /// The member that carries out a request.
@@ -47,6 +49,7 @@ impl Administration {
     /// Creates the administration for the member `local`, whose driver is `handle`.
     pub fn new(handle: Handle, local: Local) -> Self {
         Self {
+            reports: Reports::new(handle.clone(), local.clone(), None),
             handle,
             local: Arc::new(local),
             settings: Arc::default(),
@@ -58,6 +61,11 @@ impl Administration {
     /// Sets whether this member is configured with etcd 3's options.
     pub(crate) fn with_etcd3(self, is_etcd3: bool) -> Self {
         Self { is_etcd3, ..self }
+    }
+
+    /// Sets the reports that this member serves.
+    pub(crate) fn with_reports(self, reports: Arc<Reports>) -> Self {
+        Self { reports, ..self }
     }
 
     /// Sets the policy by which this member admits hosts.

@@ -13,6 +13,7 @@ use super::api;
 use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
+use super::reports::READ_REPORTS;
 use super::requests::{
     AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
 };
@@ -224,6 +225,9 @@ impl Answers {
             && let Some(presence) = Presence::decode(body)
         {
             return Ok(handle(&presence).to_string().into());
+        }
+        if let [READ_REPORTS, json @ ..] = &request.body[..] {
+            return self.administration.reports.respond(json);
         }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {

@@ -9,6 +9,7 @@
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - `enrolment`: the JSON with which hosts are enrolled and listed. `presence`: their check-ins, on the way to the leader.
+//! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
 
 pub mod access;
@@ -24,6 +25,7 @@ mod permit;
 pub(crate) mod presence;
 pub(crate) mod probe;
 mod reconfiguration;
+pub(crate) mod reports;
 pub mod requests;
 pub mod secrets;
 mod static_list;

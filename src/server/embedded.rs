@@ -42,7 +42,15 @@ impl Embedded {
                 config.data_dir.display()
             )));
         };
-        let member = Member::start(config, &Arc::default(), *prepared, &thread, &access, None)?;
+        let member = Member::start(
+            config,
+            &Arc::default(),
+            *prepared,
+            &thread,
+            &access,
+            None,
+            None,
+        )?;
         let mut embedded = Self {
             member,
             _thread: thread,

@@ -23,11 +23,13 @@ use crate::consensus::{End, Handle, Running, Settings, Start};
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::presence::PresenceHandler;
+use crate::membership::reports::Reports;
 use crate::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,
 };
 use crate::net::RuntimeThread;
 use crate::net::tls::Connector;
+use crate::report::own::Reporter;
 use crate::service::Service;
 use crate::store::HistoryLimits;
 use crate::transport::{
@@ -101,6 +103,7 @@ impl Member {
         thread: &RuntimeThread,
         access: &PeerAccess,
         managed: Option<ManagedTls>,
+        reporter: Option<Arc<Reporter>>,
     ) -> Result<Self, Failure> {
         let needed_index = needed_index(&prepared);
         let PreparedMember {
@@ -126,7 +129,9 @@ impl Member {
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
+        let reports = Reports::new(handle.clone(), local.clone(), reporter);
         let administration = Administration::new(handle.clone(), local.clone())
+            .with_reports(reports.clone())
             .with_etcd3(config.is_etcd3)
             .with_policy(&policy);
         let for_hosts = (managed.as_ref()).map(|own| (own.tls.clone(), administration.clone()));
@@ -145,6 +150,7 @@ impl Member {
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
+        tasks.spawn(reports.follow());
         let path = directory.path().to_path_buf();
         tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));
         let handlers = handlers(inbox, &disk, &handle, answers);

@@ -19,6 +19,7 @@ mod other_etcd;
 mod ports;
 mod program;
 mod proxy;
+mod reporting;
 pub mod standby;
 mod tls;
 mod unix_socket;
@@ -45,6 +46,7 @@ use crate::http::{
 };
 use crate::limits;
 use crate::net::RuntimeThread;
+use crate::report::{self, own::Reporter};
 use crate::store::HistoryLimits;
 use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;
@@ -65,6 +67,7 @@ pub struct Server {
     /// That of `-metrics-addr`.
     monitoring: Option<Port>,
     metrics: Arc<ServerMetrics>,
+    reporter: Arc<Reporter>,
     /// The thread of the peer port and of the connections to peers.
     thread: RuntimeThread,
     tls: Tls,
@@ -121,6 +124,8 @@ impl Server {
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
         let mut client = client.with_socket(socket.transpose()?);
+        let reporter = reporting::open(&config, &tls, report::Role::Member);
+        client.options.reporter = Some(reporter.clone());
         let urls = (client.url(&config.client)?, peer.url(&config.peer)?);
         log_addresses(&config, &urls);
         let v3_url = client.reserve_v3(&config).await?;
@@ -164,6 +169,7 @@ impl Server {
             peer,
             monitoring,
             metrics,
+            reporter,
             thread,
             tls,
             registering,
@@ -301,6 +307,8 @@ impl Server {
             managed::check_kept(&self.config)?;
         }
         let (access, managed) = (&self.tls.access, self.tls.managed.clone());
+        self.reporter
+            .identify(&prepared.member.name, report::Role::Member);
         Member::start(
             &self.config,
             &self.metrics,
@@ -308,6 +316,7 @@ impl Server {
             &self.thread,
             access,
             managed,
+            Some(self.reporter.clone()),
         )
     }
 
@@ -408,12 +417,23 @@ impl Server {
 
     fn stand_by(&mut self, prepared: Box<PreparedStandby>) -> Result<(), Failure> {
         let (stop, stopped) = watch::channel(false);
+        self.reporter
+            .identify(&prepared.spec.name, report::Role::Standby);
+        let mut ended = stopped.clone();
         let standby = Standby::new(
             prepared,
             connection_policy(&self.config, &self.metrics, stopped),
             stop,
         );
         self.show_standby(&standby)?;
+        let (reporter, tls) = (self.reporter.clone(), self.tls.access.pages.clone());
+        let reporting = reporting::report_as_standby(reporter, tls, standby.leader());
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = ended.wait_for(|&stop| stop) => {}
+                () = reporting => {}
+            }
+        });
         self.role = Role::Standby(Box::new(standby));
         Ok(())
     }

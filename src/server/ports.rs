@@ -308,6 +308,7 @@ impl Port {
         let (protocols, budget) = (self.protocols.clone(), self.budget.clone());
         let socket_options = ListenerOptions {
             proxy: self.options.proxy.clone(),
+            reporter: self.options.reporter.clone(),
             ..ListenerOptions::default()
         };
         let listeners = listeners.into_iter().map(|listener| {

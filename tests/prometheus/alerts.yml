@@ -142,6 +142,28 @@ tests:
       - expr: count(ALERTS{alertname="EtcdClientsRefused", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: EtcdHostFailing
+    interval: 15s
+    input_series:
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n1",check="hook"}', values: 1x40}
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n2",check="hook"}', values: 1x40}
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n2",check="backup"}', values: 0x40}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="EtcdHostFailing", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: EtcdHostSilent
+    interval: 15s
+    input_series:
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n1",check="silent"}', values: 9x120}
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n2",check="silent"}', values: 0x60 1x60}
+    promql_expr_test:
+      - expr: count(ALERTS)
+        eval_time: 14m
+        exp_samples: []
+      - expr: count(ALERTS{alertname="EtcdHostSilent", alertstate="firing"})
+        eval_time: 29m
+        exp_samples: [{labels: '{}', value: 1}]
   - name: a healthy cluster
     interval: 15s
     input_series:

@@ -125,7 +125,7 @@ case_fleet() {
   trap - EXIT
   grep -E '^(2..|404) ' "$polls" && fail "an anonymous client was served"
   host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
-  is "h4 worker h5 worker h6 worker" host_run h1 "etcdctl host list | awk 'NR > 1 { print \$1, \$2 }' | xargs"
+  is "h4 worker h5 worker h6 worker" host_run h1 "etcdctl host list --enrolled | awk 'NR > 1 { print \$1, \$2 }' | xargs"
   fleet_check_rights
   fleet_check_hidden h1 etcd.peer-secret
   fleet_check_hidden h4 etcd.join-token

@@ -59,6 +59,11 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         ],
         "the decisions of a rollout are pure",
     ),
+    (
+        "src/report",
+        &["std::fs", "std::net", "tokio", "hyper", "crate::store"],
+        "reports are soft state, which both the server and its clients know",
+    ),
     ("src/access", IMPURE, "who may do what is plain data"),
     (
         "src/cluster",
@@ -273,6 +278,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/proto",
     "src/grpc/codec.rs",
     "src/membership",
+    "src/report",
     "src/client",
     "src/hook",
     "src/rollout/",

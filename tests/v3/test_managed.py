@@ -189,7 +189,7 @@ def check_clients(fleet):
     admin = fleet.add_client("alice", "root", "--browser")
     run("openssl", "pkcs12", "-noout", "-in", admin / "etcd.p12", "-passin", f"file:{admin / 'etcd.p12.password'}")
     files = ["--ca-file", admin / "etcd.ca", "--cert-file", admin / "etcd.cert", "--key-file", admin / "etcd.key"]
-    assert "monitor" in fleet.ctl("-C", f"https://127.0.0.1:{member.port}", *files, "host", "list")
+    assert "monitor" in fleet.ctl("-C", f"https://127.0.0.1:{member.port}", *files, "host", "list", "--enrolled")
     assert "taken" in member.ctl("host", "add", "w1", "--role", "root", "--dir", fleet.folder / "taken", status=4)
     assert request(connect(member.port, admin, admin / "etcd.ca"), "GET", "/mod/dashboard/")[0] == 200
     assert '{"level":"ok","check":"managed TLS"' in member.diagnose()
@@ -263,7 +263,7 @@ def check_revocation(fleet, kept, revoked):
 def check_revoked_token(fleet, worker, token):
     member, name = fleet.members[0], token.split(".")[1]
     assert "stay enrolled: w1, w2" in member.ctl("token", "revoke", name)
-    assert f"w1       worker  enrolled  {name} (revoked)" in member.ctl("host", "list")
+    assert f"w1       worker  enrolled  {name} (revoked)" in member.ctl("host", "list", "--enrolled")
     late = fleet.start_worker("late", token)
     # Once enrolled, a worker needs no token.
     fleet.restart_worker(worker, None).wait_until_served()

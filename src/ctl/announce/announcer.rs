@@ -11,9 +11,11 @@ use super::SECOND;
 use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::{Action, Claim};
 use crate::announce::health::Health;
+use crate::client::report::Publisher;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
 use crate::host::{stderr, systemd};
+use crate::report::{Item, Items, Level};
 
 /// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -29,6 +31,7 @@ pub(super) enum State {
 pub(super) struct Announcer<'a, K> {
     global: &'a GlobalOptions,
     entry: Entry<'a>,
+    publisher: &'a Publisher,
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
@@ -42,10 +45,15 @@ pub(super) struct Announcer<'a, K> {
 }
 
 impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
-    pub(super) fn new(global: &'a GlobalOptions, entry: Entry<'a>) -> Self {
+    pub(super) fn new(
+        global: &'a GlobalOptions,
+        entry: Entry<'a>,
+        publisher: &'a Publisher,
+    ) -> Self {
         Self {
             global,
             entry,
+            publisher,
             keyspace: None,
             claim: Claim::default(),
             removal: None,
@@ -63,6 +71,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             let mut next = Instant::now() + ttl / 3;
             let (is_wanted, status) = match &state {
                 State::Running(Health::Unknown) => {
+                    self.publish("starting", Level::Warning, "");
                     let _ = changes.changed().await;
                     continue;
                 }
@@ -75,6 +84,13 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             };
             match self.update(is_wanted).await {
                 Ok(left) => {
+                    match &state {
+                        State::Running(Health::Passing) => self.publish("announced", Level::Ok, ""),
+                        State::Running(Health::Failing(reason)) => {
+                            self.publish("failing", Level::Problem, &reason.to_string());
+                        }
+                        State::Running(Health::Unknown) | State::Stopping => {}
+                    }
                     self.report(match left {
                         None => status,
                         Some(left) if state == State::Stopping => left,
@@ -88,11 +104,15 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                         let _ = timeout(SECOND.min(ttl / 6), keyspace.client().sync_again()).await;
                     }
                 }
-                Err(Failure::Refused(exit)) => return Err(exit),
+                Err(Failure::Refused(exit)) => {
+                    self.publish("refused", Level::Problem, exit.reason());
+                    return Err(exit);
+                }
                 Err(Failure::Unavailable(why)) => {
                     // The reason differs from member to member; one line for each outage is enough.
                     if !self.is_waiting {
                         self.report(format!("waiting for the cluster: {why}"));
+                        self.publish("waiting for the cluster", Level::Problem, &why);
                         self.is_waiting = true;
                     }
                     next = Instant::now() + RETRY_AFTER;
@@ -118,6 +138,19 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             }
         }
         pending().await
+    }
+
+    /// Sets the status in the report of this host. A key below `/services/NAME` is listed as NAME.
+    fn publish(&self, state: &str, level: Level, detail: &str) {
+        let key = self.entry.key;
+        let below = key
+            .strip_prefix("/services/")
+            .and_then(|rest| rest.split_once('/'));
+        let item = Item::new(below.map_or(key, |(name, _)| name), state, level);
+        self.publisher.set(Items {
+            services: vec![item.with_key(key).with_detail(detail)],
+            ..Items::default()
+        });
     }
 
     fn report(&mut self, status: String) {

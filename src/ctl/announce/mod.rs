@@ -24,6 +24,7 @@ use super::lock::{Signals, parse_ttl};
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::announce::health::{Health, Thresholds, Tracker};
 use crate::announce::settings::{self, CHECKS};
+use crate::client::report::Publisher;
 use crate::hook::Api;
 use crate::host::{stderr, systemd};
 
@@ -134,24 +135,27 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 ttl.as_secs()
             ));
         };
+        let publisher = Publisher::for_endpoints(&global.members);
         let announcing = async {
             match api.unwrap_or_default() {
                 Api::V2 => {
-                    Announcer::<v2::Key>::new(global, entry)
+                    Announcer::<v2::Key>::new(global, entry, &publisher)
                         .follow(changes)
                         .await
                 }
                 Api::V3 => {
-                    Announcer::<v3::Key>::new(global, entry)
+                    Announcer::<v3::Key>::new(global, entry, &publisher)
                         .follow(changes)
                         .await
                 }
             }
         };
-        tokio::select! {
+        let result = tokio::select! {
             result = announcing => result,
             () = control => Ok(()),
-        }
+        };
+        publisher.finish().await;
+        result
     });
     runtime.shutdown_background();
     result

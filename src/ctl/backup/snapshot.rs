@@ -293,7 +293,7 @@ pub(in crate::ctl) fn restore_as(
     if backup.is_managed() {
         stderr::line(
             "warning: hosts and tokens that were revoked after this backup are valid again: start the member with -tls \
-             managed and the secret, check etcdctl host list, and revoke them again",
+             managed and the secret, check etcdctl host list --enrolled, and revoke them again",
         );
     }
     let v3 = backup.v3_summary();

@@ -11,6 +11,7 @@ use std::{env, fmt, fs};
 use serde::Serialize;
 
 use crate::hook::status;
+use crate::report::{Item, Level};
 
 /// The state directory of the unit, unless `ETCDCTL_BACKUP_STATE` names another.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
@@ -69,6 +70,18 @@ impl BackupStatus {
             failure: (result != "success").then(|| result.to_owned()),
             is_overdue: since.is_some_and(|since| status::now().saturating_sub(since) > age_max),
         }))
+    }
+
+    /// Returns the status for the report of this host.
+    pub(crate) fn to_item(&self) -> Item {
+        let (state, level) = if self.failure.is_some() {
+            ("failed", Level::Problem)
+        } else if self.is_overdue {
+            ("overdue", Level::Problem)
+        } else {
+            ("ok", Level::Ok)
+        };
+        Item::new("etcd-backup", state, level).with_detail(self.to_string())
     }
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::diagnosis::diagnose;
 use super::finding::{Finding, Level, finding};
 use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
-use super::{cas, expiry, host};
+use super::{cas, expiry, fleet, host};
 use crate::ctl::cluster::members;
 use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::session::Session;
@@ -18,7 +18,7 @@ use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("doctor")
-        .about("Diagnose the cluster and this host's certificates, hooks and backups, and suggest fixes.")
+        .about("Diagnose the cluster and the certificates, hooks, services and backups of its hosts, and suggest fixes.")
         .after_help(
             "Example: etcdctl doctor\n\
              \n\
@@ -77,12 +77,16 @@ pub(super) async fn examine(
 ) -> Vec<Finding> {
     let is_incomplete = survey.members.iter().any(|one| one.answer.is_err());
     let has_quorum = is_incomplete && confirm_quorum(session).await;
-    let managed = cas::diagnose(session, survey).await;
+    let (managed, hosts) = tokio::join!(
+        cas::diagnose(session, survey),
+        fleet::diagnose(session, survey)
+    );
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
         .chain(diagnose(&survey.members, own, has_quorum))
         .chain(managed)
+        .chain(hosts)
         .chain(host::diagnose(hooks))
         .collect()
 }

@@ -8,6 +8,7 @@ pub(super) mod diagnosis;
 pub(super) mod doctor;
 mod expiry;
 mod finding;
+mod fleet;
 pub(super) mod host;
 pub(super) mod metrics;
 pub(super) mod status;

@@ -19,7 +19,9 @@ use nix::sys::signal::Signal;
 
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::client::Client;
+use crate::client::report::Publisher;
 use crate::host::systemd;
+use crate::report::{Item, Items, Level};
 use holder::Holder;
 use queue::QueueNode;
 pub(super) use signals::Signals;
@@ -78,7 +80,11 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let ttl = matches.get_one::<u64>("ttl").copied().unwrap_or_default();
         let mut signals = Signals::fatal()?;
         report(&format!("waiting for {key}"));
-        let code = run_locked(&session.client, key, ttl, &words, &mut signals).await?;
+        let publisher = Publisher::start(&session.client);
+        publish(&publisher, key, "waiting", Level::Ok);
+        let code = run_locked(&session.client, key, ttl, &words, &mut signals, &publisher).await;
+        publisher.finish().await;
+        let code = code?;
         let is_stopped = signals.is_terminating && code == CODE_SIGNALLED + Signal::SIGTERM as i32;
         if code == 0 || is_stopped && is_service() {
             return Ok(());
@@ -94,6 +100,7 @@ async fn run_locked(
     ttl: u64,
     words: &[OsString],
     signals: &mut Signals,
+    publisher: &Publisher,
 ) -> Result<i32, Exit> {
     let mut creating = pin!(QueueNode::create(client, key, ttl));
     let mut node = tokio::select! {
@@ -114,6 +121,7 @@ async fn run_locked(
     let result = match granted {
         Ok(None) => {
             report(&format!("holding {key}"));
+            publish(publisher, key, "holding", Level::Ok);
             Holder::run(words, &mut node, signals).await
         }
         Ok(Some(signal)) => Ok(CODE_SIGNALLED + signal as i32),
@@ -137,6 +145,15 @@ fn report(status: &str) {
     if is_service() {
         systemd::ready(status);
     }
+}
+
+/// Sets the state of a lock in the report of this host.
+pub(super) fn publish(publisher: &Publisher, key: &str, state: &str, level: Level) {
+    let item = Item::new(key, state, level).with_detail(format!("pid {}", std::process::id()));
+    publisher.set(Items {
+        locks: vec![item],
+        ..Items::default()
+    });
 }
 
 /// Parse a time to live: a lock without one would stay after the loss of its holder.

@@ -13,6 +13,7 @@ use super::terminal::table;
 use super::{Exit, GlobalOptions, args, global};
 use crate::client::RecordError;
 use crate::hook::Api;
+use crate::report::view::State;
 use crate::rollout::{Group, Keyspace, ListedRollout, Order, Overview, Phase};
 
 /// The rollouts that a command line names.
@@ -216,18 +217,10 @@ async fn release(session: &Session, overview: Overview, host: &str) -> Result<()
 }
 
 async fn find_silent(session: &Session, rollouts: &[ListedRollout]) -> Silent {
-    let response = session
-        .client
-        .send(&crate::client::Request::page("/v2/fleet"))
-        .await;
-    let view = (response.ok().filter(|response| response.is_success()))
-        .and_then(|response| serde_json::from_slice::<Value>(&response.body).ok())
-        .ok_or("cannot tell which hosts are silent: only root may read their reports")?;
+    let view = (session.client.read_fleet().await)
+        .map_err(|error| format!("cannot tell which hosts are silent: {error}"))?;
     let is_silent = |name: &&String| {
-        let mut hosts = view["hosts"].as_array().into_iter().flatten();
-        hosts.any(|host| {
-            host["name"] == **name && (host["state"] == "silent" || host["state"] == "revoked")
-        })
+        (view.host(name)).is_some_and(|host| matches!(host.state, State::Silent | State::Revoked))
     };
     let hosts = rollouts.iter().flat_map(|rollout| &rollout.hosts);
     Ok(hosts

@@ -1,4 +1,4 @@
-//! `etcdctl host`: the workers and clients that are enrolled with managed TLS.
+//! `etcdctl host`, and its commands for the workers and clients that are enrolled with managed TLS.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use crate::access::hosts::check_name;
 use crate::client::{Answer, Body, Request};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
-use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::ctl::{Exit, GlobalOptions, args, fleet, session};
 use crate::host::atomic_file::{self, PRIVATE};
 use crate::membership::enrolment::{HostList, Issued, NewClient, Verdict};
 use crate::net::managed::HostKey;
@@ -29,13 +29,18 @@ const UNAUTHORIZED: u16 = 401;
 pub(crate) fn command() -> Command {
     let name = || auth::name("NAME", "Name of the host.");
     Command::new("host")
-        .about("List, add or revoke the hosts of a cluster with -tls managed.")
+        .about("List and manage the hosts of the cluster.")
         .subcommand_required(true)
         .after_help("Example: etcdctl host list")
         .subcommands([
             Command::new("list")
-                .about("List the enrolled workers and clients.")
-                .after_help("Example: etcdctl host list"),
+                .about("List the members, standbys and workers with their hooks, services and locks.")
+                .after_help("Example: etcdctl host list\nA host is silent after 10 seconds without a report.")
+                .arg(args::switch("enrolled", "List the enrolled workers and clients of -tls managed, with their tokens.")),
+            Command::new("show")
+                .about("Print all that a host reports, with the causes of failures.")
+                .after_help("Example: etcdctl host show w1")
+                .arg(name()),
             Command::new("add")
                 .about("Enrol a client, and write its key, its certificate and the CA certificates.")
                 .after_help(
@@ -57,29 +62,35 @@ pub(crate) fn command() -> Command {
                 )
                 .arg(name()),
             Command::new("forget")
-                .about("Remove a host. With a valid token it can enrol again.")
-                .after_help("Example: etcdctl host forget w1")
+                .about("Remove a host that is gone: its report, its records and its enrolment.")
+                .after_help("Example: etcdctl host forget w1\nA host that still runs is listed again; with -tls managed it needs a valid token.")
                 .arg(name()),
+            fleet::report_command(),
         ])
 }
 
 /// Runs a subcommand.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("host: expected list, add, revoke or forget"));
+        return Err(Exit::usage("host: expected a command, such as list"));
     };
     let name = auth::read_name(matches);
-    if verb != "list" {
-        check_name(name).map_err(|refusal| Exit::usage(refusal.to_string()))?;
+    match verb {
+        "report" => return fleet::report(global, matches),
+        "add" | "revoke" => check_name(name).map_err(|refusal| Exit::usage(refusal.to_string()))?,
+        _ => {}
     }
     session::run(global, async |session| match verb {
         "add" => add(session, name, matches).await,
         "revoke" => revoke(session, name).await,
         "forget" => {
-            send(session, Method::DELETE, &format!("hosts/{name}"), None).await?;
+            let path = format!("hosts/{}", fleet::encode_name(name)?);
+            send(session, Method::DELETE, &path, None).await?;
             auth::print_done(session, &format!("Host {name} forgotten"))
         }
-        _ => print_list(session).await,
+        "show" => fleet::show(session, name).await,
+        _ if matches.get_flag("enrolled") => print_list(session).await,
+        _ => fleet::list(session).await,
     })
 }
 

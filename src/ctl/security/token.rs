@@ -61,7 +61,7 @@ pub(crate) fn command() -> Command {
                         .value_name("ID")
                         .value_parser(id)
                         .required(true)
-                        .help("Id of the token, as in etcdctl host list, or the token."),
+                        .help("Id of the token, as in etcdctl host list --enrolled, or the token."),
                 ),
         ])
 }

@@ -17,14 +17,16 @@ use super::failure::Failure;
 use super::lease::{RENEWAL_TIMEOUT_MAX, RETRY_AFTER};
 use super::{Context, Outcome, bytes_arg, describe, number_arg, read_bytes, read_number};
 use crate::client::Client;
+use crate::client::report::Publisher;
 use crate::client::v3::{self, Watch, WatchEvent, prefix_end};
-use crate::ctl::lock::Signals;
+use crate::ctl::lock::{Signals, publish};
 use crate::ctl::{Exit, args};
 use crate::host::stderr;
 use crate::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
     SortOrder, SortTarget, WatchCreateRequest,
 };
+use crate::report::Level;
 
 /// The TTL of a candidate, and of a lock with `--ttl 0`, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -114,18 +116,23 @@ fn contend(
             ..PutRequest::default()
         };
         let mut expiry = pin!(renew(client, lease.id, lease.ttl));
+        let publisher = Publisher::start(client);
+        let name = String::from_utf8_lossy(prefix.strip_suffix(b"/").unwrap_or(prefix));
+        publish(&publisher, &name, "waiting", Level::Ok);
         let holding = async {
             let own = tokio::select! {
                 _ = signals.next() => return Err(canceled()),
                 () = &mut expiry => return Err(expired()),
                 own = wait_until_first(client, prefix, &put) => own?,
             };
+            publish(&publisher, &name, "holding", Level::Ok);
             if let Some((program, arguments)) = words.split_first() {
                 let mut running = pin!(run_command(context, program, arguments, &own));
                 tokio::select! {
                     ended = &mut running => return ended,
                     () = &mut expiry => stderr::line("warning: the lock is lost, and the command still runs"),
                 }
+                publish(&publisher, &name, "lost", Level::Problem);
                 return running.await;
             }
             context.printer.print(&own)?;
@@ -136,6 +143,7 @@ fn contend(
         };
         let outcome = holding.await;
         let released = client.call(&LeaseRevokeRequest { id: lease.id }).await;
+        publisher.finish().await;
         outcome.and(released.map(drop).map_err(|error| Failure::from(error).during("release the lock")))
     })
 }

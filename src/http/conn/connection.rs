@@ -16,7 +16,8 @@ use crate::http::ops::observed::Observed;
 use crate::http::reply::{self, Reply};
 use crate::http::standby::AtV3Address;
 use crate::http::v3::{self, Session};
-use crate::http::{Endpoint, ListenerOptions, Source};
+use crate::http::{Endpoint, ListenerOptions, Source, local};
+use crate::report::LOCAL_PREFIX;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
@@ -102,6 +103,10 @@ impl Connection {
             refusal
         } else if let Some(reply) = self.options.intercept(request, endpoint) {
             reply
+        } else if let Some(reporter) = &self.options.reporter
+            && request.uri().path().starts_with(LOCAL_PREFIX)
+        {
+            Box::pin(local::handle(reporter, &self.source, request)).await
         } else {
             endpoint.answer(&self.source, request).await
         };

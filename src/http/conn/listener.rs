@@ -12,6 +12,7 @@ use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
 use crate::http::{Endpoint, route, v3};
 use crate::net::http::OWN_AGENT;
+use crate::report::own::Reporter;
 
 /// The properties of a listener that its endpoint does not have.
 #[derive(Clone, Default)]
@@ -30,6 +31,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) hosts: Option<Arc<[String]>>,
     /// The proxy that forwards v3 calls, if the endpoint is its client port.
     pub(crate) proxy: Option<Arc<ProxyApi>>,
+    /// The source of this host's report, at a client port.
+    pub(crate) reporter: Option<Arc<Reporter>>,
     /// The enrolled host at the other end; the gate sets it in the options of one connection.
     pub(crate) host: Option<EnrolledHost>,
     /// The refusal of its gRPC calls, if the gate of a member's client port has found no such host.

@@ -12,6 +12,8 @@ use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
 use crate::http::{ApiState, ServerMetrics};
 use crate::metrics::{Format, Sample};
+use crate::report::Level;
+use crate::report::view::{Check, Host, State};
 use crate::transport::stats::Reading;
 
 /// Returns the metrics of a member.
@@ -39,6 +41,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
         api,
         &api.member.traffic.read(std::time::Instant::now()),
     );
+    sample_hosts(&mut sample, &api.administration.reports.list_hosts());
     api.policy.metrics.sample(&mut sample).await;
     encode(sample, request)
 }
@@ -150,6 +153,26 @@ fn sample_v3(sample: &mut Sample, view: &AppliedState) {
         "oxetcd_guest_may_write",
         (rules.enabled && may_write).into(),
     );
+}
+
+/// Adds numbers of hosts. Their names are only for root.
+fn sample_hosts(sample: &mut Sample, hosts: &[Host]) {
+    for state in State::ALL {
+        let count = hosts.iter().filter(|host| host.state == state).count();
+        sample.set_for("oxetcd_hosts", [state.name()], count as u64);
+    }
+    for check in Check::ALL {
+        let failing = hosts.iter().filter(|host| {
+            let is_missed = check == Check::Silent && host.drain.is_none();
+            let mut problems = host.problems.iter();
+            problems.any(|one| one.check == check && (is_missed || one.level == Level::Problem))
+        });
+        sample.set_for(
+            "oxetcd_hosts_failing",
+            [check.name()],
+            failing.count() as u64,
+        );
+    }
 }
 
 /// Adds what the driver and the thread of the log measure.

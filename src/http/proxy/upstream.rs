@@ -117,7 +117,7 @@ impl Upstream {
     }
 
     /// Returns a connection as [`Upstream::connect`] does, if the host is a member of `cluster`.
-    pub(super) async fn connect_to_member(
+    pub(crate) async fn connect_to_member(
         &self,
         member: &Address,
         cluster: &str,
@@ -219,6 +219,14 @@ impl Connection {
         let mut request = Request::default();
         *request.uri_mut() = hyper::Uri::from_static(path);
         request.headers_mut().insert(hyper::header::VIA, VIA_PROXY);
+        self.fetch(request).await
+    }
+
+    /// Sends a request of the proxy itself, and reads its short response.
+    pub(crate) async fn fetch(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> io::Result<Response<Bytes>> {
         let fetched = timeout(self.time_limit, async {
             let (head, body) = self
                 .send(request)

@@ -113,6 +113,11 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
     whole(status, JSON, json::encode(&verdict))
 }
 
+/// Refuses a request that this caller may not make, whatever its credentials are.
+pub(in crate::http) fn forbidden_message(why: impl ToString) -> Reply {
+    message(StatusCode::FORBIDDEN, why)
+}
+
 /// Reports a body that cannot be parsed.
 pub(in crate::http) fn invalid_message(why: &str) -> Reply {
     message(StatusCode::BAD_REQUEST, why)

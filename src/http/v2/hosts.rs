@@ -8,7 +8,7 @@ use serde::Serialize;
 use tracing::info;
 
 use super::json;
-use crate::access::hosts::{HostChange, KeyId};
+use crate::access::hosts::{HostChange, HostRefusal, KeyId};
 use crate::cluster::join_token::{P256Key, ShortId};
 use crate::cluster::secret::SECRETS_MAX;
 use crate::http::auth::caller::is_via_proxy;
@@ -63,29 +63,47 @@ pub(crate) async fn handle(
     let change = match route {
         HostRoute::List => return list(api),
         HostRoute::Host(name) if method == Method::PUT => return add_client(api, name, body).await,
-        HostRoute::Host(name) => HostChange::Forget(name.to_owned()),
+        HostRoute::Host(name) => return forget(api, name).await,
         HostRoute::Revocation(name) => HostChange::Revoke(name.to_owned()),
         HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
     };
-    let had_records = match route {
-        HostRoute::Host(name) => match api.service.forget_records(name).await {
-            Ok(had_records) => had_records,
-            Err(error) => return reply::refused_record(&error),
-        },
-        HostRoute::List | HostRoute::Revocation(_) | HostRoute::TokenRevocation(_) => false,
-    };
-    match api.service.change_hosts(&change).await {
-        Ok(()) => {}
-        // A host that is not enrolled can have records too.
-        Err(HostError::Refused(_)) if had_records => {}
-        Err(error) => return reply::refused_host(&error),
+    if let Err(error) = api.service.change_hosts(&change).await {
+        return reply::refused_host(&error);
     }
     match route {
-        HostRoute::Host(name) => info!(name, "host forgotten"),
         HostRoute::Revocation(name) => info!(name, "host revoked"),
         HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
-        HostRoute::List => {}
+        HostRoute::List | HostRoute::Host(_) => {}
     }
+    reply::done()
+}
+
+/// Removes the records, the enrolment and the report of a host. A member loses only its records.
+async fn forget(api: &ApiState, name: &str) -> Reply {
+    let reports = &api.administration.reports;
+    let view = reports.gather_view().await;
+    let had_records = match api.service.forget_records(name).await {
+        Ok(had_records) => had_records,
+        Err(error) => return reply::refused_record(&error),
+    };
+    let result = match view.host(name) {
+        Some(host) if host.role.is_member() && !had_records => {
+            return reply::refused_member_change(&format!(
+                "{name} is a member: remove it with etcdctl member remove"
+            ));
+        }
+        _ if api.service.hosts().get(name).is_some() => {
+            let change = HostChange::Forget(name.to_owned());
+            api.service.change_hosts(&change).await
+        }
+        None if !had_records => Err(HostRefusal::UnknownHost(name.to_owned()).into()),
+        Some(_) | None => Ok(()),
+    };
+    if let Err(error) = result {
+        return reply::refused_host(&error);
+    }
+    reports.forget(name);
+    info!(name, "host forgotten");
     reply::done()
 }
 

@@ -151,6 +151,11 @@ impl Enrolment {
         }
     }
 
+    /// Returns the name that the worker enrols under.
+    pub(super) fn name(&self) -> &str {
+        &self.record.name
+    }
+
     /// Returns the reason why the last check-in failed, now and later.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::reporting::{self, WorkerReports};
 use super::{Port, Tls, connection_policy, monitoring, unix_socket};
 use crate::cluster::Address;
 use crate::config::{Listen, MemberConfig, ProxyMode};
@@ -17,6 +18,7 @@ use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
 use crate::http::proxy::{ProxyApi, Route};
 use crate::http::{self, Endpoint, Protocols};
+use crate::report::Role;
 use crate::transport::timeouts;
 use crate::{bootstrap, limits};
 use enrolment::Enrolment;
@@ -72,6 +74,13 @@ impl Proxy {
         let connector = enrolment.as_ref().map_or(&tls.access.pages, |own| &own.tls);
         let mut tracker = Tracker::new(&config, directory, connector.clone())?;
         tracker.refusal = enrolment.as_ref().map(Enrolment::refusal);
+        let reporter = reporting::open(&config, &tls, Role::Worker);
+        if let Some(enrolment) = &enrolment {
+            reporter.identify(enrolment.name(), Role::Worker);
+        }
+        client.options.reporter = Some(reporter.clone());
+        let reports = WorkerReports::new(reporter);
+        tracker.reports = Some(reports.clone());
         let (stop, stopped) = watch::channel(false);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client)]);
         let api = Arc::new(ProxyApi {
@@ -99,6 +108,7 @@ impl Proxy {
         )
         .await?;
         let mut tracker = JoinSet::from_iter([tracker.run()]);
+        tracker.spawn(reports.run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {
             tracker.spawn(enrolment.run(api.upstream.route.subscribe()));
         }

@@ -19,6 +19,7 @@ use crate::http::proxy::{Route, Upstream};
 use crate::membership::api::{decode_member_list, member_list_path};
 use crate::membership::client::list_reasons;
 use crate::net::tls::Connector;
+use crate::server::reporting::WorkerReports;
 use crate::wal::{DataDir, Note};
 
 /// The time between two checks.
@@ -59,6 +60,8 @@ pub(in crate::server) struct Tracker {
     is_pinned: bool,
     /// The reason why the worker is not enrolled, which explains any failure to find a route.
     pub(super) refusal: Option<watch::Receiver<Option<String>>>,
+    /// None for a standby, which reports at the peer port.
+    pub(super) reports: Option<Arc<WorkerReports>>,
 }
 
 impl Tracker {
@@ -95,6 +98,7 @@ impl Tracker {
             recorded,
             is_pinned: false,
             refusal: None,
+            reports: None,
         })
     }
 
@@ -121,6 +125,7 @@ impl Tracker {
             recorded: Value::Null,
             is_pinned: true,
             refusal: None,
+            reports: None,
         }
     }
 
@@ -168,7 +173,7 @@ impl Tracker {
 
     /// Keeps the member in use while it has a leader; otherwise asks the other members, then the peers and the token.
     async fn find_route(&self, old: &Route) -> Result<Route, NoRoute> {
-        let mut search = Search::new(&self.upstream, &old.cluster);
+        let mut search = Search::new(&self.upstream, &old.cluster, self.reports.as_deref());
         // After a restart the fastest member is taken, so that proxies do not all use the first.
         let in_use = old.members.iter().take(usize::from(self.is_pinned));
         // The members may have switched to TLS since they were recorded.
@@ -251,6 +256,7 @@ fn list_leader(leader: &watch::Receiver<Option<Member>>) -> Vec<Address> {
 struct Search<'a> {
     upstream: &'a Upstream,
     cluster: &'a str,
+    reports: Option<&'a WorkerReports>,
     asked: Vec<Address>,
     leaderless: Option<Route>,
     foreign: Vec<Route>,
@@ -266,10 +272,11 @@ enum Found {
 }
 
 impl<'a> Search<'a> {
-    fn new(upstream: &'a Upstream, cluster: &'a str) -> Self {
+    fn new(upstream: &'a Upstream, cluster: &'a str, reports: Option<&'a WorkerReports>) -> Self {
         Self {
             upstream,
             cluster,
+            reports,
             asked: Vec::new(),
             leaderless: None,
             foreign: Vec::new(),
@@ -280,11 +287,13 @@ impl<'a> Search<'a> {
     /// Asks the addresses that were not asked yet, and those that they refer to, concurrently.
     async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Route> {
         let (upstream, mut pending) = (self.upstream, FuturesUnordered::new());
+        let reports = self.reports.map(|reports| (self.cluster, reports));
         loop {
             for address in addresses.drain(..) {
                 if !self.asked.contains(&address) {
                     self.asked.push(address.clone());
-                    pending.push(async move { (inspect(upstream, &address).await, address) });
+                    pending
+                        .push(async move { (inspect(upstream, &address, reports).await, address) });
                 }
             }
             let (found, address) = pending.next().await?;
@@ -327,7 +336,12 @@ impl<'a> Search<'a> {
     }
 }
 
-async fn inspect(upstream: &Upstream, address: &Address) -> io::Result<Found> {
+/// Asks an address for the members and the leader. A member of the cluster in `reports` also gets a heartbeat.
+async fn inspect(
+    upstream: &Upstream,
+    address: &Address,
+    reports: Option<(&str, &WorkerReports)>,
+) -> io::Result<Found> {
     let mut connection = upstream.connect(address).await?;
     let response = connection.get("/v2/members").await?;
     if !response.status().is_success() {
@@ -350,7 +364,15 @@ async fn inspect(upstream: &Upstream, address: &Address) -> io::Result<Found> {
         .collect();
     members.retain(|other| other != address);
     members.insert(0, address.clone());
-    let has_leader = connection.get("/v2/leader").await?.status().is_success();
+    let response = match reports.filter(|(cluster, _)| *cluster == connection.cluster) {
+        Some((_, reports)) => {
+            let response = connection.fetch(reports.make_poll()).await?;
+            reports.record(address, &response);
+            response
+        }
+        None => connection.get("/v2/leader").await?,
+    };
+    let has_leader = response.status().is_success();
     let route = Route {
         cluster: connection.cluster.clone(),
         members,

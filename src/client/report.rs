@@ -1,0 +1,169 @@
+//! The reports of hosts: pushing the status of this process to the local daemon, and reading the view.
+
+use std::time::Duration;
+use std::{env, io};
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Method;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::{Client, Request, random_key};
+use crate::cluster::Address;
+use crate::net::tls::Connector;
+use crate::report::view::View;
+use crate::report::{FLEET_PATH, Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
+use crate::transport::http;
+
+/// The variable with the path of the daemon's unix socket, for a client that does not use it as an endpoint.
+const SOCKET_VARIABLE: &str = "ETCDCTL_STATUS_SOCKET";
+
+/// The time between two pushes of an unchanged status; also the timeout of a push.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The seconds without a push after which the daemon takes this process to have ended.
+const TTL: u16 = 10;
+
+/// The longest delay of an exit by the last push.
+const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The failure to read the view.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FleetError {
+    #[error(
+        "only root may read the reports of the hosts: run this as root on a member, or with --username root"
+    )]
+    Denied,
+    #[error(
+        "the release of this member has no reports of hosts: upgrade it, or ask another member"
+    )]
+    Unsupported,
+    #[error(transparent)]
+    Unreachable(#[from] super::Error),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Client {
+    /// Reads the view of all hosts.
+    pub(crate) async fn read_fleet(&self) -> Result<View, FleetError> {
+        let answer = self.send(&Request::page(FLEET_PATH)).await?;
+        let member = &answer.member;
+        match answer.status {
+            200 => serde_json::from_slice(&answer.body).map_err(|error| {
+                FleetError::Other(format!("{member}: not a list of hosts: {error}"))
+            }),
+            401 => Err(FleetError::Denied),
+            404 => Err(FleetError::Unsupported),
+            status => Err(FleetError::Other(format!(
+                "{member}: status {status}: {}",
+                String::from_utf8_lossy(&answer.body).trim().escape_debug()
+            ))),
+        }
+    }
+}
+
+/// The task that keeps the status of this process current at the local daemon. Failures have no effect on the process.
+pub(crate) struct Publisher {
+    /// The items, and the seconds for which they are valid.
+    status: watch::Sender<(Items, u16)>,
+}
+
+impl Publisher {
+    /// Starts the task in the current runtime, if the socket of the daemon is known.
+    pub(crate) fn start(client: &Client) -> Self {
+        Self::for_endpoints(&client.configured)
+    }
+
+    /// Starts the task as [`Publisher::start`] does, for a client with these endpoints.
+    pub(crate) fn for_endpoints(endpoints: &[Address]) -> Self {
+        let (status, changes) = watch::channel((Items::default(), TTL));
+        if let Some((socket, source)) = find_socket(endpoints).ok().zip(random_key()) {
+            tokio::spawn(publish(socket, source, changes));
+        }
+        Self { status }
+    }
+
+    /// Replaces the items of this process.
+    pub(crate) fn set(&self, mut items: Items) {
+        items.bound();
+        self.status.send_if_modified(|(current, _)| {
+            let has_changed = *current != items;
+            *current = items;
+            has_changed
+        });
+    }
+
+    /// Tells the daemon that this process ends.
+    pub(crate) async fn finish(&self) {
+        self.status.send_modify(|(_, ttl)| *ttl = 0);
+        let _ = timeout(FINISH_TIMEOUT, self.status.closed()).await;
+    }
+}
+
+async fn publish(socket: Address, source: String, mut changes: watch::Receiver<(Items, u16)>) {
+    let mut is_open = changes.changed().await.is_ok();
+    while is_open {
+        let (items, ttl) = changes.borrow_and_update().clone();
+        let source = source.clone();
+        let _ = push_to(&socket, &Push { source, ttl, items }).await;
+        is_open = ttl > 0 && !matches!(timeout(INTERVAL, changes.changed()).await, Ok(Err(_)));
+    }
+}
+
+/// Pushes a status once.
+pub(crate) async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
+    push_to(&find_socket(endpoints)?, push).await
+}
+
+async fn push_to(socket: &Address, push: &Push) -> io::Result<()> {
+    let response = send(socket, Method::PUT, STATUS_PATH, to_json(push)).await;
+    response.map(drop)
+}
+
+/// Reads the report of this host from its daemon.
+pub(crate) async fn read_own_report(client: &Client) -> io::Result<Report> {
+    let socket = find_socket(&client.configured)?;
+    let json = send(&socket, Method::GET, OWN_REPORT_PATH, Vec::new()).await?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
+fn find_socket(endpoints: &[Address]) -> io::Result<Address> {
+    let named = env::var(SOCKET_VARIABLE)
+        .ok()
+        .filter(|path| !path.is_empty());
+    let named = named.map(|host| Address {
+        host,
+        port: 0,
+        tls: false,
+    });
+    let socket = named.or_else(|| endpoints.iter().find(|one| one.is_socket()).cloned());
+    socket.filter(Address::is_socket).ok_or_else(|| {
+        io::Error::other(format!(
+            "the unix socket of this host's etcd is not known: run this as root, or set {SOCKET_VARIABLE} to its absolute path"
+        ))
+    })
+}
+
+/// Sends one request. It follows no redirect, which a standby of an earlier release would send.
+async fn send(
+    socket: &Address,
+    method: Method,
+    path: &'static str,
+    body: Vec<u8>,
+) -> io::Result<Bytes> {
+    let mut request = hyper::Request::new(Full::from(body));
+    *request.method_mut() = method;
+    *request.uri_mut() = hyper::Uri::from_static(path);
+    let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
+    let response = http::request(&Connector::default(), socket, request, INTERVAL).await;
+    let response = response.map_err(|error| failed(&error.to_string()))?;
+    match response.status.as_u16() {
+        200..300 => Ok(response.body),
+        403 => Err(failed("only root may read or set the status of this host")),
+        status => Err(failed(&format!(
+            "status {status}; etcd may be of an earlier release"
+        ))),
+    }
+}

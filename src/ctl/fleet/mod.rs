@@ -1,0 +1,104 @@
+//! `etcdctl host list`, `show`, `forget` and `report`: the hosts of any cluster, and what they report.
+
+mod print;
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use clap::{ArgMatches, Command};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
+
+use super::health::backups::BackupStatus;
+use super::hook::STATE_DIRECTORY;
+use super::session::{self, Session};
+use super::{Exit, GlobalOptions, args};
+use crate::client::report::{self, FleetError};
+use crate::hook::status::{self, Statuses};
+use crate::host::stderr;
+use crate::report::view::View;
+use crate::report::{Items, Push, is_valid_name};
+
+/// The seconds for which the daemon trusts the result of `host report`: three runs of its timer, with room for delays.
+const FILES_TTL: u16 = 120;
+
+/// Returns the command line of `host report`.
+pub(super) fn report_command() -> Command {
+    Command::new("report")
+        .about("Send the status of the backups, and of hooks that do not run, to the etcd of this host.")
+        .after_help("Example: etcdctl host report\netcd-report.timer runs it every 30 seconds. Running hooks report by themselves.")
+        .arg(args::option("state-dir", "DIRECTORY", "State directory of the hooks.").default_value(STATE_DIRECTORY))
+}
+
+/// Pushes what only files record.
+pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let directory = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
+    let mut hooks = match status::read_all(Path::new(directory)) {
+        Ok(hooks) => hooks,
+        Err(error) if error.kind() == ErrorKind::NotFound => Statuses::new(),
+        Err(error) => return Err(Exit::usage(format!("cannot read {directory}: {error}"))),
+    };
+    hooks.retain(|_, hook| hook.process.is_none());
+    let backups = BackupStatus::read()
+        .map_err(|error| Exit::usage(format!("cannot read the status of the backups: {error}")))?;
+    let mut items = Items {
+        backups: backups.iter().map(BackupStatus::to_item).collect(),
+        ..status::to_items(&hooks)
+    };
+    items.bound();
+    let push = Push {
+        source: "files".to_owned(),
+        ttl: FILES_TTL,
+        items,
+    };
+    session::block_on(global.total_timeout, async {
+        let pushed = report::push(&global.members, &push).await;
+        pushed.map_err(|error| Exit::unreachable(error.to_string()))
+    })
+}
+
+/// Prints all hosts.
+pub(super) async fn list(session: &Session) -> Result<(), Exit> {
+    let view = read(session).await?;
+    let text = print::format_hosts(&view.hosts);
+    Ok(session.output.print_result(&text, &json!(view))?)
+}
+
+/// Prints one host.
+pub(super) async fn show(session: &Session, name: &str) -> Result<(), Exit> {
+    let view = read(session).await?;
+    let host = view
+        .host(name)
+        .ok_or_else(|| Exit::refused(format!("there is no host {name}: see etcdctl host list")))?;
+    let text = print::format_host(host);
+    Ok(session.output.print_result(&text, &json!(host))?)
+}
+
+/// Returns the name of a host as a part of a path.
+pub(super) fn encode_name(name: &str) -> Result<String, Exit> {
+    if !is_valid_name(name) {
+        return Err(Exit::usage(format!(
+            "{name:?} is not the name of a host: see etcdctl host list"
+        )));
+    }
+    Ok(utf8_percent_encode(name, NON_ALPHANUMERIC).to_string())
+}
+
+async fn read(session: &Session) -> Result<View, Exit> {
+    let view = session
+        .client
+        .read_fleet()
+        .await
+        .map_err(|error| match error {
+            FleetError::Unreachable(error) => Exit::from(error),
+            FleetError::Denied => Exit::refused(format!("Insufficient credentials: {error}")),
+            FleetError::Unsupported | FleetError::Other(_) => Exit::refused(error.to_string()),
+        })?;
+    if !view.unreached.is_empty() {
+        stderr::line(format_args!(
+            "etcdctl: warning: no reports from {}; workers that report there may be missing",
+            view.unreached.join(", ")
+        ));
+    }
+    Ok(view)
+}

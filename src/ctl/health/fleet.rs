@@ -1,0 +1,89 @@
+//! The check of `doctor` for what all hosts report.
+
+use super::finding::{Finding, Level, finding};
+use super::survey::Survey;
+use crate::client::report::FleetError;
+use crate::ctl::session::Session;
+use crate::plural::counted;
+use crate::report;
+use crate::report::view::{Check, Host, Problem, State};
+
+const CHECK: &str = "hosts";
+
+/// The number of findings that are listed, the worst first; a last one counts the others.
+const FINDINGS_MAX: usize = 20;
+
+/// Names the problems of all hosts. A member of an earlier release gives no finding.
+pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding> {
+    let mut hosts = match session.client.read_fleet().await {
+        Ok(view) => view.hosts,
+        Err(FleetError::Unsupported) => return Vec::new(),
+        Err(error @ (FleetError::Denied | FleetError::Unreachable(_) | FleetError::Other(_))) => {
+            let text = "the hooks, services and backups of other hosts were not checked";
+            return vec![finding(Level::Warning, CHECK, text, error.to_string())];
+        }
+    };
+    hosts.retain(|host| host.state != State::Revoked);
+    let mut findings = Vec::new();
+    for host in &hosts {
+        let is_down = |name: &str| {
+            let mut members = survey.members.iter();
+            members.any(|one| one.member.name == name && one.answer.is_err())
+        };
+        // The checks of the members name these.
+        let is_named = |problem: &&Problem| {
+            problem.check == Check::Certificate && host.role.is_member()
+                || problem.check == Check::Silent && is_down(&host.name)
+        };
+        let problems = host.problems.iter().filter(|problem| !is_named(problem));
+        findings.extend(problems.map(|problem| to_finding(host, problem)));
+        findings.extend(host.drain.iter().map(|drain| {
+            let text = format!("{}: drained: {}", host.name, drain.reason);
+            let advice = format!("when it is ready: etcdctl host resume {}", host.name);
+            finding(Level::Warning, CHECK, text, advice)
+        }));
+    }
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    if let Some(level) = findings.get(FINDINGS_MAX).map(|next| next.level) {
+        let text = format!("and {} more", findings.len() - FINDINGS_MAX);
+        findings.truncate(FINDINGS_MAX);
+        findings.push(finding(level, CHECK, text, "see etcdctl host list"));
+    }
+    if findings.is_empty() {
+        let count = hosts
+            .iter()
+            .filter(|host| host.state == State::Reporting)
+            .count();
+        let hosts = counted(count, "host reports", "hosts report");
+        let text = format!("{hosts} no failing hook, service or backup");
+        findings.push(finding(Level::Good, CHECK, text, ""));
+    }
+    findings
+}
+
+fn to_finding(host: &Host, problem: &Problem) -> Finding {
+    let level = match problem.level {
+        report::Level::Ok => Level::Good,
+        report::Level::Warning => Level::Warning,
+        report::Level::Problem => Level::Problem,
+    };
+    let name = &host.name;
+    let advice = match problem.check {
+        Check::Silent if host.role.is_member() => {
+            format!("check that the members reach the peer port of {name}")
+        }
+        Check::Silent => {
+            format!("on {name}: systemctl status etcd; if it is gone: etcdctl host forget {name}")
+        }
+        Check::Hook => format!("on {name}: etcdctl hook status, and journalctl -u etcd-hooks"),
+        Check::Service => format!("on {name}: systemctl status 'etcd-announce@*'"),
+        Check::Backup => {
+            format!("on {name}: journalctl -u etcd-backup, then systemctl start etcd-backup")
+        }
+        Check::Certificate => format!("renew it, then on {name}: systemctl restart etcd"),
+        Check::Rollout => "see etcdctl rollout status".to_owned(),
+        Check::Report if host.state == State::Unknown => format!("upgrade {name}"),
+        Check::Lock | Check::Report => format!("see etcdctl host show {name}"),
+    };
+    finding(level, CHECK, format!("{name}: {}", problem.text), advice)
+}

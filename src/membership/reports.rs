@@ -1,0 +1,363 @@
+//! The reports of hosts at a member, and their exchange with the other members.
+//!
+//! A worker reports to the member that it polls. Each member asks all others on links, every few seconds and before it
+//! serves the view: first for the age and the digest of each report, and then for the reports that it lacks.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::requests::decode_response;
+use crate::access::hosts::KeyId;
+use crate::access::{Need, Principal};
+use crate::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address};
+use crate::consensus::Handle;
+use crate::report::own::Reporter;
+use crate::report::table::{Full, SharedEntry, Table};
+use crate::report::view::{self, Enrolment, Host, Role, State, View};
+use crate::report::{self, Heartbeat, Report, to_json};
+use crate::transport::timeouts::scaled;
+use crate::transport::{Local, Purpose, dial};
+
+/// The first byte of an administrative request for reports. An earlier release refuses it as invalid.
+pub(super) const READ_REPORTS: u8 = 6;
+
+/// The time between two exchanges that no client has asked for; half of the time after which a host is silent.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The timeout for an exchange with one member. What has arrived until then is kept.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The numbers of entries in one response, without and with their reports. Both stay below the 1 MiB of a response.
+const ENTRIES_MAX: usize = 1500;
+const REPORTS_MAX: usize = 24;
+
+/// The directory for which `guest` needs the permission to write if hosts report without a certificate. It has no keys.
+const GUEST_DIRECTORY: &str = "/_etcd/reports";
+
+/// The reports at one member.
+pub(crate) struct Reports {
+    handle: Handle,
+    local: Local,
+    /// None for a member that is embedded in another service.
+    own: Option<Arc<Reporter>>,
+    table: Mutex<Table>,
+    peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
+}
+
+/// The exchanges with one other member.
+#[derive(Default)]
+struct Peer {
+    /// The start of the last complete one; locked during an exchange.
+    gathered: tokio::sync::Mutex<Option<Instant>>,
+    /// Whether it has refused the last one, because its release has no reports.
+    is_outdated: AtomicBool,
+}
+
+/// A request of another member.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Query {
+    /// The entries that follow this name, without their reports.
+    After(String),
+    Reports(Vec<String>),
+}
+
+/// The proof with which a worker or standby reports.
+#[derive(Clone, Copy)]
+pub(crate) enum Proof {
+    None,
+    /// A certificate of a CA that the port trusts.
+    Certificate,
+    Enrolment(KeyId),
+}
+
+/// The refusal of a report. The texts are ASCII, since they are also sent in a header.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReportRefusal {
+    #[error("a host reports only under its own name, and not through a worker")]
+    NotOwn,
+    #[error("a member or an enrolled host has this name: choose another -name")]
+    NameTaken,
+    #[error(
+        "with access control, a host needs a certificate to report; or run etcdctl role grant guest --path '{GUEST_DIRECTORY}/*' --write"
+    )]
+    Unproved,
+    #[error("the name of the host is not valid")]
+    InvalidName,
+    #[error(
+        "the member has too many reports: etcdctl host forget removes those of hosts that are gone"
+    )]
+    Full,
+}
+
+impl Reports {
+    pub(crate) fn new(handle: Handle, local: Local, own: Option<Arc<Reporter>>) -> Arc<Self> {
+        Arc::new(Self {
+            handle,
+            local,
+            own,
+            table: Mutex::default(),
+            peers: Mutex::default(),
+        })
+    }
+
+    /// Records the heartbeat of a worker. Returns false if its report is not known.
+    pub(crate) fn confirm(
+        &self,
+        heartbeat: &Heartbeat,
+        proof: Proof,
+    ) -> Result<bool, ReportRefusal> {
+        self.authorize(&heartbeat.name, proof)?;
+        Ok(self.lock_table().confirm(heartbeat, Instant::now()))
+    }
+
+    /// Stores the report of a worker or standby.
+    pub(crate) fn store(
+        &self,
+        digest: u64,
+        report: Report,
+        proof: Proof,
+    ) -> Result<(), ReportRefusal> {
+        self.authorize(&report.name, proof)?;
+        let is_own_role = match report.role {
+            report::Role::Member => false,
+            report::Role::Standby => !matches!(proof, Proof::Enrolment(_)),
+            report::Role::Worker => true,
+        };
+        if !is_own_role {
+            return Err(ReportRefusal::NotOwn);
+        }
+        let stored = self.lock_table().store(digest, report, Instant::now());
+        stored.map_err(|Full| ReportRefusal::Full)
+    }
+
+    fn authorize(&self, name: &str, proof: Proof) -> Result<(), ReportRefusal> {
+        if !report::is_valid_name(name) {
+            return Err(ReportRefusal::InvalidName);
+        }
+        let store = &self.handle.applied().store;
+        let is_guest_allowed = || {
+            let key = format!("{GUEST_DIRECTORY}/{name}");
+            (store.access()).allows(&Principal::Anonymous, Need::Write, &key)
+        };
+        let is_own = |key| {
+            let host = store.hosts().find(key);
+            host.is_ok_and(|(own, enrolment)| own == name && enrolment.token.is_some())
+        };
+        match proof {
+            Proof::Enrolment(key) if !is_own(key) => Err(ReportRefusal::NotOwn),
+            Proof::None if !is_guest_allowed() => Err(ReportRefusal::Unproved),
+            Proof::None | Proof::Certificate if store.hosts().get(name).is_some() => {
+                Err(ReportRefusal::NameTaken)
+            }
+            _ if store.members().any(|member| member.name == name) => Err(ReportRefusal::NameTaken),
+            Proof::None | Proof::Certificate | Proof::Enrolment(_) => Ok(()),
+        }
+    }
+
+    /// Drops the report of a host at all members.
+    pub(crate) fn forget(&self, name: &str) {
+        self.lock_table().forget(name, Instant::now());
+    }
+
+    /// Returns the view with what the other members know now.
+    pub(crate) async fn gather_view(&self) -> View {
+        View {
+            unreached: self.gather().await,
+            member: self.local.name.clone(),
+            hosts: self.list_hosts(),
+        }
+    }
+
+    /// Returns the hosts without asking the other members.
+    pub(crate) fn list_hosts(&self) -> Vec<Host> {
+        let recorded = self.list_recorded();
+        let table = self.lock_current_table();
+        view::list_hosts(recorded, &table, Instant::now(), Timestamp::now())
+    }
+
+    /// Lists the hosts that the replicated state names.
+    fn list_recorded(&self) -> BTreeMap<String, Host> {
+        let applied = self.handle.applied();
+        let members = applied.store.members().map(|member| {
+            let role = if applied.raft_status.leader == Some(member.id) {
+                Role::Leader
+            } else if applied.is_voter(member.id) {
+                Role::Follower
+            } else {
+                Role::Learner
+            };
+            (member.clone(), role)
+        });
+        let (members, store): (Vec<_>, _) = (members.collect(), applied.store.clone());
+        drop(applied);
+        let mut hosts = BTreeMap::new();
+        for (name, record) in store.hosts().iter() {
+            // Other clients have no daemon.
+            let Some(token) = record.enrolment.token else {
+                continue;
+            };
+            let mut host = Host::new(name, Role::Worker);
+            host.enrolment = Some(Enrolment {
+                role: record.enrolment.identity.role.clone(),
+                token: token.to_string(),
+            });
+            if record.is_revoked {
+                host.state = State::Revoked;
+            }
+            hosts.insert(name.clone(), host);
+        }
+        for (member, role) in members {
+            let mut host = Host::new(&member.name, role);
+            host.address = peer_address(&member.peer_url).ok().map(|own| own.host);
+            if self.peer(member.id).is_outdated.load(Ordering::Relaxed) {
+                host.state = State::Unknown;
+            }
+            hosts.insert(member.name, host);
+        }
+        view::add_records(&mut hosts, store.records().overview());
+        hosts
+    }
+
+    /// Keeps the table current for the metrics, and for the time after another member has failed. Never returns.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        let mut pause = INTERVAL;
+        loop {
+            sleep(pause).await;
+            let started = Instant::now();
+            self.lock_table().expire(started);
+            self.gather().await;
+            pause = INTERVAL.saturating_sub(started.elapsed());
+        }
+    }
+
+    /// Asks all other members. Returns the names of those that did not send all their reports.
+    async fn gather(&self) -> Vec<String> {
+        let now = Instant::now();
+        let mut others: Vec<Member> = self.handle.applied().store.members().cloned().collect();
+        others.retain(|member| member.id != self.local.id);
+        lock(&self.peers).retain(|id, _| others.iter().any(|member| member.id == *id));
+        let exchanges = others.into_iter().map(async |member| {
+            let peer = self.peer(member.id);
+            let exchange = async {
+                // Clients that wait for the same member share an exchange.
+                let mut gathered = peer.gathered.lock().await;
+                if gathered.is_none_or(|started| started < now) {
+                    let started = Instant::now();
+                    self.exchange(&member).await?;
+                    *gathered = Some(started);
+                }
+                Ok(())
+            };
+            let result = timeout(scaled(TIMEOUT), exchange).await;
+            let result = result.unwrap_or(Err(ExchangeError::Unreachable));
+            let is_outdated = result == Err(ExchangeError::Outdated);
+            peer.is_outdated.store(is_outdated, Ordering::Relaxed);
+            result.is_err().then_some(member.name)
+        });
+        join_all(exchanges).await.into_iter().flatten().collect()
+    }
+
+    async fn exchange(&self, member: &Member) -> Result<(), ExchangeError> {
+        let mut after = String::new();
+        loop {
+            let (entries, asked) = self.ask(member, &Query::After(after)).await?;
+            let last = entries.get(ENTRIES_MAX - 1).map(|last| last.name.clone());
+            for names in self.merge(entries, asked).chunks(REPORTS_MAX) {
+                let (entries, asked) = self.ask(member, &Query::Reports(names.to_vec())).await?;
+                self.merge(entries, asked);
+            }
+            let Some(last) = last else {
+                return Ok(());
+            };
+            after = last;
+        }
+    }
+
+    /// Merges the entries of another member. Returns the names of those that need their reports.
+    fn merge(&self, entries: Vec<SharedEntry>, asked: Instant) -> Vec<String> {
+        let (mut table, entries) = (self.lock_table(), entries.into_iter());
+        let wanted = entries.filter_map(|entry| table.merge(entry, asked));
+        wanted.collect()
+    }
+
+    /// Returns the response to a query, and the time at which that was sent.
+    async fn ask(
+        &self,
+        member: &Member,
+        query: &Query,
+    ) -> Result<(Vec<SharedEntry>, Instant), ExchangeError> {
+        use ExchangeError::{Outdated, Unreachable};
+        let address = peer_address(&member.peer_url).map_err(|_| Unreachable)?;
+        let expected = Some((member.id, member.key));
+        let link = dial(&self.local, expected, &address, Purpose::Administration).await;
+        let link = link.map_err(|_| Unreachable)?;
+        let (request, asked) = (
+            [vec![READ_REPORTS], to_json(query)].concat(),
+            Instant::now(),
+        );
+        let response = link.ask(&request, TIMEOUT).await.map_err(|_| Unreachable)?;
+        match decode_response(&response).ok_or(Unreachable)? {
+            (Ok(json), _) => Ok((
+                serde_json::from_slice(json).map_err(|_| Unreachable)?,
+                asked,
+            )),
+            (Err(refusal), _) if refusal.kind() == RefusalKind::Invalid => Err(Outdated),
+            (Err(_), _) => Err(Unreachable),
+        }
+    }
+
+    /// Responds to the query of another member.
+    pub(super) fn respond(&self, json: &[u8]) -> Result<Bytes, Refusal> {
+        let query = serde_json::from_slice(json)
+            .map_err(|error| Refusal::Invalid(format!("not a request for reports: {error}")))?;
+        let (table, now) = (self.lock_current_table(), Instant::now());
+        let entries: Vec<_> = match query {
+            Query::After(name) => table.list(&name, now).take(ENTRIES_MAX).collect(),
+            Query::Reports(names) => {
+                let names = names.iter().take(REPORTS_MAX);
+                names.filter_map(|name| table.read(name, now)).collect()
+            }
+        };
+        drop(table);
+        Ok(to_json(&entries).into())
+    }
+
+    /// Locks the table, and puts the current report of this host into it.
+    fn lock_current_table(&self) -> MutexGuard<'_, Table> {
+        let mut table = self.lock_table();
+        if let Some(own) = self.own.as_deref().map(Reporter::report) {
+            // There is always room for a member.
+            let _ = table.store(report::digest(&to_json(&own)), own, Instant::now());
+        }
+        table
+    }
+
+    fn lock_table(&self) -> MutexGuard<'_, Table> {
+        lock(&self.table)
+    }
+
+    fn peer(&self, id: MemberId) -> Arc<Peer> {
+        lock(&self.peers).entry(id).or_default().clone()
+    }
+}
+
+/// The failure of an exchange. The links for messages log the causes of failed connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExchangeError {
+    Unreachable,
+    /// The member's release has no reports.
+    Outdated,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,74 @@
+//! The statuses that the processes of a host have pushed to its daemon.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::{Item, Items, NAME_BYTES_MAX, Push, clean};
+
+/// The time for which the hooks and services of an ended process stay listed.
+const RETENTION: Duration = Duration::from_secs(3600);
+
+/// The largest number of processes. A further one displaces the one that expires first.
+const SOURCES_MAX: usize = 1024;
+
+/// The last push of each process, with the time at which it expires.
+#[derive(Default)]
+pub(super) struct Statuses(BTreeMap<String, (Instant, Items)>);
+
+impl Statuses {
+    /// Replaces the items of a process. They also replace those of its predecessors.
+    pub(super) fn push(&mut self, mut push: Push, now: Instant) {
+        clean(&mut push.source, NAME_BYTES_MAX);
+        push.items.bound();
+        let new = &push.items;
+        let has_name = |list: &[Item], old: &Item| list.iter().any(|one| one.name == old.name);
+        self.0.remove(&push.source);
+        self.0.retain(|_, (expiry, old)| {
+            // A hook runs only once on a host, while two announcers of one key may overlap.
+            old.hooks.retain(|old| !has_name(&new.hooks, old));
+            if *expiry <= now {
+                old.services
+                    .retain(|old| new.services.iter().all(|one| one.key != old.key));
+                old.locks.clear();
+                old.omitted = 0;
+            }
+            *old != Items::default() && now < *expiry + RETENTION
+        });
+        if self.0.len() >= SOURCES_MAX {
+            let first = self.0.iter().min_by_key(|(_, (expiry, _))| *expiry);
+            if let Some(source) = first.map(|(source, _)| source.clone()) {
+                self.0.remove(&source);
+            }
+        }
+        let expiry = now + Duration::from_secs(push.ttl.into());
+        self.0.insert(push.source, (expiry, push.items));
+    }
+
+    /// Returns the items of all processes, by name.
+    pub(super) fn collect(&self, now: Instant) -> Items {
+        let mut all = Items::default();
+        for (expiry, items) in self.0.values() {
+            if now >= *expiry + RETENTION {
+                continue;
+            }
+            let mut items = items.clone();
+            if now >= *expiry {
+                items.locks.clear();
+                for item in items.hooks.iter_mut().chain(&mut items.services) {
+                    item.outdate("not running");
+                }
+                for item in &mut items.backups {
+                    item.outdate("unknown");
+                }
+            }
+            all.omitted = all.omitted.saturating_add(items.omitted);
+            for (list, more) in all.lists_mut().into_iter().zip(items.lists_mut()) {
+                list.append(more);
+            }
+        }
+        for list in all.lists_mut() {
+            list.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        all
+    }
+}

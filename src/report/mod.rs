@@ -1,0 +1,263 @@
+//! The reports of hosts: soft state that is never written to the log or to a disk.
+//!
+//! Hooks, announcers, locks and backups push [`Items`] to the daemon of their host (`local`), which makes a [`Report`] of
+//! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
+
+mod local;
+pub(crate) mod own;
+pub(crate) mod table;
+pub(crate) mod view;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The path of the view, and of the report of a worker or standby.
+pub(crate) const FLEET_PATH: &str = "/v2/fleet";
+
+/// The paths that a daemon serves only to root on its own host.
+pub(crate) const LOCAL_PREFIX: &str = "/v2/local/";
+pub(crate) const STATUS_PATH: &str = "/v2/local/status";
+pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
+
+/// The header with the [`Heartbeat`] in a worker's poll, and with the member's response to it.
+pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
+
+/// The responses to a heartbeat. Any other one is the reason for a refusal.
+pub(crate) const KNOWN: &str = "known";
+pub(crate) const WANTED: &str = "wanted";
+
+/// The largest length of the items of one host, as JSON.
+pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
+
+/// The largest lengths of a name or key, and of a detail.
+const NAME_BYTES_MAX: usize = 253;
+const DETAIL_BYTES_MAX: usize = 400;
+
+/// The severity of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    Ok,
+    Warning,
+    Problem,
+}
+
+/// The status of a hook, a service, a lock or the backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Item {
+    pub(crate) name: String,
+    /// The state in a few words, such as `up to date`.
+    pub(crate) state: String,
+    pub(crate) level: Level,
+    #[serde(default)]
+    pub(crate) detail: String,
+    /// The key that a hook watches, or that a service is announced at.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    /// The index up to which a hook has handled changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) index: Option<u64>,
+}
+
+/// The statuses of one process, or of one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Items {
+    pub(crate) hooks: Vec<Item>,
+    pub(crate) services: Vec<Item>,
+    pub(crate) locks: Vec<Item>,
+    pub(crate) backups: Vec<Item>,
+    /// The number of items that did not fit.
+    pub(crate) omitted: usize,
+}
+
+/// The request with which a process replaces its items at the daemon.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Push {
+    /// An id that no other process of the host uses.
+    pub(crate) source: String,
+    /// The seconds after which the process counts as ended, unless it pushes again.
+    pub(crate) ttl: u16,
+    #[serde(flatten)]
+    pub(crate) items: Items,
+}
+
+/// The role of a daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    Member,
+    Standby,
+    Worker,
+}
+
+/// The report of one host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Report {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) hostname: Option<String>,
+    /// The host of a member's peer address; for other hosts, the address that the report came from.
+    pub(crate) address: Option<String>,
+    pub(crate) version: String,
+    /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
+    pub(crate) started: i64,
+    /// The first expiry of its certificates, in seconds since 1970.
+    pub(crate) certificate_expiry: Option<i64>,
+    #[serde(flatten)]
+    pub(crate) items: Items,
+}
+
+/// A worker's statement that it runs, and that its report has this digest.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Heartbeat {
+    pub(crate) name: String,
+    pub(crate) digest: u64,
+}
+
+impl Item {
+    pub(crate) fn new(name: impl Into<String>, state: impl Into<String>, level: Level) -> Self {
+        Self {
+            name: name.into(),
+            state: state.into(),
+            level,
+            detail: String::new(),
+            key: None,
+            index: None,
+        }
+    }
+
+    pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
+        self.detail = detail.into();
+        self
+    }
+
+    pub(crate) fn with_key(mut self, key: impl Into<String>) -> Self {
+        self.key = Some(key.into());
+        self
+    }
+
+    /// Returns the state with its detail.
+    pub(crate) fn describe(&self) -> String {
+        if self.detail.is_empty() {
+            self.state.clone()
+        } else {
+            format!("{} ({})", self.state, self.detail)
+        }
+    }
+
+    /// Replaces a state that nobody confirms any more, and keeps it as the detail.
+    fn outdate(&mut self, state: &str) {
+        self.detail = format!("last reported: {}", self.describe());
+        self.state = state.to_owned();
+        self.level = Level::Warning;
+    }
+}
+
+impl Items {
+    fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {
+        [
+            &mut self.backups,
+            &mut self.hooks,
+            &mut self.services,
+            &mut self.locks,
+        ]
+    }
+
+    /// Makes each text one short line, and omits the items that do not fit, the healthy ones first.
+    pub(crate) fn bound(&mut self) {
+        for item in self.lists_mut().into_iter().flatten() {
+            let names = [&mut item.name, &mut item.state].into_iter();
+            for name in names.chain(&mut item.key) {
+                clean(name, NAME_BYTES_MAX);
+            }
+            clean(&mut item.detail, DETAIL_BYTES_MAX);
+        }
+        let (mut room, mut omitted) = (ITEMS_BYTES_MAX, self.omitted);
+        for level in [Level::Problem, Level::Warning, Level::Ok] {
+            for list in self.lists_mut() {
+                list.retain(|item| {
+                    if item.level != level {
+                        return true;
+                    }
+                    let left = room.checked_sub(to_json(item).len() + 1);
+                    room = left.unwrap_or(0);
+                    omitted = omitted.saturating_add(usize::from(left.is_none()));
+                    left.is_some()
+                });
+            }
+        }
+        self.omitted = omitted;
+    }
+}
+
+impl Report {
+    /// Applies the limits of [`Items::bound`] to the whole report, except its name.
+    fn bound(&mut self) {
+        let optional = self.hostname.iter_mut().chain(&mut self.address);
+        for text in optional.chain([&mut self.version]) {
+            clean(text, NAME_BYTES_MAX);
+        }
+        self.items.bound();
+    }
+}
+
+impl Heartbeat {
+    /// Parses the value of [`HEARTBEAT_HEADER`].
+    pub(crate) fn parse(value: &[u8]) -> Option<Self> {
+        let (name, digest) = form_urlencoded::parse(value).next()?;
+        Some(Self {
+            name: name.into_owned(),
+            digest: u64::from_str_radix(&digest, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Heartbeat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name: String = form_urlencoded::byte_serialize(self.name.as_bytes()).collect();
+        write!(f, "{name}={:x}", self.digest)
+    }
+}
+
+/// Returns the digest of a report's JSON: the start of its SHA-256.
+pub(crate) fn digest(json: &[u8]) -> u64 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, json);
+    let start = hash.as_ref().first_chunk();
+    start.map_or(0, |start| u64::from_be_bytes(*start))
+}
+
+/// Encodes one of the types of this module, which cannot fail.
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+/// Returns whether a host can be listed under this name, and be named in a path.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..")
+        && name.len() <= NAME_BYTES_MAX
+        && !name.contains(|c| c == '/' || is_control(c))
+}
+
+/// Returns whether a character breaks a line, controls a terminal, or changes the direction of text.
+fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn clean(text: &mut String, bytes_max: usize) {
+    const ELLIPSIS: &str = "...";
+    if text.len() > bytes_max {
+        *text = format!(
+            "{}{ELLIPSIS}",
+            &text[..text.floor_char_boundary(bytes_max - ELLIPSIS.len())]
+        );
+    }
+    if text.contains(is_control) {
+        *text = text.replace(is_control, " ");
+    }
+}

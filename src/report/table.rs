@@ -1,0 +1,187 @@
+//! The reports that one member knows: from the hosts that poll it, and from the other members.
+//!
+//! Of two entries for a name, the one that was heard later wins. Members exchange ages, so that no clock matters.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Heartbeat, Report, Role, is_valid_name, to_json};
+
+/// The time without a report after which a host is silent.
+pub(super) const SILENCE: Duration = Duration::from_secs(10);
+
+/// The time after which the report of a silent host is dropped.
+pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The limits of a table. Members are exempt, so that other hosts cannot crowd them out.
+pub(super) const HOSTS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 32 << 20;
+
+/// The refusal of a report because of the limits.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Full;
+
+/// The reports, by the name of their host.
+#[derive(Default)]
+pub(crate) struct Table {
+    entries: BTreeMap<String, Entry>,
+    /// The length of all reports, as JSON.
+    bytes: usize,
+    /// The number of entries with a report.
+    count: usize,
+}
+
+pub(super) struct Entry {
+    /// The time of the last report or heartbeat, or at which the host was forgotten.
+    pub(super) heard: Instant,
+    /// The last time at which two daemons used this name.
+    pub(super) contested: Option<Instant>,
+    /// The report with its digest; none for a host that was forgotten.
+    pub(super) report: Option<(u64, Report)>,
+    bytes: usize,
+}
+
+/// An entry as one member sends it to another. Ages are in milliseconds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SharedEntry {
+    pub(crate) name: String,
+    age: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    contested: Option<u64>,
+    /// None for a host that was forgotten.
+    digest: Option<u64>,
+    /// The report, if it was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    report: Option<Report>,
+}
+
+impl Table {
+    /// Records a heartbeat. Returns false if its report is not known.
+    pub(crate) fn confirm(&mut self, heartbeat: &Heartbeat, now: Instant) -> bool {
+        let entry = self.entries.get_mut(&heartbeat.name);
+        let entry = entry.filter(|entry| entry.digest() == Some(heartbeat.digest));
+        entry.map(|entry| entry.heard = now).is_some()
+    }
+
+    /// Stores a report that came from its host.
+    pub(crate) fn store(&mut self, digest: u64, report: Report, now: Instant) -> Result<(), Full> {
+        let name = report.name.clone();
+        // After a restart only the later daemon reports.
+        let is_contested = self.entries.get(&name).is_some_and(|entry| {
+            let is_later = |(_, other): &(u64, Report)| other.started > report.started;
+            now - entry.heard < SILENCE && entry.report.as_ref().is_some_and(is_later)
+        });
+        let contested = is_contested.then_some(now);
+        self.insert(name, now, contested, Some((digest, report)))
+    }
+
+    /// Drops the report of a host, also at the members that ask this one.
+    pub(crate) fn forget(&mut self, name: &str, now: Instant) {
+        // It needs no room.
+        let _ = self.insert(name.to_owned(), now, None, None);
+    }
+
+    /// Drops the entries that are too old.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.entries
+            .retain(|_, entry| now - entry.heard < RETENTION);
+        self.bytes = self.entries.values().map(|entry| entry.bytes).sum();
+        self.count = self.entries.values().filter_map(Entry::digest).count();
+    }
+
+    /// Lists the entries whose names follow `after`, without their reports.
+    pub(crate) fn list(&self, after: &str, now: Instant) -> impl Iterator<Item = SharedEntry> {
+        let following = (Bound::Excluded(after), Bound::Unbounded);
+        let entries = self.entries.range::<str, _>(following);
+        entries.map(move |(name, entry)| entry.share(name, now))
+    }
+
+    /// Returns an entry with its report.
+    pub(crate) fn read(&self, name: &str, now: Instant) -> Option<SharedEntry> {
+        self.entries.get(name).map(|entry| SharedEntry {
+            report: entry.report.as_ref().map(|(_, report)| report.clone()),
+            ..entry.share(name, now)
+        })
+    }
+
+    /// Merges the entry of another member, and returns its name if that needs its report. Its ages count from the time
+    /// at which it was `asked`, so that an entry never gets younger by passing between members.
+    pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
+        let to_time = |age| {
+            let age = Some(Duration::from_millis(age)).filter(|age| *age < RETENTION);
+            asked.checked_sub(age?)
+        };
+        let heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
+        let contested = shared.contested.and_then(to_time);
+        if let Some(own) = self.entries.get_mut(&shared.name) {
+            own.contested = own.contested.max(contested);
+            if own.heard >= heard || own.digest() == shared.digest {
+                own.heard = own.heard.max(heard);
+                return None;
+            }
+        }
+        if shared.digest.is_some() && shared.report.is_none() {
+            return Some(shared.name);
+        }
+        // A host that does not fit is refused by the member that it polls too, sooner or later.
+        let report = shared.digest.zip(shared.report);
+        let _ = self.insert(shared.name, heard, contested, report);
+        None
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Entry)> {
+        self.entries.iter()
+    }
+
+    fn insert(
+        &mut self,
+        name: String,
+        heard: Instant,
+        contested: Option<Instant>,
+        mut report: Option<(u64, Report)>,
+    ) -> Result<(), Full> {
+        let (mut bytes, mut is_member) = (0, false);
+        if let Some((_, report)) = &mut report {
+            report.bound();
+            (bytes, is_member) = (to_json(report).len(), report.role == Role::Member);
+        }
+        let old = self.entries.get(&name);
+        let total = self.bytes - old.map_or(0, |old| old.bytes) + bytes;
+        let count = self.count - usize::from(old.and_then(Entry::digest).is_some())
+            + usize::from(report.is_some());
+        if (total > BYTES_MAX.max(self.bytes) || count > HOSTS_MAX.max(self.count)) && !is_member {
+            return Err(Full);
+        }
+        let entry = Entry {
+            heard,
+            contested: contested.max(old.and_then(|old| old.contested)),
+            report,
+            bytes,
+        };
+        self.entries.insert(name, entry);
+        (self.bytes, self.count) = (total, count);
+        Ok(())
+    }
+}
+
+impl Entry {
+    fn digest(&self) -> Option<u64> {
+        self.report.as_ref().map(|(digest, _)| *digest)
+    }
+
+    fn share(&self, name: &str, now: Instant) -> SharedEntry {
+        // Rounded up.
+        let to_age =
+            |time: Instant| u64::try_from((now - time).as_millis() + 1).unwrap_or(u64::MAX);
+        SharedEntry {
+            name: name.to_owned(),
+            age: to_age(self.heard),
+            contested: self.contested.map(to_age),
+            digest: self.digest(),
+            report: None,
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The sending of this host's report, by a worker or a standby.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::HeaderValue;
+use hyper::{Method, Request, Response, Uri};
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::Tls;
+use crate::cluster::{Address, Member, peer_address};
+use crate::config::{MemberConfig, hostname};
+use crate::host::log_limit::RepeatFilter;
+use crate::http::proxy::Upstream;
+use crate::membership::enrolment::Verdict;
+use crate::net::tls::{Acceptor, Connector};
+use crate::report::own::Reporter;
+use crate::report::{
+    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
+};
+use crate::transport::http;
+
+/// The time between two reports of a standby, and between two attempts of a worker to find a member that takes reports.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Creates the source of this host's report.
+pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter> {
+    let report = Report {
+        name: config.name.clone(),
+        role,
+        hostname: hostname(),
+        address: None,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        started: Timestamp::now().as_millisecond(),
+        certificate_expiry: None,
+        items: Items::default(),
+    };
+    let tls = tls.clone();
+    Arc::new(Reporter::new(report, move || {
+        // Managed certificates do not expire.
+        let ports = [&tls.client, &tls.peer].into_iter().flatten();
+        let ports = ports.filter(|port| port.managed.is_none());
+        let own = tls.access.pages.expiry().map(|own| own.time.as_second());
+        let expiries = ports.map(Acceptor::expiry).chain(own);
+        expiries.filter(|expiry| *expiry != 0).min()
+    }))
+}
+
+/// The reports of a worker. Its poll of a member carries their digest; a report is sent only if that member lacks it.
+pub(super) struct WorkerReports {
+    reporter: Arc<Reporter>,
+    /// The last member that was polled, and its response to the heartbeat.
+    polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
+}
+
+impl WorkerReports {
+    pub(super) fn new(reporter: Arc<Reporter>) -> Arc<Self> {
+        let polled = watch::Sender::new(None);
+        Arc::new(Self { reporter, polled })
+    }
+
+    /// Returns the request for the leader, with a heartbeat.
+    pub(super) fn make_poll(&self) -> Request<Full<Bytes>> {
+        let report = self.reporter.report();
+        let heartbeat = Heartbeat {
+            digest: report::digest(&to_json(&report)),
+            name: report.name,
+        };
+        let mut request = Request::default();
+        *request.uri_mut() = Uri::from_static("/v2/leader");
+        if let Ok(value) = HeaderValue::try_from(heartbeat.to_string()) {
+            request.headers_mut().insert(HEARTBEAT_HEADER, value);
+        }
+        request
+    }
+
+    /// Records the response to a poll.
+    pub(super) fn record(&self, member: &Address, response: &Response<Bytes>) {
+        let result = response.headers().get(HEARTBEAT_HEADER).cloned();
+        self.polled.send_replace(Some((member.clone(), result)));
+    }
+
+    /// Sends the report whenever a member wants it, without delaying the polls. Never returns.
+    pub(super) async fn run(self: Arc<Self>, upstream: Arc<Upstream>) {
+        let (mut polled, mut refusals) = (self.polled.subscribe(), RepeatFilter::default());
+        let mut substitute = 0;
+        while polled.changed().await.is_ok() {
+            let Some((mut member, mut result)) = polled.borrow_and_update().clone() else {
+                continue;
+            };
+            // During an upgrade, the member in use may be of a release without reports.
+            if result.is_none() {
+                let mut others = upstream.route.borrow().members.clone();
+                others.retain(|other| *other != member);
+                if let Some(other) = others.get(substitute % others.len().max(1)) {
+                    member = other.clone();
+                    let response = fetch(&upstream, &member, self.make_poll()).await.ok();
+                    result = response.and_then(|all| all.headers().get(HEARTBEAT_HEADER).cloned());
+                }
+            }
+            match result {
+                None => {
+                    substitute += 1;
+                    sleep(INTERVAL).await;
+                }
+                Some(result) if result == KNOWN => log_refusal(&mut refusals, None),
+                Some(result) if result == WANTED => {
+                    // After a failure the next poll shows that it is still wanted.
+                    if let Ok(response) = fetch(&upstream, &member, make_put(&self.reporter)).await
+                    {
+                        log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
+                    }
+                }
+                Some(reason) => log_refusal(&mut refusals, reason.to_str().ok()),
+            }
+        }
+    }
+}
+
+async fn fetch(
+    upstream: &Upstream,
+    member: &Address,
+    request: Request<Full<Bytes>>,
+) -> io::Result<Response<Bytes>> {
+    let cluster = upstream.route.borrow().cluster.clone();
+    let connection = upstream.connect_to_member(member, &cluster).await;
+    let mut connection = connection.map_err(io::Error::other)?;
+    let response = connection.fetch(request).await?;
+    upstream.release(connection);
+    Ok(response)
+}
+
+/// Sends the report of a standby to the peer port of the leader, where the standby's certificate counts, until it is
+/// admitted.
+pub(super) async fn report_as_standby(
+    reporter: Arc<Reporter>,
+    tls: Connector,
+    leader: watch::Receiver<Option<Member>>,
+) {
+    let (mut address, mut refusals) = (None, RepeatFilter::default());
+    while reporter.report().role == Role::Standby {
+        let current = leader.borrow().clone();
+        address = current
+            .and_then(|leader| peer_address(&leader.peer_url).ok())
+            .or(address);
+        // The standby logs by itself that it reaches no member.
+        if let Some(address) = &address
+            && let Ok(response) = http::request(&tls, address, make_put(&reporter), INTERVAL).await
+        {
+            log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+fn make_put(reporter: &Reporter) -> Request<Full<Bytes>> {
+    let mut request = Request::new(Full::from(to_json(&reporter.report())));
+    *request.method_mut() = Method::PUT;
+    *request.uri_mut() = Uri::from_static(FLEET_PATH);
+    request
+}
+
+fn read_refusal(body: &[u8]) -> Option<String> {
+    serde_json::from_slice::<Verdict>(body).ok()?.message
+}
+
+/// Logs a new reason for a refusal, and the end of the refusals.
+fn log_refusal(refusals: &mut RepeatFilter, reason: Option<&str>) {
+    match reason {
+        Some(reason) if refusals.is_new(reason) => {
+            warn!(
+                reason,
+                "report refused: etcdctl host list lacks the status of this host"
+            );
+        }
+        None if refusals.clear() => info!("report accepted"),
+        Some(_) | None => {}
+    }
+}

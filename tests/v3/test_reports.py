@@ -1,0 +1,212 @@
+"""The reports of hosts: from hooks, announcers, locks and backups to every member. Needs root."""
+
+import contextlib
+import json
+import os
+import socket
+from http.client import HTTPException
+
+from fixture.fleet import Fleet, Host, connect, request
+from fixture.processes import run, wait_for
+
+HOOK = 'key: /config/app\nonce: true\ncommand: [/bin/sh, -c, "exit 3"]\nwait: {min: 100ms, max: 1}\n'
+NOBODY = 65534
+
+
+def read_view(host):
+    with contextlib.suppress(OSError, HTTPException):
+        status, text = request(host.as_root(), "GET", "/v2/fleet")
+        if status == 200:
+            return {one["name"]: one for one in json.loads(text)["hosts"]}
+    return {}
+
+
+def wait_for_host(member, name, condition=lambda host: host["state"] == "reporting"):
+    def find():
+        host = read_view(member).get(name)
+        return host if host and condition(host) else None
+
+    return wait_for(find, f"{member.label} shows {name} as expected")
+
+
+def list_states(host):
+    return {(item["name"], item["state"]) for kind in ("hooks", "services", "locks", "backups") for item in host[kind]}
+
+
+def make_report(name, **fields):
+    return {"name": name, "role": "worker", "version": "1", "started": 1, **fields}
+
+
+def start_worker(fleet, label, member, *options):
+    return Host(fleet, label).start("-proxy", "on", "-peers", f"127.0.0.1:{member.port}", *options)
+
+
+def start_ctl(host, label, *arguments, **environment):
+    command = [host.fleet.programs / "etcdctl", "-C", f"unix://{host.socket}", *arguments]
+    return host.fleet.processes.start(label, *command, env=os.environ | environment)
+
+
+def test_every_member_knows_every_host(programs, processes):
+    fleet = Fleet(programs, processes, 3)
+    for member in fleet.members:
+        member.start("-peers", fleet.peers, "-cluster-size", "3")
+    first, second, third = (member.wait_until_served() for member in fleet.members)
+    assert request(first.as_root(), "PUT", "/v2/cluster/config", {"activeSize": 3})[0] == 200
+    worker, gone = (start_worker(fleet, label, first).wait_until_served() for label in ("w1", "w 2"))
+    Host(fleet, "s1").start("-peers", fleet.peers)
+    lock = check_statuses_reach_the_view(fleet, worker, third)
+    assert wait_for_host(second, "s1")["role"] == "standby"
+    check_only_root_sets_a_status(fleet, worker)
+    check_reports_are_bounded(first, second)
+
+    wait_for_host(second, "w 2")
+    for one in (gone, first):
+        one.process.kill()
+    lock.terminate()
+    wait_for_host(second, "w1", lambda host: host["state"] == "reporting" and not host["locks"])
+    assert "n1" in json.loads(request(second.as_root(), "GET", "/v2/fleet")[1])["unreached"]
+    assert wait_for_host(third, "w 2", lambda host: host["state"] == "silent")["level"] == "problem"
+    wait_for_host(third, "n1", lambda host: host["state"] == "silent")
+    assert "w 2: silent for" in third.diagnose()
+    assert "(silent)" in third.ctl("host", "list")
+    check_records_are_shown_and_forgotten(second, third)
+
+
+def check_statuses_reach_the_view(fleet, worker, member):
+    hooks, state = fleet.folder / "hooks.d", fleet.folder / "state"
+    for folder in (hooks, state):
+        folder.mkdir(0o755)
+    (hooks / "app.yaml").write_text(HOOK)
+    worker.ctl("set", "/config/app/port", "1")
+    start_ctl(worker, "hook", "hook", "run", "--dir", hooks, "--state-dir", state, "app")
+    start_ctl(worker, "web", "announce", "/services/web/w1", "up", "--check", "echo disk full; false")
+    announcer = start_ctl(worker, "db", "announce", "/services/db/w1", "up")
+    lock = start_ctl(worker, "lock", "lock", "/locks/job", "--", "sleep", "600")
+    (state / ".last-success").touch()
+    os.utime(state / ".last-success", (1, 1))
+    assert start_ctl(worker, "backup", "host", "report", "--state-dir", state, ETCDCTL_BACKUP_STATE=str(state)).wait() == 0
+    expected = {("app", "failing"), ("web", "failing"), ("db", "announced"), ("/locks/job", "holding")}
+    host = wait_for_host(member, "w1", lambda host: list_states(host) == expected | {("etcd-backup", "overdue")})
+    assert (host["role"], host["address"], host["level"]) == ("worker", "127.0.0.1", "problem")
+
+    [line] = (line for line in member.ctl("host", "list").splitlines() if line.startswith("w1 "))
+    for text in ("app: failing", "web: check failed (exit status: 1): disk full", "/locks/job", "backup overdue"):
+        assert text in line
+    assert "/services/web/w1" in member.ctl("host", "show", "w1")
+    assert json.loads(member.ctl("-o", "json", "host", "show", "w1"))["hooks"][0]["key"] == "/config/app"
+    assert "there is no host w9" in member.ctl("host", "show", "w9", status=4)
+    problems = [one["finding"] for one in json.loads(member.diagnose()) if one["level"] == "problem"]
+    for text in ("w1: hook app: failing", "w1: service web: failing", "w1: backup etcd-backup: overdue"):
+        assert any(problem.startswith(text) for problem in problems), problems
+    assert 'oxetcd_hosts_failing{check="hook"} 1' in request(member.as_guest(), "GET", "/metrics")[1]
+
+    announcer.terminate()
+    wait_for_host(member, "w1", lambda host: ("db", "not running") in list_states(host))
+    return lock
+
+
+def check_only_root_sets_a_status(fleet, worker):
+    push = {"source": "1", "ttl": 60, "hooks": [{"name": "app", "state": "up to date", "level": "ok"}]}
+    fleet.folder.chmod(0o711)
+    worker.socket.chmod(0o666)
+    as_nobody = socket.socket(socket.AF_UNIX)
+    os.seteuid(NOBODY)
+    try:
+        as_nobody.connect(str(worker.socket))
+    finally:
+        os.seteuid(0)
+    for stream in (as_nobody, worker.as_guest(), fleet.members[0].as_guest()):
+        assert request(stream, "PUT", "/v2/local/status", push)[0] == 403
+    assert request(worker.as_guest(), "PUT", "/v2/fleet", make_report("w1"))[0] == 403
+    for report in (make_report("n2"), make_report("n9", role="member"), make_report("a\nb")):
+        assert request(fleet.members[0].as_guest(), "PUT", "/v2/fleet", report)[0] == 403
+    assert ("app", "failing") in list_states(json.loads(request(worker.as_root(), "GET", "/v2/local/report")[1]))
+
+
+def check_reports_are_bounded(member, other):
+    """The members exchange these reports in several requests."""
+    item = {"name": "\x1b[2J", "state": "up to date", "level": "ok", "detail": "x" * 1000}
+    names = {f"many{number}" for number in range(40)}
+    for name in names:
+        assert request(member.as_guest(), "PUT", "/v2/fleet", make_report(name, hooks=[item] * 75))[0] == 204
+    assert request(member.as_guest(), "PUT", "/v2/fleet", {"name": "many0"})[0] == 400
+    wait_for(lambda: names <= read_view(other).keys(), "all reports arrive")
+    host = read_view(other)["many0"]
+    assert host["omitted"] > 0
+    assert (host["hooks"][0]["name"], len(host["hooks"]) + host["omitted"]) == (" [2J", 75)
+    for name in names:
+        assert request(member.as_root(), "DELETE", f"/v2/hosts/{name}")[0] == 204
+    wait_for(lambda: (view := read_view(other)) and not names & view.keys(), "all are forgotten")
+
+
+def check_records_are_shown_and_forgotten(member, other):
+    drain = {"cause": "operator", "reason": "new disk"}
+    for name in ("w%202", "unheard"):
+        wait_for(lambda name=name: request(member.as_root(), "PUT", f"/v2/hosts/{name}/drain", drain)[0] < 300, "a drain")
+    host = wait_for_host(other, "unheard", lambda host: host["drain"])
+    assert (host["role"], host["state"], host["seen"]) == ("unknown", "silent", None)
+    assert "drained: new disk" in other.ctl("host", "list")
+    assert "n3 is a member" in member.ctl("host", "forget", "n3", status=4)
+    for name in ("w 2", "unheard"):
+        member.ctl("host", "forget", name)
+        wait_for(lambda name=name: (view := read_view(other)) and name not in view, f"{name} is forgotten")
+        assert "there is no host" in member.ctl("host", "forget", name, status=4)
+
+
+def test_an_enrolled_host_reports_only_itself(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.start_member(fleet.members[0]).wait_until_served()
+    token = fleet.make_token()
+    worker = fleet.start_worker("w1", token).wait_until_served()
+    host = wait_for_host(member, "w1")
+    assert (host["enrolment"]["role"], host["certificateExpiry"]) == ("worker", None)
+    assert "only root may read" in worker.ctl("host", "list", status=4)
+    assert "other hosts were not checked" in worker.diagnose()
+
+    other = fleet.make_stranger("w2")
+    assert fleet.enrol(other, "w2", token)[0] == 200
+    assert (read_view(member)["w2"]["state"], read_view(member)["w2"]["level"]) == ("silent", "warning")
+    client = fleet.add_client("alice", "root")
+    for files, name, status in [(other, "w1", 403), (other, "w3", 403), (client, "alice", 403), (other, "w2", 204)]:
+        assert request(connect(member.port, files), "PUT", "/v2/fleet", make_report(name))[0] == status
+    assert request(worker.as_root(), "PUT", "/v2/fleet", make_report("w1"))[0] == 403
+
+    member.stop()
+    fleet.start_member(member).wait_until_served()
+    wait_for_host(member, "w1")
+    assert {name: host["state"] for name, host in read_view(member).items() if name != "w1"} == {
+        "n1": "reporting",
+        "w2": "silent",
+    }
+
+
+def test_with_access_control_a_report_needs_a_certificate_or_a_permission(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.members[0].start().wait_until_served()
+    for command in ("user add root --no-password", "auth enable", "role revoke guest --path /* --readwrite"):
+        member.ctl(*command.split())
+    start_worker(fleet, "w1", member).wait_for_log("a host needs a certificate to report")
+    assert read_view(member).keys() == {"n1"}
+    assert request(member.as_guest(), "GET", "/v2/fleet")[0] == 401
+    member.ctl("role", "grant", "guest", "--path", "/_etcd/reports/w1", "--write")
+    wait_for_host(member, "w1")
+
+    def read_indices():
+        metrics = request(member.as_root(), "GET", "/metrics")[1].splitlines()
+        return [line for line in metrics if line.startswith(("oxetcd_store_index", "etcd_server_proposals_committed"))]
+
+    before = read_indices()
+    assert request(member.as_guest(), "PUT", "/v2/fleet", make_report("w1"))[0] == 204
+    wait_for_host(member, "w1", lambda host: "two daemons" in str(host["problems"]) and host["version"] != "1")
+    assert read_indices() == before
+
+    member.stop()
+    run(programs / "etcdctl", "tls", "init", fleet.folder / "tls", "--hosts", "all=127.0.0.1", "--days", "10")
+    client, peer = (
+        [f"-{prefix}{kind}-file={fleet.folder}/tls/all/etcd.{kind}" for kind in ("ca", "cert", "key")]
+        for prefix in ("", "peer-")
+    )
+    member.start(*client, *peer).wait_until_served()
+    start_worker(fleet, "w2", member, *peer)
+    wait_for_host(member, "w2")
+    assert "w2: its certificate expires on" in member.diagnose()

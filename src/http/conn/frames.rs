@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::activity::{Activity, FREE_BYTES_MAX};
+use super::hpack::FIELD_OVERHEAD;
 use super::repair::Table;
 use crate::http::http1::head::{HEAD_BYTES_MAX, HEADER_BYTES_MAX};
 use crate::limits::Client;
@@ -24,8 +25,12 @@ const FRAMES_MAX: usize = 128;
 /// such fields in memory.
 const FIELD_BYTES_MAX: usize = 2 * HEADER_BYTES_MAX;
 
+/// The fields of a block. One that is a single byte here takes far more memory in h2, also in trailers that nobody reads.
+const FIELDS_MAX: usize = HEADER_BYTES_MAX / FIELD_OVERHEAD;
+
 /// The types of frames, and their flags.
 const HEADERS: u8 = 1;
+const PUSH_PROMISE: u8 = 5;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
@@ -48,7 +53,7 @@ struct Head {
     length: usize,
     kind: u8,
     flags: u8,
-    stream: [u8; 4],
+    stream: u32,
 }
 
 impl Received {
@@ -71,7 +76,7 @@ impl Received {
     ///
     /// # Errors
     ///
-    /// A header block exceeds a limit.
+    /// A header block exceeds a limit, or is a `PUSH_PROMISE`.
     pub(super) fn take(&mut self, length: usize) -> io::Result<Bytes> {
         while self.next_frame < length
             && let Some(examined) = self.examine()?
@@ -94,6 +99,10 @@ impl Received {
         let Some(first) = Head::read(unread) else {
             return Ok(None);
         };
+        // h2 would refuse it only after it has collected the whole block.
+        if first.kind == PUSH_PROMISE {
+            return Err(io::Error::other("a client has sent PUSH_PROMISE"));
+        }
         let (mut length, mut kind, mut is_whole) = (0, HEADERS, false);
         for count in 1.. {
             let Some(head) = unread.get(length..).and_then(Head::read) else {
@@ -132,7 +141,7 @@ impl Received {
         else {
             return Ok(length);
         };
-        if repaired.fields.len() > FIELD_BYTES_MAX {
+        if repaired.fields.len() > FIELD_BYTES_MAX || repaired.count > FIELDS_MAX {
             return Err(too_long());
         }
         let Some(block) = repaired.into_changed() else {
@@ -152,7 +161,8 @@ impl Head {
             length: u32::from_be_bytes([0, high, middle, low]) as usize,
             kind,
             flags,
-            stream,
+            // The first bit is reserved, and h2 ignores it.
+            stream: u32::from_be_bytes(stream) & (u32::MAX >> 1),
         })
     }
 }
@@ -182,7 +192,7 @@ fn split(first: Head, block: &[u8]) -> Vec<u8> {
         }
         frames.put_uint(payload.len() as u64, 3);
         frames.put_slice(&[kind, flags]);
-        frames.put_slice(&first.stream);
+        frames.put_u32(first.stream);
         frames.put_slice(payload);
         (kind, flags) = (CONTINUATION, 0);
     }

@@ -100,6 +100,23 @@ fn a_block_has_limits_and_is_charged_until_hyper_has_it() {
     }
 }
 
+#[test]
+fn no_block_bypasses_the_limits() {
+    let fields = |count| pass(&mut open(), &headers(&vec![0x8f; count]), 100);
+    fields(FIELDS_MAX).expect("fits");
+    fields(FIELDS_MAX + 1).expect_err("too many");
+    pass(&mut open(), &frame(PUSH_PROMISE, 0, b"\0\0\0\x02\x82"), 100).expect_err("of a client");
+
+    let mut last = frame(CONTINUATION, END_HEADERS, b"s");
+    // The reserved bit of the stream.
+    last[5] = 0x80;
+    let sent = [frame(HEADERS, 0, b"\x41\x02/"), last].concat();
+    assert_eq!(
+        pass(&mut open(), &sent, 100).expect("short"),
+        headers(b"\x41\x02--")
+    );
+}
+
 proptest! {
     /// The strings are `www.example.com` and `https://www.example.com`.
     #[test]

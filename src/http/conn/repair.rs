@@ -58,6 +58,8 @@ struct Entry {
 /// A header block with placeholders, and the value for [`CARRIER`].
 pub(super) struct Repaired<'a> {
     pub(super) fields: Cow<'a, [u8]>,
+    /// The number of fields and of changes of the table's size.
+    pub(super) count: usize,
     target: Option<Bytes>,
 }
 
@@ -66,7 +68,9 @@ impl Table {
     pub(super) fn repair<'a>(&mut self, block: &'a [u8], start: usize) -> Option<Repaired<'a>> {
         let mut cursor = Cursor { block, at: start };
         let (mut fields, mut copied, mut target) = (Vec::new(), 0, None);
+        let mut count = 0;
         while let Some(&first) = block.get(cursor.at) {
+            count += 1;
             let index = match first {
                 0x80.. => {
                     let entry = self.find(cursor.read_integer(7)?);
@@ -119,7 +123,11 @@ impl Table {
             fields.extend_from_slice(&block[copied..]);
             Cow::Owned(fields)
         };
-        Some(Repaired { fields, target })
+        Some(Repaired {
+            fields,
+            count,
+            target,
+        })
     }
 
     fn find(&self, index: usize) -> Option<&Entry> {

@@ -287,14 +287,17 @@ impl Tree {
         self.deadlines.extend(expires.map(|time| (time, key)));
     }
 
-    /// Converts all names and values. Returns the keys at which one node has replaced another.
+    /// Converts all names and values. Returns the keys that two nodes then share; the one modified last is kept.
     pub(super) fn recode(&mut self, convert: impl Fn(&str) -> String) -> Vec<String> {
         let mut merged = Vec::new();
         self.deadlines.clear();
         for (key, mut node) in std::mem::take(&mut self.nodes) {
             let key = convert(&key);
-            if self.nodes.contains_key(&key) {
+            if let Some(other) = self.nodes.get(&key) {
                 merged.push(key.clone());
+                if other.modified > node.modified {
+                    continue;
+                }
             }
             node.value = node.value.as_deref().map(&convert);
             self.insert(key, node);
@@ -369,6 +372,17 @@ mod tests {
         assert_eq!(tree.value("/q/00000000000000000004"), Some("y"));
         tree.apply(delete(true));
         assert_eq!((tree.nodes.len(), tree.index), (3, 5));
+    }
+
+    #[test]
+    fn the_later_of_two_merged_keys_is_kept() {
+        for [first, second] in [["/a", "/A"], ["/A", "/a"]] {
+            let mut tree = Tree::default();
+            tree.apply(Change::Set(write(first, "old")));
+            tree.apply(Change::Set(write(second, "new")));
+            assert_eq!(tree.recode(str::to_lowercase), ["/a"]);
+            assert_eq!(tree.value("/a"), Some("new"));
+        }
     }
 
     #[test]

@@ -66,6 +66,8 @@ pub(crate) struct Activity {
     has_body: AtomicBool,
     /// Whether the connection is being closed.
     is_closing: AtomicBool,
+    /// Whether the client has asked for a notice when the server stops.
+    wants_stop_notice: AtomicBool,
     /// The query string of the request, if it is too long for its URI.
     long_query: Mutex<Option<Bytes>>,
     client: Client,
@@ -114,6 +116,7 @@ impl Activity {
             behind_head: AtomicUsize::new(0),
             has_body: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
+            wants_stop_notice: AtomicBool::new(false),
             long_query: Mutex::new(None),
             client,
             charged: Mutex::new(None),
@@ -229,6 +232,16 @@ impl Activity {
     /// Notes that the connection is being closed.
     pub(crate) fn note_close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that the client has asked for a notice when the server stops.
+    pub(crate) fn request_stop_notice(&self) {
+        self.wants_stop_notice.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the client has asked for that notice, once.
+    pub(crate) fn take_stop_notice(&self) -> bool {
+        self.wants_stop_notice.swap(false, Ordering::Relaxed)
     }
 
     /// Returns whether a write waits: the client does not take it, or it is deferred.

@@ -36,6 +36,7 @@ use crate::http::http1::body;
 use crate::http::http1::events::Events;
 use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
 use crate::http::http1::socket::Socket;
+use crate::http::http1::stop_notice::STOP_NOTICE;
 use crate::http::reply::Reply;
 use crate::http::{Endpoint, ListenerOptions, Source};
 use crate::limits::{Budget, Client, Resource};
@@ -302,6 +303,9 @@ pub(super) async fn serve_protocols<S>(
         let mut guard = noted.start_request(body::length(&request));
         if let Some(query) = noted.take_long_query() {
             request.extensions_mut().insert(LongQuery(query));
+        }
+        if request.headers().contains_key(STOP_NOTICE.0) {
+            noted.request_stop_notice();
         }
         let connection = shared.clone();
         connection.attach_host(&mut request);

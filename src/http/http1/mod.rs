@@ -13,6 +13,7 @@
 //! - `events`: it flushes the head of a response while the body is pending. Its buffers are then empty, as they are between
 //!   requests, so `into_parts` loses no bytes.
 //! - `linger`: it ends a connection with `poll_shutdown`, and waits for that.
+//! - `stop_notice`: it calls `poll_shutdown` only after the response to each request that it gave to the service.
 
 pub(super) mod body;
 pub(super) mod chunks;
@@ -21,3 +22,4 @@ pub(super) mod head;
 pub(super) mod input;
 pub(super) mod linger;
 pub(super) mod socket;
+pub(super) mod stop_notice;

@@ -18,6 +18,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::input::Input;
 use super::linger::Linger;
+use super::stop_notice;
 use crate::http::conn::activity::Activity;
 use crate::http::conn::protocols::HttpTls;
 use crate::http::{Endpoint, reply};
@@ -32,6 +33,8 @@ pub(crate) struct Socket<S> {
     linger: Option<Linger>,
     /// The unwritten rest of the response that replaces hyper's.
     replacement: Option<Bytes>,
+    /// The unwritten rest of the [`stop_notice`], once that is due.
+    notice: Option<&'static [u8]>,
     /// Whether it may [defer writes](Socket::defer_write). In a pool of threads that would wake another thread.
     may_defer: bool,
 }
@@ -46,6 +49,7 @@ impl<S> Socket<S> {
             input: Input::new(),
             linger: None,
             replacement: None,
+            notice: None,
             may_defer: Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread,
         }
     }
@@ -224,12 +228,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
             activity,
             input,
             linger,
+            endpoint,
+            notice,
             ..
         } = &mut *self;
         activity.note_close();
+        if activity.take_stop_notice() && *endpoint.policy().stop.borrow() {
+            *notice = Some(stop_notice::RESPONSE);
+        }
+        while let Some(rest @ [_, ..]) = *notice {
+            match ready!(Pin::new(&mut *stream).poll_write(context, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => *notice = Some(rest.get(written..).unwrap_or_default()),
+            }
+        }
         if linger.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
-            if !input.has_unread(activity) {
+            // The request that the notice is for may still be on its way.
+            if notice.is_none() && !input.has_unread(activity) {
                 return Poll::Ready(Ok(()));
             }
         }

@@ -1,10 +1,13 @@
 //! The connections of HTTP/2 from a proxy to members.
 
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
+use hyper::Request;
 use hyper::body::Frame;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -49,16 +52,22 @@ impl Channels {
         member: &Address,
         stream: Stream,
         time_limit: Duration,
-    ) -> hyper::Result<Arc<Channel>> {
-        let (sender, driver) = Builder::new(TokioExecutor::new())
+    ) -> io::Result<Arc<Channel>> {
+        let (mut sender, driver) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(time_limit * 2)
             .keep_alive_timeout(time_limit * 4)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .handshake(TokioIo::new(stream))
-            .await?;
+            .await
+            .map_err(io::Error::other)?;
         tokio::spawn(driver);
+        // The handshake waits for nothing. A member that stops before it has responded closes the connection without a GOAWAY.
+        let probe = Request::get(format!("{}/version", member.url()));
+        let probe = probe.body(StreamBody::new(stream::empty().boxed()));
+        let response = sender.send_request(probe.map_err(io::Error::other)?);
+        (tokio::time::timeout(time_limit, response).await?).map_err(io::Error::other)?;
         // Concurrent calls have opened connections too: the first one stays.
         Ok(self.find(member).unwrap_or_else(|| {
             let channel = Arc::new(Channel {

@@ -1,4 +1,4 @@
-//! Forwarding of one request. A read is retried at every member; a write only while it is certain that none received it.
+//! Forwarding of one request. A read is retried at every member; a write only while it is certain that none has started it.
 
 use std::sync::Arc;
 

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::channels::Channels;
 use crate::cluster::Address;
 use crate::http::auth::caller::VIA_PROXY;
+use crate::http::http1::stop_notice::STOP_NOTICE;
 use crate::membership::enrolment::Verdict;
 use crate::net::pool::Pool;
 use crate::net::tls::Connector;
@@ -43,7 +44,7 @@ pub(crate) struct Route {
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
-    /// The member has not received it.
+    /// The member has not received it, or has declined it because it stops.
     #[error("{0}")]
     Unsent(String),
     /// The member may have carried it out.
@@ -193,7 +194,17 @@ impl Upstream {
 impl SendError {
     /// Describes a failure of HTTP.
     pub(super) fn from_http(is_sent: bool, error: &hyper::Error) -> Self {
-        let kind = if is_sent { Self::Unknown } else { Self::Unsent };
+        // A graceful GOAWAY fails only the calls that the member has not started.
+        let cause = http::root_cause(error).downcast_ref::<h2::Error>();
+        let is_declined = cause.is_some_and(|cause| {
+            cause.is_go_away() && cause.is_remote() && cause.reason() == Some(h2::Reason::NO_ERROR)
+        });
+        let may_be_applied = is_sent && !is_declined;
+        let kind = if may_be_applied {
+            Self::Unknown
+        } else {
+            Self::Unsent
+        };
         kind(describe(error))
     }
 }
@@ -211,14 +222,20 @@ impl Connection {
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendError> {
         let sent = self.http.send(request).await;
-        sent.map_err(|failed| SendError::from_http(failed.is_sent, &failed.error))
+        let response =
+            sent.map_err(|failed| SendError::from_http(failed.is_sent, &failed.error))?;
+        if response.headers().contains_key(STOP_NOTICE.0) {
+            return Err(SendError::Unsent("it is stopping".to_owned()));
+        }
+        Ok(response)
     }
 
-    /// Fetches a short response for the proxy itself.
+    /// Fetches a short response for the proxy itself, and asks for a notice when the host stops.
     pub(crate) async fn get(&mut self, path: &'static str) -> io::Result<Response<Bytes>> {
         let mut request = Request::default();
         *request.uri_mut() = hyper::Uri::from_static(path);
         request.headers_mut().insert(hyper::header::VIA, VIA_PROXY);
+        request.headers_mut().extend([STOP_NOTICE]);
         let fetched = timeout(self.time_limit, async {
             let (head, body) = self
                 .send(request)

@@ -128,6 +128,10 @@ impl Registrar {
         }
     }
 
+    fn note_check_in(&self, key: KeyId) {
+        self.activity().heard.insert(key, Instant::now());
+    }
+
     fn activity(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -281,12 +285,15 @@ impl Service {
             {
                 return self.enrol(application).await.map(|()| None);
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                // It is alive, and keeps its name.
+                if matches!(error, HostError::Unprotected) {
+                    self.registrar()?.note_check_in(*key);
+                }
+                return Err(error);
+            }
         };
-        self.registrar()?
-            .activity()
-            .heard
-            .insert(*key, Instant::now());
+        self.registrar()?.note_check_in(*key);
         if known.cas != *cas {
             self.take_turn(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
@@ -338,6 +345,9 @@ impl Service {
             replaces,
         };
         self.try_change(&change)?;
+        if !self.has_access_control() {
+            return Err(HostError::Unprotected);
+        }
         if let Some(holder) = replaces
             && !self.is_silent(holder).await?
         {

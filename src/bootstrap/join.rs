@@ -69,7 +69,7 @@ pub(super) enum JoinAttempt {
 ///
 /// # Errors
 ///
-/// [`Failure`]: the data directory cannot be read or written, or the cluster needs `-tls managed`.
+/// [`Failure`]: the data directory cannot be read or written, or `-tls` does not suit the cluster.
 pub(super) async fn try_to_join(
     mut directory: DataDir,
     spec: MemberSpec,
@@ -97,7 +97,9 @@ pub(super) async fn try_to_join(
                 info!("removed from the cluster before; joining with a new id");
                 directory.retire_member()?;
             }
-            Some(refusal) if *refusal == Refusal::lacks_tls_mode() => {
+            Some(refusal)
+                if [Refusal::lacks_tls_mode(), Refusal::lacks_managed_tls()].contains(refusal) =>
+            {
                 return Err(Failure::Options(refusal.to_string()));
             }
             Some(_) | None => return Ok(JoinAttempt::Failed(Box::new(directory), failure)),

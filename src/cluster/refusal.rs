@@ -195,6 +195,14 @@ impl Refusal {
         )
     }
 
+    /// Returns the refusal of a host with `-tls managed`, in a cluster whose version is too low for that.
+    pub(crate) fn lacks_managed_tls() -> Self {
+        Self::conflict(
+            "-tls managed needs cluster version 4: upgrade all members without it, and run etcdctl cluster-version raise \
+             first",
+        )
+    }
+
     /// Replaces advice that does not apply at a member with `-tls managed`, where only the secret is a proof.
     pub(crate) fn for_managed_tls(self) -> Self {
         let Self::Unproved { has_secret } = self else {

@@ -14,13 +14,13 @@ use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
 use super::requests::{
-    AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_join, encode_response, member_at,
+    AdminRequest, JoinProofs, NO_PROOF, decode_join, decode_tls_mode, encode_response, member_at,
 };
 use super::static_list::dial_back;
 use crate::cluster::secret::{Prover, Secret, Transcript};
-use crate::cluster::{Address, JoinAnswer, Member, MemberId, Refusal};
+use crate::cluster::{Address, ClusterVersion, JoinAnswer, Member, MemberId, Refusal};
 use crate::host::log_limit::{LogLimit, network};
-use crate::transport::{Answer, Local, Purpose, Request};
+use crate::transport::{Answer, Local, Purpose, Request, TlsMode};
 
 /// A member's handler for requests on links.
 #[derive(Clone)]
@@ -99,8 +99,7 @@ impl Answers {
     /// Responds to a request to join. The host must prove that it may before anything else is done.
     async fn handle_join(&self, request: Request) -> Vec<u8> {
         let refuse = |refusal: Refusal| encode_response(Err(refusal), &NO_PROOF);
-        let marked = request.body.strip_prefix(&[HAS_TLS_MODE]);
-        let body = marked.unwrap_or(&request.body);
+        let (tls_mode, body) = decode_tls_mode(&request.body);
         let (proofs, member) = match decode_join(&request.caller, body) {
             Ok(decoded) => decoded,
             Err(refusal) => return refuse(refusal),
@@ -133,8 +132,10 @@ impl Answers {
         };
         let (name, id) = (member.name.clone(), member.id);
         // It would stop as soon as it has the data, and its slot could cost the quorum.
-        let response = if marked.is_none() && self.is_managed() {
+        let response = if tls_mode.is_none() && self.is_managed() {
             Err(Refusal::lacks_tls_mode())
+        } else if tls_mode == Some(TlsMode::Managed) && self.leads_below_version_4() {
+            Err(Refusal::lacks_managed_tls())
         } else {
             self.admit(&request, member, grounds).await
         };
@@ -150,6 +151,13 @@ impl Answers {
     /// Returns whether the cluster uses managed TLS, or this member is about to turn it on.
     fn is_managed(&self) -> bool {
         self.presence.is_some() || self.membership.handle.applied().store.hosts().is_managed
+    }
+
+    /// Returns whether this member leads a cluster that cannot have managed TLS. A follower may not know of a raise yet.
+    fn leads_below_version_4(&self) -> bool {
+        let applied = self.membership.handle.applied();
+        applied.raft_status.leader == Some(self.local.id)
+            && applied.store.version() < ClusterVersion::V4
     }
 
     /// Checks that a host may join. Also returns the secret that this member proves in return.

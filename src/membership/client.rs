@@ -12,7 +12,7 @@ use tracing::info;
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
 use super::requests::{
-    AdminRequest, HAS_TLS_MODE, JoinProofs, NO_PROOF, decode_response, encode_join,
+    AdminRequest, JoinProofs, NO_PROOF, decode_response, encode_join, encode_tls_mode,
 };
 use crate::cluster::secret::{Prover, Secret, Transcript};
 use crate::cluster::{
@@ -22,7 +22,7 @@ use crate::cluster::{
 use crate::net::staggered_race;
 use crate::net::tls::Connector;
 use crate::transport::http::{self, Failure};
-use crate::transport::{DialError, Local, Purpose, dial};
+use crate::transport::{DialError, Local, Purpose, TlsMode, dial};
 
 /// Timeout for a response to a request to join, which waits for a leader and a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -313,13 +313,13 @@ async fn ask_to_join(
     applicant: &Applicant,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let secrets = access.known_secrets();
-    let has_tls_mode = access.port.has_tls_mode;
-    match ask_with_proofs(access, peer, applicant, &secrets, has_tls_mode).await {
+    let tls_mode = access.port.tls_mode;
+    match ask_with_proofs(access, peer, applicant, &secrets, tls_mode).await {
         // The cluster has none of these secrets. This host joins it all the same, and may need no proof there.
         Err(JoinAttemptError::Refused(refusal))
             if refusal.kind() == RefusalKind::Unproved && !secrets.is_empty() =>
         {
-            ask_with_proofs(access, peer, applicant, &[], has_tls_mode).await
+            ask_with_proofs(access, peer, applicant, &[], tls_mode).await
         }
         response => response,
     }
@@ -332,7 +332,7 @@ async fn ask_with_proofs(
     peer: &Address,
     applicant: &Applicant,
     secrets: &[Secret],
-    has_tls_mode: bool,
+    tls_mode: Option<TlsMode>,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let Applicant {
         local,
@@ -354,15 +354,21 @@ async fn ask_with_proofs(
         secrets: secrets.iter().map(prove).collect(),
         succession: *succession,
     };
-    let mut request = Vec::from_iter(has_tls_mode.then_some(HAS_TLS_MODE));
+    let mut request = Vec::from_iter(tls_mode.map(encode_tls_mode));
     request.extend(encode_join(&proofs, client_url));
     let response = link.ask(&request, JOIN_TIMEOUT).await?;
     let not_valid = || JoinAttemptError::NotAMember("not a valid answer".to_owned());
     let (response, proof) = decode_response(&response).ok_or_else(not_valid)?;
     let is_invalid = matches!(&response, Err(refusal) if refusal.kind() == RefusalKind::Invalid);
-    if has_tls_mode && is_invalid && proof == NO_PROOF {
+    if tls_mode.is_some() && is_invalid && proof == NO_PROOF {
         // The peer is of a release without `-tls`.
-        return Box::pin(ask_with_proofs(access, peer, applicant, secrets, false)).await;
+        if tls_mode == Some(TlsMode::Managed) {
+            // Not a decision: the peer has proved nothing.
+            return Err(JoinAttemptError::NotAMember(
+                Refusal::lacks_managed_tls().to_string(),
+            ));
+        }
+        return Box::pin(ask_with_proofs(access, peer, applicant, secrets, None)).await;
     }
     let is_proved = |secret: &Secret| secret.verifies(&proof, Prover::Member, &transcript);
     let mut known = known.iter();

@@ -1,7 +1,7 @@
 //! The requests that a host sends on a link, and their responses.
 //!
 //! ```text
-//! to join         128, if the host has -tls · count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
+//! to join         128 for -tls off, 129 for managed · count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
 //! administrative  kind u8 · name of a member, settings as JSON, client URL, or nothing
 //! response        status u16 · proof 32 · JSON
 //! ```
@@ -11,13 +11,14 @@ use bytes::Bytes;
 use super::api::{self, Malformed};
 use crate::cluster::secret::{Proof, SECRETS_MAX};
 use crate::cluster::{Member, MemberId, Refusal, Succession};
-use crate::transport::Identity;
+use crate::transport::{Identity, TlsMode};
 
 /// The most proofs in a request: one for each secret in a file, and one for a discovery token.
 const PROOFS_MAX: usize = SECRETS_MAX + 1;
 
-/// The byte before the request to join of a host with `-tls managed` or `-tls off`. Earlier releases refuse it as invalid.
-pub(super) const HAS_TLS_MODE: u8 = 128;
+/// The bytes before the request to join of a host with `-tls`. Earlier releases refuse them as invalid.
+const TLS_OFF: u8 = 128;
+const TLS_MANAGED: u8 = 129;
 
 /// The status of a response that is not a refusal.
 const DONE: u16 = 200;
@@ -75,6 +76,23 @@ pub fn decode_join(caller: &Identity, body: &[u8]) -> Result<(JoinProofs, Member
         succession,
     };
     Ok((proofs, member))
+}
+
+/// Returns the byte that precedes the request to join of a host with this mode.
+pub(super) fn encode_tls_mode(mode: TlsMode) -> u8 {
+    match mode {
+        TlsMode::Off => TLS_OFF,
+        TlsMode::Managed => TLS_MANAGED,
+    }
+}
+
+/// Decodes the mode at the start of a request to join, if there is one; returns the rest as well.
+pub(super) fn decode_tls_mode(body: &[u8]) -> (Option<TlsMode>, &[u8]) {
+    match body {
+        [TLS_OFF, rest @ ..] => (Some(TlsMode::Off), rest),
+        [TLS_MANAGED, rest @ ..] => (Some(TlsMode::Managed), rest),
+        _ => (None, body),
+    }
 }
 
 /// Decodes the succession at the start of `bytes`, if there is one; returns the rest as well.

@@ -77,11 +77,7 @@ impl ManagedTls {
                         "managed TLS turned on, with access control"
                     ),
                     Err(HostError::Refused(HostRefusal::NotManaged)) => {
-                        return Err(Failure::Options(
-                            "-tls managed needs cluster version 4: upgrade all members without it, and run etcdctl \
-                             cluster-version raise first"
-                                .to_owned(),
-                        ));
+                        return Err(Failure::Options(Refusal::lacks_managed_tls().to_string()));
                     }
                     Err(_) => {}
                 }

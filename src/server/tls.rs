@@ -15,7 +15,7 @@ use crate::membership::{PeerAccess, Secrets};
 use crate::net::links::LinkTls;
 use crate::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use crate::net::{ProxyRule, roles};
-use crate::transport::PeerPort;
+use crate::transport::{PeerPort, TlsMode};
 
 /// The TLS of a server, read before anything is changed. Clones share their state.
 #[derive(Clone)]
@@ -98,7 +98,8 @@ impl Tls {
             access: PeerAccess {
                 port: PeerPort::with_tls_mode(
                     links,
-                    config.managed.is_on || config.managed.is_declined,
+                    (config.managed.is_on.then_some(TlsMode::Managed))
+                        .or(config.managed.is_declined.then_some(TlsMode::Off)),
                 ),
                 pages,
                 secrets,

@@ -41,6 +41,7 @@ pub use handshake::known_members::KnownMembers;
 pub use inbound::listener::Listener;
 pub(crate) use inbound::port::ForeignMember;
 pub use inbound::port::PeerPort;
+pub(crate) use inbound::port::TlsMode;
 pub use inbound::unauthenticated::{
     Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved,
 };

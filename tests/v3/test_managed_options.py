@@ -1,6 +1,7 @@
 """Managed TLS: turning it on and off, and the options that it honours or refuses. Needs root."""
 
 import ssl
+from pathlib import Path
 
 import pytest
 from fixture.fleet import Fleet, Host, connect, request, write_private
@@ -70,8 +71,26 @@ def check_no_host_is_served_without_access_control(member, worker, declined):
     declined.wait_until_served().ctl("auth", "disable")
     worker.wait_for_status("access control is disabled, so a member with -tls managed serves no host")
     assert '"problem","check":"managed TLS","finding":"access control is disabled' in member.diagnose()
+    late = member.fleet.start_worker("late", member.fleet.make_token())
+    late.wait_for_status("access control is disabled")
+    assert "late" not in member.fleet.list_hosts()
     member.ctl("auth", "enable")
     worker.wait_until_served()
+    late.wait_until_served()
+
+
+def test_a_cluster_of_version_3_admits_no_managed_member(programs, processes):
+    """It would exit after its admission, and take the quorum with it."""
+    fleet = Fleet(programs, processes, 1)
+    [member], secret = fleet.members, ["-peer-secret-file", fleet.secret_file]
+    backup = Path(__file__).parents[1] / "data/cluster-version-3/backup.snap"
+    fleet.ctl("snapshot", "restore", backup, "--data-dir", member.data, "--name", "n1")
+    member.start(*secret).wait_until_served()
+    joiner, options = Host(fleet, "joiner"), ["-tls", "managed", *secret, "-peers", fleet.peers]
+    assert "needs cluster version 4" in run(*joiner.command(*options), status=78)
+    assert "joiner" not in member.ctl("member", "list")
+    member.ctl("cluster-version", "raise")
+    joiner.start(*options).wait_until_served()
 
 
 def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):

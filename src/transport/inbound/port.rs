@@ -47,11 +47,18 @@ impl fmt::Display for ForeignMember {
     }
 }
 
+/// The option `-tls` of a host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsMode {
+    Off,
+    Managed,
+}
+
 /// The peer port of this host, for links.
 pub struct PeerPort {
     tls: LinkTls,
-    /// Whether the host has `-tls managed` or `-tls off`. A cluster with managed TLS admits no other.
-    pub(crate) has_tls_mode: bool,
+    /// None without `-tls`. A cluster with managed TLS admits no such host.
+    pub(crate) tls_mode: Option<TlsMode>,
     dispatch: RwLock<Dispatch>,
     /// Notified when the host begins to join a cluster: then its port must be open.
     joining: Notify,
@@ -80,14 +87,14 @@ enum Role {
 impl PeerPort {
     /// Creates the port of a host that is neither a member nor a standby yet.
     pub fn new(tls: LinkTls) -> Arc<Self> {
-        Self::with_tls_mode(tls, false)
+        Self::with_tls_mode(tls, None)
     }
 
     /// Creates the port as [`PeerPort::new`] does, for a host that may have `-tls`.
-    pub(crate) fn with_tls_mode(tls: LinkTls, has_tls_mode: bool) -> Arc<Self> {
+    pub(crate) fn with_tls_mode(tls: LinkTls, tls_mode: Option<TlsMode>) -> Arc<Self> {
         Arc::new(Self {
             tls,
-            has_tls_mode,
+            tls_mode,
             dispatch: RwLock::new(Dispatch {
                 role: Role::Starting,
                 joining: None,

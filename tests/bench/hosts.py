@@ -13,10 +13,11 @@ import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import median
 
 import page
 from options import ROOT, describe_run, parse, prepare_parser
-from tables import median, median_with_spread, table
+from tables import median_with_spread, table
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from fixture.fleet import Fleet, Host, request

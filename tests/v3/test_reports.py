@@ -7,7 +7,7 @@ import socket
 from http.client import HTTPException
 
 from fixture.fleet import Fleet, Host, connect, request
-from fixture.processes import run, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 
 HOOK = 'key: /config/app\nonce: true\ncommand: [/bin/sh, -c, "exit 3"]\nwait: {min: 100ms, max: 1}\n'
 NOBODY = 65534
@@ -84,7 +84,8 @@ def check_statuses_reach_the_view(fleet, worker, member):
     lock = start_ctl(worker, "lock", "lock", "/locks/job", "--", "sleep", "600")
     (state / ".last-success").touch()
     os.utime(state / ".last-success", (1, 1))
-    assert start_ctl(worker, "backup", "host", "report", "--state-dir", state, ETCDCTL_BACKUP_STATE=str(state)).wait() == 0
+    backup = start_ctl(worker, "backup", "host", "report", "--state-dir", state, ETCDCTL_BACKUP_STATE=str(state))
+    assert backup.wait(TIMEOUT) == 0
     expected = {("app", "failing"), ("web", "failing"), ("db", "announced"), ("/locks/job", "holding")}
     host = wait_for_host(member, "w1", lambda host: list_states(host) == expected | {("etcd-backup", "overdue")})
     assert (host["role"], host["address"], host["level"]) == ("worker", "127.0.0.1", "problem")
@@ -141,8 +142,8 @@ def check_reports_are_bounded(member, other):
 
 def check_records_are_shown_and_forgotten(member, other):
     drain = {"cause": "operator", "reason": "new disk"}
-    for name in ("w%202", "unheard"):
-        wait_for(lambda name=name: request(member.as_root(), "PUT", f"/v2/hosts/{name}/drain", drain)[0] < 300, "a drain")
+    for path in ("/v2/hosts/w%202/drain", "/v2/hosts/unheard/drain"):
+        wait_for(lambda path=path: request(member.as_root(), "PUT", path, drain)[0] < 300, "a drain")
     host = wait_for_host(other, "unheard", lambda host: host["drain"])
     assert (host["role"], host["state"], host["seen"]) == ("unknown", "silent", None)
     assert "drained: new disk" in other.ctl("host", "list")

@@ -49,6 +49,7 @@ def test_a_rollout_without_access_control(programs, processes):
     fleet = Fleet(programs, processes, 1)
     member = fleet.members[0].start().wait_until_served()
     worker = Host(fleet, "w1").start("-proxy", "readonly", "-peers", fleet.peers).wait_until_served()
+    wait_for(lambda: "w1 " in member.ctl("host", "list"), "the worker reports, and so is not silent")
     assert "no such hook" in member.ctl("rollout", "wait", "/config/app", status=4)
     check_a_failure_halts_until_resume(member, worker)
     check_a_dead_host_keeps_its_turn_until_release(member, worker)

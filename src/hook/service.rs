@@ -17,6 +17,7 @@ use super::PrintLine;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
+use super::reconcile::registration::{keep_leaving, leave_obsolete};
 use super::reconcile::{self, Feeds};
 use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
@@ -127,6 +128,7 @@ pub(crate) async fn run_hooks(
         refused: BTreeSet::new(),
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
+        leaving: Rc::default(),
     };
     for (name, hook) in hooks {
         match hook {
@@ -134,7 +136,14 @@ pub(crate) async fn run_hooks(
             None => service.refuse(name),
         }
     }
-    let result = service.run_until_stopped(shutdown).await;
+    let (state, client) = (service.set.state.clone(), Arc::clone(&service.client));
+    let wake = Rc::clone(&service.leaving);
+    let result = tokio::select! {
+        result = service.run_until_stopped(shutdown) => result,
+        () = keep_leaving(&state, &client, &wake, print) => Ok(()),
+    };
+    // A cloud-config stops the service as it removes the last hook.
+    leave_obsolete(&state, &client, print, print).await;
     service.notify.finish().await;
     result
 }
@@ -163,6 +172,8 @@ struct Service {
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
+    /// The signal that a registration in a rollout may have become obsolete.
+    leaving: Rc<tokio::sync::Notify>,
 }
 
 impl Service {
@@ -218,7 +229,7 @@ impl Service {
             (status.key, status.index) = (key, None);
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);
-            status.rolled_back = None;
+            (status.rolled_back, status.halted, status.queued) = (None, None, None);
         });
         let (sender, stage) = watch::channel(Stage::Running);
         let (client, notify, print) = (
@@ -278,6 +289,7 @@ impl Service {
     ) -> Result<(), RunError> {
         let (name, outcome) = ended.map_err(RunError::Lost)?;
         let code = outcome?;
+        self.leaving.notify_one();
         let Some(hook) = self.running.get_mut(&name).filter(|_| !is_stopping) else {
             return Ok(());
         };
@@ -299,6 +311,7 @@ impl Service {
     /// Read the files again: start new hooks, restart changed ones, and stop removed ones. A hook whose file has
     /// errors keeps running as it was.
     fn reload(&mut self) {
+        self.leaving.notify_one();
         let print = self.print;
         let report =
             |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));

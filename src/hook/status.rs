@@ -43,6 +43,12 @@ pub(crate) struct HookStatus {
     /// The cause of the failure after which it has returned to its last good files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rolled_back: Option<String>,
+    /// The failure on another host for which it does not apply the present state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) halted: Option<String>,
+    /// The reason why it does not have its turn yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queued: Option<String>,
     /// Whether it was stopped by a failure (`on-failure: stop`).
     pub(crate) stopped: bool,
     /// The number of attempts that succeeded since the process was started.
@@ -79,6 +85,10 @@ pub(crate) enum Condition {
     Stopped,
     /// It has its last good files, because the present state has failed.
     RolledBack,
+    /// It keeps its files, because the present state has failed on another host.
+    Halted,
+    /// It waits for its turn in a rollout.
+    Queued,
     /// A command runs.
     Running,
     /// Nothing is to be done for the part of its keys that it may read.
@@ -96,6 +106,8 @@ impl Condition {
             Self::Failing => "failing",
             Self::Stopped => "stopped",
             Self::RolledBack => "rolled back",
+            Self::Halted => "halted",
+            Self::Queued => "waiting for its turn",
             Self::Running => "running",
             Self::Partial => "partly up to date",
             Self::UpToDate => "up to date",
@@ -106,8 +118,8 @@ impl Condition {
     fn level(self) -> Level {
         match self {
             Self::Waiting | Self::Failing | Self::Stopped | Self::RolledBack => Level::Problem,
-            Self::NotRunning | Self::Partial => Level::Warning,
-            Self::Running | Self::UpToDate => Level::Ok,
+            Self::NotRunning | Self::Partial | Self::Halted => Level::Warning,
+            Self::Running | Self::Queued | Self::UpToDate => Level::Ok,
         }
     }
 }
@@ -125,6 +137,12 @@ impl HookStatus {
                 rolled_back: Some(_),
                 ..
             } => Condition::RolledBack,
+            Self {
+                halted: Some(_), ..
+            } => Condition::Halted,
+            Self {
+                queued: Some(_), ..
+            } => Condition::Queued,
             Self {
                 running_since: Some(_),
                 ..
@@ -173,13 +191,19 @@ impl HookStatus {
         });
     }
 
+    /// Returns the reason why a guarded hook keeps files that are out of date.
+    fn describe_hold(&self) -> Option<String> {
+        let reasons = [&self.rolled_back, &self.halted, &self.queued];
+        reasons.into_iter().find_map(Option::clone)
+    }
+
     /// Returns the causes and times that explain its condition.
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
-        parts.extend(self.rolled_back.clone());
+        parts.extend(self.describe_hold());
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
@@ -225,6 +249,8 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         Condition::Failing,
         Condition::Stopped,
         Condition::RolledBack,
+        Condition::Halted,
+        Condition::Queued,
     ] {
         let such: Vec<_> = hooks
             .iter()
@@ -237,7 +263,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             let cause = hook.failing.as_ref().map(Failing::to_string);
-            let cause = cause.or_else(|| hook.rolled_back.clone());
+            let cause = cause.or_else(|| hook.describe_hold());
             // Writing to a string cannot fail.
             let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
         }

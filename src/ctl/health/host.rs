@@ -54,8 +54,13 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
         ),
         Condition::RolledBack => (
             Level::Problem,
-            "correct the keys of a hook that has rolled back, or try them again with etcdctl hook retry",
+            "correct the keys of a hook that has rolled back, or try them again with etcdctl hook retry or rollout resume",
         ),
+        Condition::Halted => (
+            Level::Warning,
+            "a change has failed on another host: see etcdctl rollout status",
+        ),
+        Condition::Queued => return (Level::Good, None),
         Condition::NotRunning => (
             Level::Warning,
             "start the hooks with systemctl start etcd-hooks",

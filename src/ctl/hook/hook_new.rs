@@ -49,6 +49,9 @@ templates:
 # timeout: 30
 # on-failure: rollback
 
+# Hosts with this hook take turns, and the first failure halts the change for the others.
+# rollout: {at-once: 1}
+
 # Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
 wait: {min: 1, max: 10}
 

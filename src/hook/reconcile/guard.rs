@@ -3,20 +3,27 @@
 use std::cell::OnceCell;
 use std::fs::File;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::apply::{ApplyError, Attempt};
 use super::feed::FeedState;
 use super::output::Signature;
 use super::prepare::Prepared;
+use super::registration::{REQUEST_TIMEOUT, Registration};
 use super::run::sleep_until;
 use super::trial::Comparison;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, Failing, HookStatus};
-use crate::rollout::{Action, Machine, Outcome, Progress, Status, Target, View};
+use crate::rollout::{
+    Action, Machine, Obstacle, Outcome, Progress, Request, Status, Step, Target, View,
+};
+
+/// The longest wait for a response that delays a rollback.
+const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The task of a guarded hook.
 pub(super) struct Guard {
@@ -24,10 +31,14 @@ pub(super) struct Guard {
     attempt: Attempt,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
+    /// None without `rollout`.
+    registration: Option<Registration>,
     /// The latest rendering.
     prepared: Option<Prepared>,
     /// The files after the last command that passed. A command may edit them, which must not cause a repair.
     passed: Option<Passed>,
+    /// Whether the files may have changed since they were compared with the last good ones.
+    is_unchecked: bool,
     /// The status that was last reported.
     shown: Option<Status>,
     /// The exit code, once a failure stops the hook.
@@ -45,6 +56,7 @@ impl Guard {
         attempt: Attempt,
         notify: Rc<Notify>,
         claims: Rc<OnceCell<Vec<File>>>,
+        registration: Option<Registration>,
     ) -> Self {
         let progress = attempt.record.progress.clone().unwrap_or_default();
         Self {
@@ -52,6 +64,8 @@ impl Guard {
             attempt,
             notify,
             claims,
+            registration,
+            is_unchecked: true,
             prepared: None,
             passed: None,
             shown: None,
@@ -66,7 +80,6 @@ impl Guard {
         mut feed: watch::Receiver<FeedState>,
     ) -> u8 {
         let mut stage = self.attempt.stage.clone();
-        self.observe().await;
         loop {
             if targets.has_changed().unwrap_or(false) {
                 self.prepared.clone_from(&targets.borrow_and_update());
@@ -75,67 +88,93 @@ impl Guard {
             if feed.borrow_and_update().outage.is_some() {
                 self.machine.undo_interrupted();
             }
+            self.keep_good_files().await;
             let action = self.machine.next(Instant::now());
             if !matches!(action, Action::Save(_)) {
-                self.show();
+                self.show(matches!(action, Action::Send(_) | Action::Wait(_)));
             }
             // A hook that ends still saves and reports what has happened.
             let is_ending = self.code.is_some() || *stage.borrow() >= Stage::Stopping;
             match action {
                 Action::Save(progress) => self.save(progress).await,
-                Action::Send(_) => return 1,
-                Action::Apply | Action::RollBack | Action::Wait(_) if is_ending => {
-                    return self.code.unwrap_or(0);
+                Action::Send(request)
+                    if !is_ending || !matches!(request.step, Step::Ask { .. }) =>
+                {
+                    self.send(&request).await;
                 }
-                Action::Apply => self.apply().await,
-                Action::RollBack => self.roll_back().await,
-                Action::Wait(until) => tokio::select! {
+                Action::Apply if !is_ending => self.apply().await,
+                Action::RollBack if !is_ending => self.roll_back().await,
+                Action::Wait(until) if !is_ending => tokio::select! {
                     () = sleep_until(until) => {}
                     Ok(()) = targets.changed() => targets.mark_changed(),
                     Ok(()) = feed.changed(), if self.prepared.is_none() => {}
-                    _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => self.code = Some(0),
+                    _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => {}
                 },
+                Action::Send(_) | Action::Apply | Action::RollBack | Action::Wait(_) => {
+                    return self.code.unwrap_or(0);
+                }
             }
         }
     }
 
     /// Tells the machine what is on the disk, and which state is wanted.
     async fn observe(&mut self) {
-        let plan = &self.attempt.plan;
-        let signature = plan.signature_of_files();
-        let passed = self.passed.as_ref();
-        let passed = passed.filter(|passed| passed.signature == signature);
-        let untouched = passed.map(|passed| passed.digest.clone());
-        if let Some(prepared) = self.prepared.clone() {
-            let view = View {
-                index: prepared.index,
-                state: String::new(),
-                content: plan.digest_try(&prepared.digest),
-            };
-            let is_edited = untouched.as_ref().and_then(Option::as_ref) == Some(&prepared.digest);
-            let Comparison {
-                is_current,
-                is_new,
-                can_roll_back,
-            } = self.attempt.compare(&prepared).await;
-            if is_current && let Err(error) = self.attempt.adopt(prepared).await {
-                self.print(&format!("warning: {error}"));
-            }
-            self.machine.observe(Target {
-                view,
-                is_current: is_current || is_edited,
-                is_new,
-                can_roll_back,
-            });
-            if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {
-                self.machine.retry();
-            }
+        self.is_unchecked = true;
+        let Some(prepared) = self.prepared.clone() else {
+            return;
+        };
+        let view = View {
+            index: prepared.index,
+            state: prepared.state.clone(),
+            content: self.attempt.plan.digest_try(&prepared.digest),
+        };
+        let has_passed =
+            self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
+        let Comparison {
+            is_current,
+            is_new,
+            can_roll_back,
+        } = self.attempt.compare(&prepared).await;
+        if is_current && let Err(error) = self.attempt.adopt(prepared).await {
+            self.print(&format!("warning: {error}"));
         }
-        if matches!(self.machine.status(), Status::RolledBack(_))
-            && untouched.is_none()
-            && self.attempt.lacks_good_files().await
+        self.machine.observe(Target {
+            view,
+            is_current: is_current || has_passed,
+            is_new,
+            can_roll_back,
+        });
+        if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {
+            self.machine.retry();
+        }
+    }
+
+    /// Returns the files after the last command that passed, unless they have changed since.
+    fn find_intact(&self) -> Option<&Passed> {
+        let passed = self.passed.as_ref();
+        passed.filter(|passed| passed.signature == self.attempt.plan.signature_of_files())
+    }
+
+    /// Puts the last good files back if they are changed or lost while the wanted state has failed.
+    async fn keep_good_files(&mut self) {
+        let has_failed = matches!(
+            self.machine.status(),
+            Status::RolledBack(_) | Status::Waiting(Obstacle::Halted { .. })
+        );
+        if !has_failed
+            || !std::mem::take(&mut self.is_unchecked)
+            || !self.attempt.plan.rolls_back
+            || self.claims.get().is_none()
+            || self.find_intact().is_some()
+            || !self.attempt.lacks_good_files().await
         {
+            return;
+        }
+        if self.registration.is_none() {
             self.machine.repair_rollback();
+        } else if let Err(error) = self.attempt.restore().await {
+            // The command needs a turn, which no host gets for a halted state.
+            self.print(&format!("warning: {error}"));
         }
     }
 
@@ -143,6 +182,30 @@ impl Guard {
         self.attempt.record.progress = Some(progress);
         let saved = self.attempt.save().await.map_err(|error| self.fail(&error));
         self.machine.saved(saved, Instant::now());
+    }
+
+    async fn send(&mut self, request: &Request) {
+        let limit = if request.is_urgent() {
+            URGENT_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let client = &self.attempt.client;
+        let answer = match &self.registration {
+            Some(Registration { group, .. }) => {
+                match timeout(limit, client.send_step(group, request)).await {
+                    Ok(answer) => answer.map_err(|error| error.to_string()),
+                    Err(_) => Err(String::from(
+                        "the cluster does not respond; it may have no quorum",
+                    )),
+                }
+            }
+            None => Err(String::from("the hook has no `rollout`")),
+        };
+        if answer.is_err() {
+            client.reload_credentials();
+        }
+        self.machine.answered(answer, Instant::now());
     }
 
     async fn apply(&mut self) {
@@ -218,7 +281,7 @@ impl Guard {
     }
 
     /// Reports the status of the machine.
-    fn show(&mut self) {
+    fn show(&mut self, is_asking: bool) {
         let now = self.machine.status();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
@@ -226,15 +289,25 @@ impl Guard {
         };
         self.update(|status| {
             (status.index, status.rolled_back) = (index, None);
+            (status.queued, status.halted) = (None, None);
             let failing = status.failing.take();
             match &now {
-                Status::UpToDate | Status::Waiting(_) => {}
+                Status::UpToDate => {}
+                Status::Waiting(halt @ Obstacle::Halted { .. }) => {
+                    status.halted = Some(halt.to_string())
+                }
+                Status::Waiting(obstacle) => status.queued = Some(obstacle.to_string()),
                 Status::Changing => status.failing = failing,
                 Status::RolledBack(reason) => status.rolled_back = Some(reason.clone()),
                 Status::Unreachable(cause) | Status::Rejected(cause) | Status::Failed(cause) => {
                     let (tries, since) =
                         failing.map_or((1, status::now()), |old| (old.tries, old.since));
-                    let cause = cause.clone();
+                    let is_unreachable = matches!(now, Status::Unreachable(_));
+                    let cause = if is_unreachable {
+                        now.to_string()
+                    } else {
+                        cause.clone()
+                    };
                     status.failing = Some(Failing {
                         cause,
                         tries,
@@ -242,18 +315,35 @@ impl Guard {
                     });
                 }
             }
-            // Before its first comparison, the hook does not know whether it is up to date.
+            // The hook is not up to date while it waits for its keys, or for its first response.
             if now == Status::Changing && self.prepared.is_none() {
                 status.index = None;
+            } else if now == Status::Changing && is_asking {
+                status.queued = Some(String::from("asking the cluster"));
             }
         });
-        if self.shown.as_ref() != Some(&now) && matches!(now, Status::RolledBack(_)) {
-            let name = &self.attempt.plan.name;
-            self.print(&format!(
-                "{now}; correct the keys, or try them again with: etcdctl hook retry {name}"
-            ));
+        if self.shown.as_ref() != Some(&now) {
+            self.print_status(&now);
         }
         self.shown = Some(now);
+    }
+
+    fn print_status(&self, status: &Status) {
+        let name = &self.attempt.plan.name;
+        let advice = match &self.registration {
+            Some(_) => String::from("etcdctl rollout resume"),
+            None => format!("etcdctl hook retry {name}"),
+        };
+        match status {
+            Status::RolledBack(_) => {
+                self.print(&format!(
+                    "{status}; correct the keys, or try them again with {advice}"
+                ));
+            }
+            Status::Waiting(_) | Status::Unreachable(_) => self.print(&status.to_string()),
+            // A failure is printed with its details when it happens.
+            Status::UpToDate | Status::Changing | Status::Rejected(_) | Status::Failed(_) => {}
+        }
     }
 
     fn update(&self, change: impl FnOnce(&mut HookStatus)) {

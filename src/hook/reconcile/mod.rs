@@ -5,7 +5,7 @@
 //! files (`claim`, `output`) and runs the command; `record` keeps the state file.
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is guarded: `guard` carries out what `rollout::Machine` decides, with
-//! the steps of `trial` and the last good files of `good`.
+//! the steps of `trial` and the last good files of `good`. `registration` leaves the rollouts of removed hooks.
 
 mod apply;
 mod claim;
@@ -23,6 +23,7 @@ mod preview;
 pub(super) mod quote;
 pub(super) mod readers;
 mod record;
+pub(super) mod registration;
 pub(super) mod render;
 mod run;
 mod schedule;

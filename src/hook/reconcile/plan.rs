@@ -33,6 +33,10 @@ pub(crate) struct StatePlan {
     pub(super) stops: bool,
     /// Whether a failure restores the last good files.
     pub(super) rolls_back: bool,
+    /// The number of hosts that may change at a time; none without `rollout`.
+    pub(super) at_once: Option<u32>,
+    /// The directory of its file.
+    pub(super) directory: PathBuf,
     pub(super) state: PathBuf,
     /// The variables for `env()`.
     pub(super) variables: Variables,
@@ -81,6 +85,8 @@ impl StatePlan {
             spec: Arc::new(spec),
             stops: hook.stops,
             rolls_back: hook.rolls_back,
+            at_once: hook.at_once,
+            directory: directory.to_owned(),
             state,
             variables: Arc::new(variables),
         })
@@ -91,15 +97,15 @@ impl StatePlan {
         !self.files.is_empty()
     }
 
-    /// Returns whether it has `verify` or `on-failure: rollback`.
+    /// Returns whether it has `verify`, `on-failure: rollback` or `rollout`.
     pub(super) fn is_guarded(&self) -> bool {
-        self.verify.is_some() || self.rolls_back
+        self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
     /// Returns the settings that the decisions of a guarded hook depend on.
     pub(super) fn options(&self) -> Options {
         Options {
-            at_once: None,
+            at_once: self.at_once,
             recursive: self.subject.recursive,
         }
     }

@@ -23,6 +23,8 @@ pub(super) struct Prepared {
     pub(super) index: u64,
     /// The digest of the listing; empty for a hook with templates.
     pub(super) tree: String,
+    /// The digest of the listing; empty for a hook without `rollout`.
+    pub(super) state: String,
     /// Whether the key of the hook does not exist.
     pub(super) is_missing: bool,
     /// Whether the listing may lack keys that the user may not read.
@@ -66,14 +68,15 @@ pub(super) async fn prepare(
         } else {
             tree.digest()
         };
+        let state = plan.at_once.map(|_| tree.digest().to_owned());
         let files = claimed
             .map_err(PrepareError::from)
             .and_then(|()| render_all(&plan, &tree));
-        (signature, digest.to_owned(), files)
+        (signature, digest.to_owned(), state, files)
     });
-    let (signature, tree, files) = rendering.await.unwrap_or_else(|error| {
+    let (signature, tree, state, files) = rendering.await.unwrap_or_else(|error| {
         let lost = PrepareError::Lost(error.to_string());
-        (Signature::new(), String::new(), Err(lost))
+        (Signature::new(), String::new(), None, Err(lost))
     });
     let digest = match &files {
         Ok(files) if files.is_empty() => tree.clone(),
@@ -84,6 +87,7 @@ pub(super) async fn prepare(
         index,
         tree,
         is_missing,
+        state: state.unwrap_or_default(),
         is_partial,
         files: files.map_err(Arc::new),
         digest,

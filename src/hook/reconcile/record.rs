@@ -55,6 +55,10 @@ pub(crate) enum RetryError {
     File(PathBuf, io::Error),
     #[error("the hook {0} has not rolled back; see etcdctl hook status")]
     NotRolledBack(String),
+    #[error(
+        "the hook {0} has `rollout`, so its state is halted for all hosts; use etcdctl rollout resume"
+    )]
+    Halted(String),
 }
 
 impl Record {
@@ -90,6 +94,10 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     let record: Record = serde_json::from_slice(&bytes).unwrap_or_default();
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
+    }
+    // Only a rollout names its states.
+    if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
+        return Err(RetryError::Halted(name.to_owned()));
     }
     let path = path.with_extension(RETRY);
     let written = replace_file(&path, "");

@@ -17,6 +17,7 @@ use super::output::Signature;
 use super::plan::StatePlan;
 use super::prepare::{Prepared, prepare};
 use super::record::{Record, RecordFile};
+use super::registration::{Registration, to_group};
 use super::schedule::Schedule;
 use crate::client::Client;
 use crate::hook::PrintLine;
@@ -88,6 +89,14 @@ pub(in crate::hook) async fn run(
     let (file, mut record) =
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
     record.adapt(&plan).map_err(RunError::State)?;
+    let registration = plan.at_once.map(|_| {
+        Registration::note(
+            &plan.state,
+            &plan.directory,
+            to_group(&plan.name, &plan.subject),
+        )
+    });
+    let registration = registration.transpose().map_err(RunError::State)?;
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
         lookout: Lookout::start(Some(&plan.name), &plan.subject, &client, &notify, print),
@@ -113,7 +122,7 @@ pub(in crate::hook) async fn run(
     let _ = run.claim_files();
     if run.plan.is_guarded() {
         let (notify, claims) = (Rc::clone(&run.notify), Rc::clone(&run.claims));
-        let guard = Guard::new(run.to_attempt(), notify, claims);
+        let guard = Guard::new(run.to_attempt(), notify, claims, registration);
         let (targets, feed) = (run.targets.subscribe(), run.feed.state.clone());
         run.guard.spawn_local(guard.run(targets, feed));
     }

@@ -109,22 +109,30 @@ impl Attempt {
         let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
         let comparing = in_thread(move || {
             let good = FileSet::load(&plan, &record)?;
-            Ok(!good.is_within(&FileSet::capture(&plan)?))
+            Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
         });
         comparing.await.unwrap_or(true)
     }
 
+    /// Restores the last good files, and runs no command.
+    pub(super) async fn restore(&mut self) -> Result<(), ApplyError> {
+        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        in_thread(move || FileSet::load(&plan, &record)?.restore()).await?;
+        // The files are no longer those that were written last, and no other program is to blame.
+        self.record.files.values_mut().for_each(String::clear);
+        self.written
+            .push(String::from("restored the last good files"));
+        self.print_lines();
+        Ok(())
+    }
+
     /// Restores the last good files, and runs the command and `verify`. Needs no keys.
     pub(super) async fn roll_back(&mut self) -> Result<(), ApplyError> {
-        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
         if !std::mem::replace(&mut self.record.is_command_pending, true) {
             // A full disk must not keep the good files from being restored.
             let _ = self.save().await;
         }
-        in_thread(move || FileSet::load(&plan, &record)?.restore()).await?;
-        self.written
-            .push(String::from("restored the last good files"));
-        self.print_lines();
+        self.restore().await?;
         self.activate().await?;
         self.record.is_command_pending = false;
         self.record.working.clear();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_yaml::Number;
 
-use super::keys::WAIT_KEYS;
+use super::keys::{AT_ONCE, WAIT_KEYS};
 use crate::hook::reconcile::Wait;
 use crate::hook::subject::Api;
 use crate::user_file::excerpt;
@@ -218,6 +218,32 @@ pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
         Some("rollback") => Ok(OnFailure::Rollback),
         _ => expected("rollback, stop or continue", node),
     }
+}
+
+/// Reads the number of hosts that may change at a time.
+pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
+    const WHAT: &str = "{at-once: NUMBER}";
+    if let Some(key) = node.other_keys(&[AT_ONCE]).next() {
+        let name = name_of(key);
+        return Err(Expected::inside(
+            &name,
+            key,
+            WHAT,
+            &format!("the key `{name}`"),
+        ));
+    }
+    let Some(value) = node.get(AT_ONCE) else {
+        return expected(WHAT, node);
+    };
+    let count = as_integer::<u32>(value).filter(|count| *count > 0);
+    count.ok_or_else(|| {
+        Expected::inside(
+            AT_ONCE,
+            value,
+            "a number of hosts, 1 or more",
+            &describe(value),
+        )
+    })
 }
 
 /// Reads the quiet period and the longest wait.

@@ -39,6 +39,8 @@ pub struct Hook {
     pub(crate) rolls_back: bool,
     /// The command that must pass after `words`.
     pub(crate) verify: Option<Vec<String>>,
+    /// The number of hosts that may change at a time; none without `rollout`.
+    pub(crate) at_once: Option<u32>,
     /// At least 1.
     pub(crate) concurrency: u16,
     pub(crate) templates: Vec<Template>,
@@ -253,6 +255,7 @@ impl Fields<'_> {
             stops: on_failure == Some(OnFailure::Stop),
             rolls_back: on_failure == Some(OnFailure::Rollback),
             verify: self.optional("verify", field::command),
+            at_once: self.optional("rollout", field::rollout),
             concurrency: self
                 .optional("concurrency", field::concurrency)
                 .unwrap_or(1),

@@ -74,9 +74,15 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
         timeout seconds."),
+    example(State, "rollout", Group(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
+        key: at most at-once of them are changing or broken."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds."),
 ];
+
+/// The keys of `rollout`.
+const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
+pub(super) const AT_ONCE: &str = "at-once";
 
 /// The keys of `wait`.
 pub(super) const WAIT_KEYS: &[(&str, Shape)] = &[("min", Number), ("max", Number)];

@@ -126,6 +126,31 @@ fn a_rollback_needs_files_and_something_that_can_fail() {
 }
 
 #[test]
+fn a_rollout_has_a_number_of_hosts() {
+    let text = |value: &str| format!("key: /a\ncommand: x\nonce: true\nrollout: {value}\n");
+    assert_eq!(
+        parse(&text("{at-once: 2}")).expect("a hook").at_once,
+        Some(2)
+    );
+    for bad in [
+        "1",
+        "true",
+        "{}",
+        "{at-once: 0}",
+        "{at-once: 25%}",
+        "{at-once: 1.5}",
+        "{at_once: 1}",
+        "{at-once: 1, pause: 1}",
+    ] {
+        assert!(problems(&text(bad))[0].starts_with("4: `rollout"), "{bad}");
+    }
+    assert_eq!(
+        problems("key: /a\ncommand: x\nrollout: {at-once: 1}\n"),
+        ["3: `rollout` needs `templates` or `once: true`"]
+    );
+}
+
+#[test]
 fn each_problem_has_its_line_and_what_is_expected() {
     assert_eq!(
         problems(
@@ -145,7 +170,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
             "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, initial, \
-             json, key, on-failure, once, recursive, retry, templates, timeout, user, verify, wait",
+             json, key, on-failure, once, recursive, retry, rollout, templates, timeout, user, verify, wait",
         ]
     );
 }

@@ -13,7 +13,6 @@ use super::feed::FeedState;
 use super::output::Signature;
 use super::prepare::Prepared;
 use super::registration::{REQUEST_TIMEOUT, Registration};
-use super::run::sleep_until;
 use super::trial::Comparison;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
@@ -352,5 +351,12 @@ impl Guard {
 
     fn print(&self, text: &str) {
         (self.attempt.print)(Some(&self.attempt.plan.name), text);
+    }
+}
+
+pub(super) async fn sleep_until(due: Option<Instant>) {
+    match due {
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => std::future::pending().await,
     }
 }

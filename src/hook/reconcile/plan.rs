@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::digest::digest;
 use super::output::{self, Signature};
-use super::record::RETRY;
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
@@ -17,6 +16,9 @@ use crate::hook::subject::Subject;
 use crate::hook::user::{self, UserError};
 use crate::host::atomic_file::Owner;
 use crate::rollout::Options;
+
+/// The extension of the empty file by which `hook retry` asks for another try.
+pub(super) const RETRY: &str = "retry";
 
 /// One hook by state.
 #[derive(Clone, Debug)]

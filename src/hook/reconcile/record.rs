@@ -8,16 +8,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::StatePlan;
+use super::plan::{RETRY, StatePlan};
 use crate::hook::event::state::{Lock, StateError, replace_file};
 use crate::host::atomic_file;
 use crate::rollout::{Phase, Progress};
 
 /// The number of the newest format.
 const FORMAT: u32 = 2;
-
-/// The extension of the empty file by which `hook retry` asks for another try.
-pub(super) const RETRY: &str = "retry";
 
 /// The last result of a hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

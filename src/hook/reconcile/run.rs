@@ -12,7 +12,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::apply::{ApplyError, Attempt};
 use super::claim::{ClaimError, claim};
 use super::feed::{Feed, FeedState};
-use super::guard::Guard;
+use super::guard::{Guard, sleep_until};
 use super::output::Signature;
 use super::plan::StatePlan;
 use super::prepare::{Prepared, prepare};
@@ -348,12 +348,5 @@ impl Run {
 
     fn print(&self, text: &str) {
         (self.print)(Some(&self.plan.name), text);
-    }
-}
-
-pub(super) async fn sleep_until(due: Option<Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due.into()).await,
-        None => std::future::pending().await,
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct ListedRollout {
     pub(crate) at_once: u32,
     /// None once the keys have changed.
     pub(crate) halt: Option<ListedHalt>,
+    /// The last halt, once the keys have changed.
+    pub(crate) ended_halt: Option<ListedHalt>,
     pub(crate) hosts: Vec<ListedHost>,
 }
 
@@ -95,7 +97,16 @@ impl Records {
 }
 
 fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
-    let halt = rollout.halt.as_ref().filter(|halt| halt.ended.is_none());
+    let list_halt = |is_ended| {
+        let halt = rollout.halt.as_ref();
+        let halt = halt.filter(|halt| halt.ended.is_some() == is_ended)?;
+        Some(ListedHalt {
+            host: halt.host.clone(),
+            index: halt.view.index,
+            state: halt.view.state.clone(),
+            reason: halt.reason.clone(),
+        })
+    };
     let hosts = rollout.hosts.iter().map(|(name, host)| ListedHost {
         name: name.clone(),
         phase: host.phase,
@@ -109,12 +120,8 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
     ListedRollout {
         group: group.clone(),
         at_once: rollout.at_once(),
-        halt: halt.map(|halt| ListedHalt {
-            host: halt.host.clone(),
-            index: halt.view.index,
-            state: halt.view.state.clone(),
-            reason: halt.reason.clone(),
-        }),
+        halt: list_halt(false),
+        ended_halt: list_halt(true),
         hosts: hosts.collect(),
     }
 }

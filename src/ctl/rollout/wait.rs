@@ -74,6 +74,26 @@ impl Targets {
         target.is_some_and(|(index, state)| halt.state == *state || halt.index >= *index)
             && !rollout.hosts.iter().any(is_busy)
     }
+
+    /// Returns why a rollout without pending hosts has not applied the target after all: a later state has replaced it
+    /// after a failure, or has undone it. `first` has the rollouts as they were before the targets were read.
+    fn find_reversal(&self, rollout: &ListedRollout, first: &[ListedRollout]) -> Option<String> {
+        let (group, name) = (&rollout.group, describe(&rollout.group));
+        let first = first.iter().find(|one| one.group == *group)?;
+        let halt = (rollout.ended_halt.as_ref()).filter(|_| rollout.ended_halt != first.ended_halt);
+        rollout.hosts.iter().find_map(|host| {
+            let target = self.get(group, host.recursive);
+            let (index, state) = target.filter(|(_, state)| host.state != *state)?;
+            if let Some(halt) = halt.filter(|halt| halt.state == *state || halt.index >= *index) {
+                let (host, reason) = (&halt.host, to_line(&halt.reason));
+                return Some(format!(
+                    "{name}: failed on {host}: {reason}; the keys have changed since"
+                ));
+            }
+            let is_back = |old: &ListedHost| old.index < *index && old.state == host.state;
+            (first.hosts.iter().any(is_back)).then(|| format!("{name}: the keys were changed back"))
+        })
+    }
 }
 
 fn to_subject(group: &Group, recursive: bool) -> Subject {
@@ -84,7 +104,7 @@ fn to_subject(group: &Group, recursive: bool) -> Subject {
     }
 }
 
-/// Waits until all hosts have applied the keys as they are now, a halt prevents that, or `limit` has passed.
+/// Waits until all hosts have applied the keys as they are now, a halt or a later change prevents that, or `limit` has passed.
 pub(super) async fn run(
     session: &Session,
     selection: &Selection<'_>,
@@ -94,7 +114,8 @@ pub(super) async fn run(
     let limit = limit.unwrap_or(TIMEOUT);
     let deadline = Instant::now() + limit;
     let targets = Targets::read(session, &overview.rollouts).await?;
-    let mut rollouts = overview.rollouts;
+    let first = overview.rollouts;
+    let mut rollouts = first.clone();
     let mut outage;
     let verdict = loop {
         // The first overview is older than the targets.
@@ -109,7 +130,10 @@ pub(super) async fn run(
                 .iter()
                 .all(|one| targets.pending(one).next().is_none())
             {
-                break None;
+                let reversal = rollouts
+                    .iter()
+                    .find_map(|one| targets.find_reversal(one, &first));
+                break reversal.map(|why| format!("superseded\n{why}"));
             }
             if rollouts.iter().any(|one| targets.is_halted(one)) {
                 break Some("halted".to_owned());

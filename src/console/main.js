@@ -9,6 +9,7 @@ import {
   createKey, deleteDirectory, deleteKey, logIn,
 } from './dialogs.js';
 import { byId, element, setText } from './dom.js';
+import { HostsView, isHosts } from './hosts/view.js';
 import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
 import { LiveChanges } from './live.js';
@@ -36,6 +37,11 @@ const STATES = {
 /** Whether the URL names a place in the v3 keyspace. */
 const isV3 = () => window.location.hash.startsWith('#v3/');
 
+/** Whether it names a place in the tree. */
+const isV2 = () => !isV3() && !isHosts();
+
+const hosts = new HostsView((state) => showConnection(state, STATES[state]));
+
 const v3 = new V3View({ connection: (state) => showConnection(state, STATES[state]), denied: askOnce });
 
 const live = new LiveChanges({
@@ -56,7 +62,8 @@ const live = new LiveChanges({
 const cluster = new Cluster({
   update: (status) => {
     setText(byId('member'), status.member);
-    document.title = `${isV3() ? 'v3' : listing.directory ?? ''} on ${status.member}, oxetcd`;
+    const other = isV3() ? 'v3' : 'Hosts';
+    document.title = `${isV2() ? listing.directory ?? '' : other} on ${status.member}, oxetcd`;
     allowEditing(status.edit);
     lastStatus = status;
     showAccount(status);
@@ -65,7 +72,7 @@ const cluster = new Cluster({
     if (byId('notice').dataset.about === 'member') showNotice(null);
     const index = status.members.find(({ name }) => name === status.member)?.status?.etcdIndex ?? 0;
     if (lastIndex === null) live.follow(index);
-    else if (!isV3() && listing.needsPolling && index !== lastIndex) {
+    else if (isV2() && listing.needsPolling && index !== lastIndex) {
       listing.reload().catch(() => {});
       panel.reload();
     }
@@ -118,12 +125,17 @@ function showAccount(status) {
 /** Show what the URL names. */
 async function route() {
   showKeyspace();
-  if (isV3()) {
+  if (!isV3()) v3.hide();
+  if (!isHosts()) {
+    hosts.hide();
+    byId('to-keys').href = window.location.hash || '#/';
+  }
+  if (!isV2()) {
     if (panel.key) panel.close();
-    v3.show(window.location.hash);
+    if (isV3()) v3.show(window.location.hash);
+    else hosts.show();
     return;
   }
-  v3.hide();
   const named = fromHash(window.location.hash);
   const { key } = named;
   // What a search has found stays when one of its keys is opened.
@@ -136,7 +148,7 @@ async function route() {
       if (key && error.status === 401) return false;
       throw error;
     });
-    if (isV3()) return;
+    if (!isV2()) return;
     byId('remove-directory').hidden = !canEdit || !isListed || directory === '/';
     if (key) await panel.open(key);
     live.move();
@@ -148,7 +160,7 @@ async function route() {
       return;
     }
     await cluster.update();
-    if (isV3()) return;
+    if (!isV2()) return;
     const start = mayRead.length === 1 ? hashOfPattern(mayRead[0]) : '#/';
     if (!key && directory === '/' && start !== '#/') window.location.replace(start);
     else showNotice('directory', `You have no access to ${key ?? directory}.`, ...suggestKeys());
@@ -158,14 +170,17 @@ async function route() {
 /** Show the parts of the page that belong to the keyspace of the URL. */
 function showKeyspace() {
   const keyspace = isV3() ? 'v3' : 'v2';
-  document.body.dataset.keyspace = keyspace;
+  document.body.dataset.keyspace = isHosts() ? 'none' : keyspace;
+  showView(document.body.dataset.view);
+  byId('to-keys').setAttribute('aria-current', !isHosts());
+  byId('to-hosts').setAttribute('aria-current', isHosts());
   const tools = document.querySelector(isV3() ? '#v3-main .tools' : '.v2 .tools');
   const switcher = document.querySelector('.keyspaces');
   if (switcher.parentElement !== tools) tools.prepend(switcher);
   switcher.querySelectorAll('a').forEach((link) => {
     link.setAttribute('aria-current', link.textContent === keyspace);
   });
-  live.suspend(isV3());
+  live.suspend(!isV2());
   if (lastStatus) showAccount(lastStatus);
 }
 
@@ -199,9 +214,16 @@ function closeKey() {
 
 function showView(view) {
   document.body.dataset.view = view;
+  const pressed = view === 'keys' && isHosts() ? 'hosts' : view;
   document.querySelectorAll('[data-show]').forEach((button) => {
-    button.setAttribute('aria-pressed', button.dataset.show === view);
+    button.setAttribute('aria-pressed', button.dataset.show === pressed);
   });
+}
+
+/** Follow a click on a view. The hosts take the place of the keys, and have a URL. */
+function chooseView(view) {
+  if (view !== 'cluster' && (view === 'hosts') !== isHosts()) byId(isHosts() ? 'to-keys' : 'to-hosts').click();
+  showView(view === 'hosts' ? 'keys' : view);
 }
 
 const shortcuts = {
@@ -219,7 +241,7 @@ function press(event) {
     if (event.key === 'Escape') event.target.blur();
     return;
   }
-  const action = (isV3() ? v3.shortcuts : shortcuts)[event.key];
+  const action = (isV2() ? shortcuts : (isV3() ? v3 : hosts).shortcuts)[event.key];
   if (!action) return;
   event.preventDefault();
   action();
@@ -229,7 +251,7 @@ function listen() {
   window.addEventListener('hashchange', route);
   document.addEventListener('keydown', press);
   document.querySelectorAll('[data-show]').forEach((button) => {
-    button.addEventListener('click', () => showView(button.dataset.show));
+    button.addEventListener('click', () => chooseView(button.dataset.show));
   });
   document.querySelector('.feed').addEventListener('click', (event) => event.target.closest('a') && showView('keys'));
   byId('create').addEventListener('click', () => createKey(shownDirectory));
@@ -268,8 +290,9 @@ function askOnce(reason) {
 async function readAgain() {
   live.reconnect();
   v3.forget();
+  hosts.hide();
   await cluster.update();
-  if (!isV3() || listing.directory) await listing.reload().catch(() => {});
+  if (isV2() || listing.directory) await listing.reload().catch(() => {});
   await route();
 }
 

@@ -1,4 +1,4 @@
-//! The console: a page for browsers that shows both keyspaces and the cluster.
+//! The console: a page for browsers that shows both keyspaces, the cluster and its hosts.
 //!
 //! The page is in the program and loads nothing from elsewhere. It uses the API of the member that served it, like
 //! any other client, and has no rights of its own. Values of the tree are text to it, never markup: the policy below
@@ -56,6 +56,12 @@ static FILES: &[File] = &[
     file!("plot.js", JAVASCRIPT),
     file!("rows.js", JAVASCRIPT),
     file!("value.js", JAVASCRIPT),
+    file!("hosts/api.js", JAVASCRIPT),
+    file!("hosts/elements.js", JAVASCRIPT),
+    file!("hosts/lists.js", JAVASCRIPT),
+    file!("hosts/panel.js", JAVASCRIPT),
+    file!("hosts/rollouts.js", JAVASCRIPT),
+    file!("hosts/view.js", JAVASCRIPT),
     file!("v3/api.js", JAVASCRIPT),
     file!("v3/bytes.js", JAVASCRIPT),
     file!("v3/edit.js", JAVASCRIPT),
@@ -134,11 +140,7 @@ mod tests {
         assert_eq!(File::find("mod.rs").map(|file| file.name), None);
         for file in FILES {
             // `src="x.js"`, `href="x.css"`, `from './x.js'`: each names a file of the table.
-            let folder = if file.name.starts_with("v3/") {
-                "v3/"
-            } else {
-                ""
-            };
+            let folder = file.name.trim_end_matches(|character| character != '/');
             for (before, after, folder) in [
                 ("src=\"", '"', ""),
                 ("href=\"", '"', ""),

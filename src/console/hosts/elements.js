@@ -1,0 +1,77 @@
+// @ts-check
+// The elements that the lists of the Hosts view share, and their update in place.
+
+import { element } from '../dom.js';
+
+/**
+ * @typedef {import('./api.js').Level} Level
+ * @typedef {Node | string | null} Content
+ * @typedef {{list: string, host?: string}} Place The list that is shown, and the open host.
+ * @typedef {object} Row
+ * @property {string} host The host that its first cell links to.
+ * @property {Level | 'unknown'} level
+ * @property {Content[]} cells The cells after the first.
+ * @typedef {{title?: Content[], rows: Row[]}} Group
+ * @typedef {{columns: string[], groups: Group[], summary: string}} List
+ */
+
+/**
+ * Returns the URL of a place.
+ * @param {Place} place
+ */
+export const toHash = ({ list, host }) => `#${list}${host ? `?${new URLSearchParams({ host })}` : ''}`;
+
+/**
+ * Creates a text with the mark of a level. The marks differ in shape, not only in colour.
+ * @type {(level: Level | 'unknown', ...content: Content[]) => HTMLElement}
+ */
+export const createMark = (level, ...content) => element('span', { class: 'mark', 'data-level': level }, ...content);
+
+/**
+ * Creates one line for each content; nothing for none.
+ * @param {Content[]} lines
+ */
+export const createLines = (lines) => (lines.length > 0 ? element('ul', {}, ...lines.map((line) => element('li', {}, line))) : null);
+
+/**
+ * Creates the table of a list.
+ * @type {(list: List, place: Place) => HTMLElement}
+ */
+export function createTable({ columns, groups }, place) {
+  /** @param {Row} row */
+  const createRow = ({ host, level, cells }) => element(
+    'tr',
+    { 'data-host': host, 'aria-current': host === place.host ? 'true' : null },
+    element('th', { scope: 'row' }, createMark(level, element('a', { href: toHash({ ...place, host }) }, host))),
+    ...cells.map((cell, index) => element('td', { 'data-column': columns[index + 1] }, cell || null)),
+  );
+  return element(
+    'table',
+    {},
+    element('thead', {}, element('tr', {}, ...columns.map((title) => element('th', { scope: 'col' }, title)))),
+    ...groups.map(({ title, rows }) => element(
+      'tbody',
+      {},
+      title && element('tr', { class: 'group' }, element('th', { scope: 'rowgroup', colspan: columns.length }, ...title)),
+      ...rows.map(createRow),
+    )),
+  );
+}
+
+/**
+ * Replaces the children of an element, but keeps the nodes that are equal, and with them the focus and the selection.
+ * @type {(parent: Element, children: Node[]) => void}
+ */
+export function patch(parent, children) {
+  children.forEach((next, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(next);
+    else if (old.isEqualNode(next)) return;
+    else if (old instanceof Element && next instanceof Element && old.tagName === next.tagName) {
+      old.getAttributeNames().filter((name) => !next.hasAttribute(name)).forEach((name) => old.removeAttribute(name));
+      for (const { name, value } of next.attributes) old.setAttribute(name, value);
+      patch(old, [...next.childNodes]);
+    } else old.replaceWith(next);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild?.remove();
+}

@@ -1,0 +1,48 @@
+// @ts-check
+// One host, beside the list.
+
+import { element } from '../dom.js';
+import { createLines, createMark } from './elements.js';
+import { createItem, formatSeen } from './lists.js';
+
+/** @typedef {import('./api.js').Item} Item */
+
+/**
+ * Creates the sections that describe a host.
+ * @param {import('./api.js').Host} host
+ * @returns {HTMLElement[]}
+ */
+export function describeHost(host) {
+  const { enrolment, drain, certificateExpiry: expiry } = host;
+  const absent = host.state === 'reporting' ? 'none' : 'unknown';
+  const facts = [
+    ['Role', host.role],
+    ['State', host.state],
+    ['Seen', formatSeen(host)],
+    ['Host name', host.hostname],
+    ['Address', host.address],
+    ['Version', host.version],
+    ['Certificate expiry', expiry === null ? absent : new Date(expiry * 1000).toLocaleString()],
+    ...(enrolment ? [['Enrolled as', enrolment.role], ['Join token', enrolment.token]] : []),
+    ...(drain ? [['Drained', drain.reason || 'without a reason']] : []),
+  ];
+  /** @type {(title: string, lines: HTMLElement[]) => HTMLElement} */
+  const section = (title, lines) => (
+    element('section', {}, element('h2', {}, title), createLines(lines) ?? element('p', { class: 'hint' }, absent)));
+  return [
+    element('dl', { class: 'facts' }, ...facts.map(([name, fact]) => (
+      element('div', {}, element('dt', {}, name), element('dd', {}, fact ?? 'unknown'))))),
+    section('Problems', host.problems.map(({ level, text }) => createMark(level, text))),
+    section('Hooks', host.hooks.map(describeItem)),
+    section('Rollouts', host.rollouts.map(describeItem)),
+    section('Services', host.services.map(describeItem)),
+    section('Locks', host.locks.map(describeItem)),
+    section('Backups', host.backups.map(describeItem)),
+  ];
+}
+
+/** @param {Item} item */
+function describeItem(item) {
+  const subject = [item.key, item.index && `index ${item.index}`].filter(Boolean).join(', ');
+  return element('div', {}, createItem(item), ...[item.detail, subject].filter(Boolean).map((text) => element('p', { class: 'hint' }, text)));
+}

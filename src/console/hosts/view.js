@@ -1,0 +1,190 @@
+// @ts-check
+// The Hosts view: polls the reports, and shows the list and the host that the URL names, as in "#services?host=w1".
+
+import { ApiError } from '../api.js';
+import { byId, element, setText, showMessage } from '../dom.js';
+import { messageOf } from '../v3/api.js';
+import { readFleet, readRollouts } from './api.js';
+import { createTable, patch, toHash } from './elements.js';
+import { listHosts, listLocks, listServices } from './lists.js';
+import { describeHost } from './panel.js';
+import { listRollouts } from './rollouts.js';
+
+/**
+ * @typedef {import('./elements.js').Place} Place
+ * @typedef {import('./elements.js').List} List
+ */
+
+/** The time between a response and the next request, in milliseconds. */
+const INTERVAL = 2000;
+
+const PLACE = /^#(hosts|services|locks|rollouts)(?:\?(.*))?$/;
+
+/** @type {Record<string, string>} The texts of empty lists. */
+const EMPTY = {
+  services: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
+  locks: 'No host reports a lock of "etcdctl lock".',
+  rollouts: 'No hook with "rollout" is registered for a key that you may read.',
+};
+
+/** @type {Record<string, (hosts: import('./api.js').Host[]) => List>} */
+const LISTS = { hosts: listHosts, services: listServices, locks: listLocks };
+
+/** @param {string} name */
+const part = (name) => /** @type {HTMLElement} */ (byId(`hosts-${name}`));
+
+/** Returns whether the URL names a place in this view. */
+export const isHosts = () => PLACE.test(window.location.hash);
+
+export class HostsView {
+  /** @type {Place | null} Null while the view is hidden. */
+  #place = null;
+  /** @type {import('./api.js').Fleet | null} Null unless the last request succeeded: an old report must not look current. */
+  #fleet = null;
+  /** @type {import('./api.js').Rollout[] | null} */
+  #rollouts = null;
+  #requests = 0;
+  #timer = 0;
+  #filter = /** @type {HTMLInputElement} */ (part('filter'));
+  #connection;
+
+  shortcuts = {
+    '/': () => this.#filter.focus(),
+    ArrowDown: () => this.#moveFocus(1),
+    ArrowUp: () => this.#moveFocus(-1),
+    Escape: () => this.#closePanel(),
+  };
+
+  /** @param {(state: string) => void} connection Called with the result of each request. */
+  constructor(connection) {
+    this.#connection = connection;
+    this.#filter.addEventListener('input', () => this.#draw());
+    part('close').addEventListener('click', () => this.#closePanel());
+    part('table').addEventListener('click', ({ target }) => {
+      if (target instanceof Element && !target.closest('a') && window.getSelection()?.isCollapsed) {
+        target.closest('[data-host]')?.querySelector('a')?.click();
+      }
+    });
+    document.addEventListener('visibilitychange', () => {
+      this.#forget();
+      this.#draw();
+      this.#poll();
+    });
+  }
+
+  /** Shows the place that the URL names. */
+  show() {
+    const [, list, query] = PLACE.exec(window.location.hash) ?? [];
+    const previous = this.#place;
+    this.#place = { list, host: new URLSearchParams(query).get('host') ?? '' };
+    part('main').hidden = false;
+    for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
+    if (list !== 'rollouts') this.#rollouts = null;
+    this.#draw();
+    if (list !== previous?.list) this.#poll();
+    if (!this.#place.host && previous?.host) this.#listLinks().find((link) => link.textContent === previous.host)?.focus();
+  }
+
+  /** Hides the view, and drops all that it has read. */
+  hide() {
+    if (!this.#place) return;
+    this.#place = null;
+    this.#forget();
+    for (const name of ['main', 'host']) part(name).hidden = true;
+    for (const name of ['table', 'details']) part(name).replaceChildren();
+    delete document.body.dataset.key;
+  }
+
+  #forget() {
+    [this.#fleet, this.#rollouts] = [null, null];
+    this.#requests += 1;
+    showMessage(part('notice'), null);
+  }
+
+  async #poll() {
+    clearTimeout(this.#timer);
+    if (!this.#place || document.hidden) return;
+    this.#requests += 1;
+    const request = this.#requests;
+    const [fleet, rollouts] = await Promise.allSettled([readFleet(), this.#place.list === 'rollouts' ? readRollouts() : null]);
+    if (request !== this.#requests) return;
+    this.#timer = setTimeout(() => this.#poll(), INTERVAL);
+    this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
+    this.#rollouts = rollouts.status === 'fulfilled' ? rollouts.value : null;
+    const unreached = this.#fleet?.unreached.join(', ');
+    showMessage(part('notice'), [
+      fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
+      rollouts.status === 'rejected' && explain(rollouts.reason, 'rollouts'),
+      unreached && `${this.#fleet?.member} gets no reports from ${unreached}. Workers that report there may be missing or shown as silent.`,
+    ].filter(Boolean).join(' '));
+    if (fleet.status === 'fulfilled') this.#connection('live');
+    else this.#connection(fleet.reason.status === 401 ? 'denied' : 'interrupted');
+    this.#draw();
+  }
+
+  #draw() {
+    const place = this.#place;
+    if (!place) return;
+    const list = this.#makeList(place.list);
+    const focused = this.#listLinks().find((link) => link === document.activeElement);
+    const name = focused?.textContent;
+    patch(part('table'), list ? [this.#createContent(list, place)] : []);
+    // Rows are reused by position, and a host moves when its level changes.
+    if (focused && (!focused.isConnected || focused.textContent !== name)) {
+      this.#listLinks().find((link) => link.textContent === name)?.focus({ preventScroll: true });
+    }
+    setText(part('count'), list?.summary ?? (part('notice').hidden ? 'Reading the reports.' : ''));
+    this.#drawPanel(this.#fleet ? place.host : '');
+  }
+
+  /** @type {(name: string) => List | null} */
+  #makeList(name) {
+    const hosts = this.#fleet?.hosts;
+    if (name === 'rollouts') return this.#rollouts && listRollouts(this.#rollouts, hosts ?? []);
+    return hosts ? LISTS[name](hosts) : null;
+  }
+
+  /** @type {(list: List, place: Place) => HTMLElement} */
+  #createContent(list, place) {
+    const wanted = this.#filter.value.trim().toLowerCase();
+    /** @param {import('./elements.js').Content[]} parts */
+    const matches = (parts) => parts.some((one) => (one instanceof Node ? one.textContent : one)?.toLowerCase().includes(wanted));
+    const groups = list.groups
+      .map(({ title, rows }) => ({ title, rows: rows.filter(({ host, cells }) => matches([host, ...title ?? [], ...cells])) }))
+      .filter(({ rows }) => rows.length > 0);
+    if (groups.length > 0) return createTable({ ...list, groups }, place);
+    return element('p', { class: 'empty' }, wanted ? 'Nothing matches the filter.' : EMPTY[place.list]);
+  }
+
+  /** @param {string | undefined} name */
+  #drawPanel(name) {
+    const host = this.#fleet?.hosts.find((one) => one.name === name);
+    part('host').hidden = !name;
+    if (name) document.body.dataset.key = 'open';
+    else delete document.body.dataset.key;
+    setText(part('name'), name ?? '');
+    patch(part('details'), host ? describeHost(host) : [element('p', { class: 'hint' }, 'No host of this name is known.')]);
+  }
+
+  #listLinks() {
+    return [.../** @type {NodeListOf<HTMLElement>} */ (part('table').querySelectorAll('[data-host] th a'))];
+  }
+
+  /** @param {number} step */
+  #moveFocus(step) {
+    const links = this.#listLinks();
+    links[Math.max(0, links.findIndex((link) => link === document.activeElement) + step)]?.focus();
+  }
+
+  #closePanel() {
+    if (this.#place) window.location.hash = toHash({ list: this.#place.list });
+  }
+}
+
+/** @type {(error: unknown, what: string) => string} */
+function explain(error, what) {
+  const status = error instanceof ApiError ? error.status : 0;
+  if (status === 401 && what === 'hosts') return 'The reports of hosts need the role root. Log in as a user who has it.';
+  if (status === 404) return `The member that answered is of an older release, which knows no ${what}. Upgrade all members.`;
+  return `The ${what} are unknown: ${messageOf(error).replace(/\.?$/, '.')}`;
+}

@@ -29,6 +29,12 @@ def expect(condition, message):
         raise Failed(message)
 
 
+def take_picture(page, name):
+    """Save the page in the folder PICTURES, if that is set."""
+    if folder := os.environ.get('PICTURES'):
+        page.screenshot(f'{folder}/{name}.png')
+
+
 def find_chromium():
     if path := shutil.which('chromium'):
         return path

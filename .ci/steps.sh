@@ -155,6 +155,7 @@ step_console() {
   await_release
   counted env PROGRAMS="$programs" tests/console/run
   counted env PROGRAMS="$programs" tests/console/v3
+  counted env PROGRAMS="$programs" tests/console/hosts
 }
 
 define docs any 'python3 curl openssl' 'the commands in README.md and docs/'
@@ -187,7 +188,8 @@ step_dependencies() {
   fi
 }
 
-define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm" 'the packages, on booted hosts'
+define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm chromium libnss3-tools" \
+  'the packages, on booted hosts'
 step_packages() {
   await_release
   await_job tools

@@ -1,16 +1,18 @@
 #!/usr/bin/env -S python3 -B
-"""Measures the reports of simulated workers: log entries, CPU time beside plain polling, and the view after a failover.
+"""Measures the reports of simulated workers: log entries, CPU time beside a release, and the view after a failover.
 
-Takes about three minutes, and needs root and a host that is otherwise idle. Exits with 1 if a target is missed.
+Takes about two minutes, and needs root and a host that is otherwise idle. Exits with 1 if a target is missed.
 """
 
 import argparse
 import asyncio
+import contextlib
 import hashlib
 import json
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -26,6 +28,10 @@ from fixture.processes import TIMEOUT, Processes
 HEADER = "x-oxetcd-report"
 # The targets: percent of one core for all members together, and seconds.
 EXTRA_CPU_MAX, FAILOVER_MAX = 5, 10
+# The largest ratio of the costs per worker, to those in the smallest fleet. A quadratic cost gives 10 for 200 and 20.
+GROWTH_MAX = 2
+# The smallest difference that can be measured, in percent of one core.
+RESOLUTION = 0.05
 
 
 @dataclass
@@ -34,7 +40,7 @@ class Crowd:
 
     members: list[Host]
     change_every: float
-    is_reporting: bool = False
+    is_reporting: bool
     # Raised to change every report.
     generation: int = 0
 
@@ -55,9 +61,10 @@ class Result:
 def parse_arguments() -> argparse.Namespace:
     parser = prepare_parser(__doc__)
     add = parser.add_argument
+    add("--baseline", type=Path, required=True, help="folder with an etcd without reports, built alike")
     add("--workers", type=int, nargs="+", default=[20, 200], help="numbers of simulated workers")
-    add("--rounds", type=int, default=5, help="turns with and without reports")
-    add("--duration", type=float, default=5, help="seconds of a turn")
+    add("--rounds", type=int, default=5, help="number of measurements")
+    add("--duration", type=float, default=10, help="seconds of each; a multiple of the 5 s between exchanges")
     add("--change-every", type=float, default=30, help="seconds between two changes of each report")
     return parse(parser)
 
@@ -131,51 +138,76 @@ def wait_until_complete(crowd: Crowd, members: list[Host], count: int) -> None:
             time.sleep(0.1)
 
 
-def observe(args: argparse.Namespace, crowd: Crowd, count: int) -> Result:
-    members, shares = crowd.members, {False: [], True: []}
+def observe(args: argparse.Namespace, baseline: Crowd, crowd: Crowd, count: int) -> Result:
+    members, polling, reporting = crowd.members, [], []
+    wait_until_complete(crowd, members, count)
     # The entries with which the members have joined.
     time.sleep(2)
     before = count_entries(members)
-    for turn in range(args.rounds):
-        # Alternating, because the speed of a host varies.
-        for is_reporting in (turn % 2 == 1, turn % 2 == 0):
-            crowd.is_reporting = is_reporting
-            if is_reporting:
-                wait_until_complete(crowd, members, count)
-            time.sleep(1.5)
-            start, used = time.monotonic(), read_cpu_time(members)
-            time.sleep(args.duration)
-            shares[is_reporting].append(100 * (read_cpu_time(members) - used) / (time.monotonic() - start))
+    for _ in range(args.rounds):
+        # Both at once, because the speed of a host varies.
+        start, used = time.monotonic(), [read_cpu_time(one.members) for one in (baseline, crowd)]
+        time.sleep(args.duration)
+        for shares, one, earlier in zip((polling, reporting), (baseline, crowd), used, strict=True):
+            shares.append(100 * (read_cpu_time(one.members) - earlier) / (time.monotonic() - start))
     entries = count_entries(members) - before
-    crowd.is_reporting = True
-    wait_until_complete(crowd, members, count)
     [leader] = (member for member in members if read_metric(member, "etcd_server_is_leader"))
     leader.process.kill()
     # So that no report from before the kill counts.
     crowd.generation += 1
     start = time.monotonic()
     wait_until_complete(crowd, [member for member in members if member is not leader], count)
-    return Result(shares[False], shares[True], entries, time.monotonic() - start)
+    return Result(polling, reporting, entries, time.monotonic() - start)
+
+
+@contextlib.contextmanager
+def run_members(args: argparse.Namespace, programs: Path) -> Iterator[list[Host]]:
+    """Run three members with the `etcd` in `programs`."""
+    with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).absolute()) as processes:
+        fleet = Fleet(args.programs.absolute(), processes, 3, logging=())
+        # Only now, since the etcdctl of a release may not make the secret.
+        fleet.programs = programs.absolute()
+        for member in fleet.members:
+            member.start("-peers", fleet.peers, "-cluster-size", "3")
+        yield [member.wait_until_served() for member in fleet.members]
 
 
 async def measure(args: argparse.Namespace, count: int) -> Result:
-    with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).absolute()) as processes:
-        fleet = Fleet(args.programs.absolute(), processes, 3, logging=())
-        for member in fleet.members:
-            member.start("-peers", fleet.peers, "-cluster-size", "3")
-        crowd = Crowd([member.wait_until_served() for member in fleet.members], args.change_every)
-        workers = [asyncio.create_task(simulate(crowd, number, number / count)) for number in range(count)]
+    with run_members(args, args.baseline) as earlier, run_members(args, args.programs) as members:
+        baseline = Crowd(earlier, args.change_every, is_reporting=False)
+        crowd = Crowd(members, args.change_every, is_reporting=True)
+        workers = [
+            asyncio.create_task(simulate(one, number, number / count))
+            for one in (baseline, crowd)
+            for number in range(count)
+        ]
         try:
-            return await asyncio.to_thread(observe, args, crowd, count)
+            return await asyncio.to_thread(observe, args, baseline, crowd, count)
         finally:
             for worker in workers:
                 worker.cancel()
 
 
+def list_missed(results: dict[int, Result]) -> Iterator[str]:
+    """Describe each target that is missed."""
+    fewest = min(results)
+    per_worker = max(median(results[fewest].list_extra()), RESOLUTION) / fewest
+    for count, result in results.items():
+        extra = median(result.list_extra())
+        if result.entries:
+            yield f"{count} workers add {result.entries} log entries"
+        if extra > EXTRA_CPU_MAX:
+            yield f"{count} workers add {extra:.2f} % of a core, more than {EXTRA_CPU_MAX} %"
+        if extra / count > GROWTH_MAX * per_worker:
+            yield f"each of {count} workers costs {extra / count / per_worker:.1f} times as much as each of {fewest}"
+        if result.failover > FAILOVER_MAX:
+            yield f"the view of {count} workers is complete after {result.failover:.1f} s, more than {FAILOVER_MAX} s"
+
+
 def main() -> None:
     args = parse_arguments()
     results = {count: asyncio.run(measure(args, count)) for count in args.workers}
-    head = ["workers", "polling, % of a core", "with reports", "difference", "difference per worker, µs/s"]
+    head = ["workers", "polling a release, % of a core", "with reports", "difference", "difference per worker, µs/s"]
     rows = [
         [
             str(count),
@@ -193,13 +225,8 @@ def main() -> None:
     print(report)
     if args.write:
         page.replace(ROOT / "docs", "hosts.py", report)
-    missed = [
-        count
-        for count, result in results.items()
-        if result.entries or median(result.list_extra()) > EXTRA_CPU_MAX or result.failover > FAILOVER_MAX
-    ]
-    if missed:
-        sys.exit(f"a target is missed with {missed} workers")
+    if missed := list(list_missed(results)):
+        sys.exit("\n".join(missed))
 
 
 if __name__ == "__main__":

@@ -30,6 +30,9 @@ pub(crate) enum RecordError {
     /// The caller has no local daemon, and no enrolled key.
     #[error("{0}")]
     Hostless(String),
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
     #[error("{0}")]
     Refused(String),
 }
@@ -177,13 +180,18 @@ fn with_json(method: Method, path: &str, body: &impl Serialize) -> Request {
 }
 
 fn contended() -> RecordError {
-    RecordError::Refused(
+    RecordError::Unavailable(
         "other hosts have changed the same records meanwhile; try again".to_owned(),
     )
 }
 
 fn parse<T: DeserializeOwned>(answer: &super::Answer) -> Result<T, RecordError> {
     let member = &answer.member;
+    if !answer.is_oxetcd && answer.status < 500 {
+        return Err(RecordError::Unsupported(format!(
+            "{member} is not oxetcd, and has no rollouts and drains"
+        )));
+    }
     if answer.is_success() {
         return serde_json::from_slice(&answer.body).map_err(|error| {
             RecordError::Refused(format!("{member}: incomplete response ({error})"))
@@ -202,6 +210,7 @@ fn parse<T: DeserializeOwned>(answer: &super::Answer) -> Result<T, RecordError> 
         )),
         (501, Some(message)) => RecordError::Unsupported(message),
         (421, Some(message)) => RecordError::Hostless(message),
+        (408 | 429 | 500.., Some(message)) => RecordError::Unavailable(message),
         (_, Some(message)) => RecordError::Refused(message),
         (status, None) => RecordError::Refused(format!("{member}: response with status {status}")),
     })

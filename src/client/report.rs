@@ -129,7 +129,8 @@ pub(crate) async fn read_own_report(client: &Client) -> io::Result<Report> {
     Ok(serde_json::from_slice(&json)?)
 }
 
-fn find_socket(endpoints: &[Address]) -> io::Result<Address> {
+/// Returns the socket of the local daemon that the environment or the endpoints name.
+pub(crate) fn find_socket(endpoints: &[Address]) -> io::Result<Address> {
     let named = env::var(SOCKET_VARIABLE)
         .ok()
         .filter(|path| !path.is_empty());

@@ -11,6 +11,7 @@ mod backup;
 pub mod bench;
 mod client_config;
 mod cluster;
+mod drain;
 mod exit_code;
 mod fleet;
 mod global;

@@ -12,6 +12,7 @@ use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::{Action, Claim};
 use crate::announce::health::Health;
 use crate::client::report::Publisher;
+use crate::ctl::drain::{DrainWatch, HostState};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
 use crate::host::{stderr, systemd};
@@ -32,6 +33,7 @@ pub(super) struct Announcer<'a, K> {
     global: &'a GlobalOptions,
     entry: Entry<'a>,
     publisher: &'a Publisher,
+    drain: &'a DrainWatch,
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
@@ -49,11 +51,13 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         global: &'a GlobalOptions,
         entry: Entry<'a>,
         publisher: &'a Publisher,
+        drain: &'a DrainWatch,
     ) -> Self {
         Self {
             global,
             entry,
             publisher,
+            drain,
             keyspace: None,
             claim: Claim::default(),
             removal: None,
@@ -66,25 +70,40 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     /// Makes the key follow the health of the service, until it has been removed for a stop.
     pub(super) async fn follow(mut self, mut changes: watch::Receiver<State>) -> Result<(), Exit> {
         let Entry { key, ttl, .. } = self.entry;
+        let mut drains = self.drain.subscribe();
         loop {
             let state = changes.borrow_and_update().clone();
+            let host = drains.borrow_and_update().clone();
             let mut next = Instant::now() + ttl / 3;
-            let (is_wanted, status) = match &state {
-                State::Running(Health::Unknown) => {
-                    self.publish("starting", Level::Warning, "");
-                    let _ = changes.changed().await;
-                    continue;
-                }
-                State::Running(Health::Passing) => (true, format!("announcing {key}")),
-                State::Running(Health::Failing(reason)) => {
+            let (is_wanted, status) = match (&state, &host) {
+                (State::Running(_), HostState::Drained(reason)) => {
                     (false, format!("not announcing {key}: {reason}"))
                 }
-                State::Stopping if self.keyspace.is_none() => return Ok(()),
-                State::Stopping => (false, format!("withdrew {key}")),
+                (State::Running(Health::Unknown), _) => {
+                    self.publish("starting", Level::Warning, "");
+                    tokio::select! {
+                        _ = changes.changed() => {}
+                        _ = drains.changed() => {}
+                    }
+                    continue;
+                }
+                (State::Running(Health::Passing), _) => (true, format!("announcing {key}")),
+                (State::Running(Health::Failing(reason)), _) => {
+                    (false, format!("not announcing {key}: {reason}"))
+                }
+                (State::Stopping, _) if self.keyspace.is_none() => return Ok(()),
+                (State::Stopping, _) => (false, format!("withdrew {key}")),
             };
             match self.update(is_wanted).await {
                 Ok(left) => {
                     match &state {
+                        State::Running(health) if matches!(host, HostState::Drained(_)) => {
+                            let detail = match health {
+                                Health::Failing(reason) => reason.to_string(),
+                                Health::Passing | Health::Unknown => String::new(),
+                            };
+                            self.publish("drained", Level::Ok, &detail);
+                        }
                         State::Running(Health::Passing) => self.publish("announced", Level::Ok, ""),
                         State::Running(Health::Failing(reason)) => {
                             self.publish("failing", Level::Problem, &reason.to_string());
@@ -108,6 +127,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                     self.publish("refused", Level::Problem, exit.reason());
                     return Err(exit);
                 }
+                Err(Failure::Drained) => continue,
                 Err(Failure::Unavailable(why)) => {
                     // The reason differs from member to member; one line for each outage is enough.
                     if !self.is_waiting {
@@ -120,6 +140,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             }
             tokio::select! {
                 _ = changes.changed() => {}
+                _ = drains.wait_for(|new| new.reason() != host.reason()) => {}
                 () = sleep_until(next) => {}
                 () = self.wait_for_removal() => {}
             }
@@ -190,12 +211,28 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             }
             // The store may have been replaced, and with it the position of the watch.
             self.removal = None;
+            self.check_drain(keyspace).await?;
             keyspace.write().await?;
             self.claim.make();
         }
         self.removal
             .get_or_insert_with(|| Box::pin(keyspace.removal()));
         Ok(())
+    }
+
+    /// Fails if the host is drained. Its last known state counts only while the cluster responds and its daemon does not.
+    async fn check_drain(&self, keyspace: &mut K) -> Result<(), Failure> {
+        let limit = self.entry.request_timeout();
+        let mut checked = self.drain.check(limit).await;
+        if checked.is_err() {
+            keyspace.read().await?;
+            checked = self.drain.check(limit).await;
+        }
+        match self.drain.state() {
+            HostState::Active => Ok(()),
+            HostState::Drained(_) => Err(Failure::Drained),
+            HostState::Unknown => Err(Failure::Unavailable(checked.err().unwrap_or_default())),
+        }
     }
 
     /// Renews the key, or leaves it to another announcer. Returns false if it must be written.

@@ -27,17 +27,22 @@ pub(super) enum Failure {
     /// A retry may succeed.
     Unavailable(String),
     Refused(Exit),
+    /// The key was not written, since the host is drained.
+    Drained,
 }
 
 impl Entry<'_> {
+    pub(super) fn request_timeout(&self) -> Duration {
+        (self.ttl / 6).clamp(SECOND, REQUEST_TIMEOUT)
+    }
+
     /// Awaits a request, and leaves a member that does not respond in time.
     pub(super) async fn limit<T>(
         &self,
         client: &Client,
         request: impl Future<Output = T>,
     ) -> Result<T, Failure> {
-        let limit = (self.ttl / 6).clamp(SECOND, REQUEST_TIMEOUT);
-        timeout(limit, request).await.map_err(|_| {
+        timeout(self.request_timeout(), request).await.map_err(|_| {
             client.prefer_next();
             Failure::Unavailable("no response".to_owned())
         })

@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use self::announcer::{Announcer, State};
 use self::check::Check;
 use self::keyspace::Entry;
+use super::drain::DrainWatch;
 use super::lock::{Signals, parse_ttl};
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::announce::health::{Health, Thresholds, Tracker};
@@ -80,8 +81,8 @@ pub(super) fn command() -> Command {
         .about("Register a service: keep its key alive while it is running and healthy.")
         .after_help(
             "Example: etcdctl announce /services/web/$(hostname) 10.0.0.5:80 --ttl 10 --check 'curl -fs localhost'\n\n\
-             The key is removed when the check fails or a signal ends this command, unless a later announcer has taken \
-             it over. It expires after a crash, and is written again after an outage of the cluster. Renewals do not \
+             The key is removed when the check fails, the host is drained or a signal ends this command, unless a later \
+             announcer has taken it over. It expires after a crash, and is written again after an outage of the cluster. Renewals do not \
              trigger watches. The unit etcd-announce@NAME.service runs this command for NAME.service.",
         )
         .args(arguments.map(|argument| {
@@ -136,15 +137,16 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             ));
         };
         let publisher = Publisher::for_endpoints(&global.members);
+        let drain = DrainWatch::new(global);
         let announcing = async {
             match api.unwrap_or_default() {
                 Api::V2 => {
-                    Announcer::<v2::Key>::new(global, entry, &publisher)
+                    Announcer::<v2::Key>::new(global, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }
                 Api::V3 => {
-                    Announcer::<v3::Key>::new(global, entry, &publisher)
+                    Announcer::<v3::Key>::new(global, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }
@@ -153,6 +155,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let result = tokio::select! {
             result = announcing => result,
             () = control => Ok(()),
+            never = drain.follow() => never,
         };
         publisher.finish().await;
         result

@@ -299,7 +299,7 @@ fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
         // It measures the port.
         "bench" => false,
         // These wait for a member that has not made its socket yet.
-        "hook" | "announce" => true,
+        "hook" | "announce" | "reboot" => true,
         _ => Path::new(SOCKET).exists(),
     };
     let uses_socket = uses_socket && nix::unistd::geteuid().is_root();
@@ -310,6 +310,18 @@ fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
         names.push(String::from(ETCD_LOOPBACK));
     }
     names
+}
+
+/// Returns the unix socket of this host's daemon, also for a command with other endpoints.
+pub(super) fn find_socket(endpoints: &[Address]) -> Option<Address> {
+    crate::client::report::find_socket(endpoints)
+        .ok()
+        .or_else(|| {
+            let is_usable = Path::new(SOCKET).exists() && nix::unistd::geteuid().is_root();
+            parse_endpoint(&format!("unix://{SOCKET}"), PORT)
+                .ok()
+                .filter(|_| is_usable)
+        })
 }
 
 /// Returns the items of a comma-separated list.

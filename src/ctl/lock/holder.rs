@@ -17,6 +17,7 @@ use super::queue::{KILL_AFTER, QueueNode};
 use super::terminal::Terminal;
 use super::{CODE_SIGNALLED, Signals, clock};
 use crate::ctl::Exit;
+use crate::ctl::drain::DrainWatch;
 use crate::host::stderr;
 
 /// The interval for checking what no signal reports: the end of a grandchild, and `fg` in the shell.
@@ -24,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that the rest of the group has for cleaning up after SIGINT or SIGQUIT has ended the command.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
+
+/// The time for a command to end after SIGTERM when its host is drained. The lock is renewed meanwhile.
+pub(in crate::ctl) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 
 /// A script that kills the process group `$1` if its stdin is closed without a line, that is, if this process dies.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
@@ -50,29 +54,22 @@ impl Holder {
     ///
     /// # Errors
     ///
-    /// The lock was lost, and the group was terminated; the command cannot be started.
+    /// The lock was lost or the host drained, and the group was terminated; the command cannot be started.
     pub(super) async fn run(
         words: &[OsString],
         node: &mut QueueNode<'_>,
         signals: &mut Signals,
+        drain: &DrainWatch,
     ) -> Result<i32, Exit> {
         signals.add_job_control()?;
         let mut holder = Self::start(words, node.index)?;
-        let result = tokio::select! {
-            code = holder.supervise(signals) => Ok(code),
-            lost = node.keep() => Err(lost),
+        let (result, is_lost) = tokio::select! {
+            result = holder.supervise_until_drained(signals, drain) => (result, false),
+            lost = node.keep() => (Err(lost), true),
         };
-        if result.is_err() {
+        if is_lost {
             let grace = node.deadline.saturating_sub(clock::now()).min(KILL_AFTER);
-            for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
-                holder.send(signal);
-                if clock::timeout(limit, holder.supervise(signals))
-                    .await
-                    .is_some()
-                {
-                    break;
-                }
-            }
+            holder.terminate(grace, signals).await;
         }
         holder.finish();
         result
@@ -100,6 +97,34 @@ impl Holder {
             is_interrupted: false,
             terminate_at: None,
         })
+    }
+
+    /// Supervises the group, and terminates it if the host is drained.
+    async fn supervise_until_drained(
+        &mut self,
+        signals: &mut Signals,
+        drain: &DrainWatch,
+    ) -> Result<i32, Exit> {
+        let reason = tokio::select! {
+            biased;
+            code = self.supervise(signals) => return Ok(code),
+            reason = drain.drained() => reason,
+        };
+        self.terminate(DRAIN_GRACE, signals).await;
+        Err(Exit::refused(format!("the command was stopped: {reason}")))
+    }
+
+    /// Sends SIGTERM, and SIGKILL if the group is not empty after `grace`.
+    async fn terminate(&mut self, grace: Duration, signals: &mut Signals) {
+        for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
+            self.send(signal);
+            if clock::timeout(limit, self.supervise(signals))
+                .await
+                .is_some()
+            {
+                break;
+            }
+        }
     }
 
     /// Passes signals on until the group is empty. Returns the command's exit code.

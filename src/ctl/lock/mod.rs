@@ -17,23 +17,28 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
+use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState};
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::client::Client;
 use crate::client::report::Publisher;
-use crate::host::systemd;
+use crate::host::{stderr, systemd};
 use crate::report::{Item, Items, Level};
+pub(super) use holder::DRAIN_GRACE;
 use holder::Holder;
 use queue::QueueNode;
 pub(super) use signals::Signals;
 
 /// A shell adds this to the number of the signal that ended a command.
-const CODE_SIGNALLED: i32 = 128;
+pub(super) const CODE_SIGNALLED: i32 = 128;
 
 /// The default time to live, in seconds.
 const TTL: &str = "60";
 
 /// The time that a signal leaves for a pending request to join the queue.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
+
+/// The longest time for which a granted lock waits to learn whether this host is drained.
+const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The command line.
 pub(super) fn command() -> Command {
@@ -44,6 +49,8 @@ pub(super) fn command() -> Command {
              process group have ended.\n\n\
              Locks are granted in the order of the requests. If the lock can no longer be renewed, or its node is \
              removed, the command gets SIGTERM, and SIGKILL at the latest when the lock may expire.\n\n\
+             When this host is drained, the command gets SIGTERM, and SIGKILL after 30 seconds. No command starts until the \
+             host is resumed.\n\n\
              A command that was paused may still write after the lock has passed to another holder. ETCD_LOCK_INDEX in the \
              command's environment is a fencing token that grows with each holder: the protected resource should refuse writes \
              with a lower token than the highest it has seen.",
@@ -54,7 +61,7 @@ pub(super) fn command() -> Command {
              Signals are passed on to the process group; Ctrl-Z is refused. As the main process of a systemd unit, \
              etcdctl reports whether it waits or holds the lock, and exits with 0 on a stop.\n\n\
              The exit status is that of the command; 128 plus the signal number if a signal ended the command or the wait; \
-             4 if the lock was lost.",
+             4 if the lock was lost or the host was drained.",
         )
         .args([
             args::key("Directory of the lock; it is created if it does not exist."),
@@ -66,6 +73,7 @@ pub(super) fn command() -> Command {
             )
             .value_parser(parse_ttl)
             .default_value(TTL),
+            args::switch("ignore-drain", "Run the command also while this host is drained."),
         ])
 }
 
@@ -79,10 +87,24 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         let ttl = matches.get_one::<u64>("ttl").copied().unwrap_or_default();
         let mut signals = Signals::fatal()?;
-        report(&format!("waiting for {key}"));
         let publisher = Publisher::start(&session.client);
-        publish(&publisher, key, "waiting", Level::Ok);
-        let code = run_locked(&session.client, key, ttl, &words, &mut signals, &publisher).await;
+        let drain = if matches.get_flag("ignore-drain") {
+            DrainWatch::disabled()
+        } else {
+            DrainWatch::new(global)
+        };
+        let job = Job {
+            client: &session.client,
+            key,
+            ttl,
+            words: &words,
+            publisher: &publisher,
+            drain: &drain,
+        };
+        let code = tokio::select! {
+            code = job.run(&mut signals) => code,
+            never = drain.follow() => never,
+        };
         publisher.finish().await;
         let code = code?;
         let is_stopped = signals.is_terminating && code == CODE_SIGNALLED + Signal::SIGTERM as i32;
@@ -93,46 +115,101 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     })
 }
 
-/// Acquires the lock, runs the command and releases the lock. Returns the exit code.
-async fn run_locked(
-    client: &Client,
-    key: &str,
+/// A command and its lock.
+struct Job<'a> {
+    client: &'a Client,
+    key: &'a str,
     ttl: u64,
-    words: &[OsString],
-    signals: &mut Signals,
-    publisher: &Publisher,
-) -> Result<i32, Exit> {
-    let mut creating = pin!(QueueNode::create(client, key, ttl));
-    let mut node = tokio::select! {
-        node = &mut creating => node?,
-        signal = signals.next() => {
-            // An abandoned node would block the queue for its TTL.
-            if let Some(Ok(node)) = clock::timeout(CREATE_GRACE, creating).await {
-                node.release().await;
+    words: &'a [OsString],
+    publisher: &'a Publisher,
+    drain: &'a DrainWatch,
+}
+
+impl Job<'_> {
+    /// Runs the command under the lock once the host is not drained. Returns the exit code.
+    async fn run(&self, signals: &mut Signals) -> Result<i32, Exit> {
+        let key = self.key;
+        loop {
+            report(&format!("waiting for {key}"));
+            publish(self.publisher, key, "waiting", Level::Ok);
+            if let Some(code) = self.run_locked(signals).await? {
+                return Ok(code);
             }
-            return Ok(CODE_SIGNALLED + signal as i32);
+            if let Some(reason) = self.drain.state().reason() {
+                let status = format!("not requesting {key}: {reason}");
+                stderr::line(format_args!("etcdctl: {status}"));
+                report(&status);
+                publish(self.publisher, key, "drained", Level::Ok);
+            }
+            tokio::select! {
+                signal = signals.next() => return Ok(CODE_SIGNALLED + signal as i32),
+                () = self.drain.resumed() => {}
+            }
         }
-    };
-    let granted = tokio::select! {
-        biased;
-        signal = signals.next() => Ok(Some(signal)),
-        granted = node.wait_for_lock() => granted.map(|()| None),
-    };
-    let result = match granted {
-        Ok(None) => {
-            report(&format!("holding {key}"));
-            publish(publisher, key, "holding", Level::Ok);
-            Holder::run(words, &mut node, signals).await
+    }
+
+    /// Acquires the lock, runs the command and releases the lock. Returns the exit code; none if a drain came first.
+    async fn run_locked(&self, signals: &mut Signals) -> Result<Option<i32>, Exit> {
+        let key = self.key;
+        let mut creating = pin!(QueueNode::create(self.client, key, self.ttl));
+        let mut node = tokio::select! {
+            node = &mut creating => node?,
+            signal = signals.next() => {
+                // An abandoned node would block the queue for its TTL.
+                if let Some(Ok(node)) = clock::timeout(CREATE_GRACE, creating).await {
+                    node.release().await;
+                }
+                return Ok(Some(CODE_SIGNALLED + signal as i32));
+            }
+        };
+        let granted = tokio::select! {
+            biased;
+            signal = signals.next() => Err(Ok(Some(CODE_SIGNALLED + signal as i32))),
+            _ = self.drain.drained() => Err(Ok(None)),
+            granted = self.wait_for_lock(&mut node) => granted.map_err(Err),
+        };
+        let result = match granted {
+            Ok(true) => {
+                report(&format!("holding {key}"));
+                publish(self.publisher, key, "holding", Level::Ok);
+                Holder::run(self.words, &mut node, signals, self.drain)
+                    .await
+                    .map(Some)
+            }
+            Ok(false) => Ok(None),
+            Err(ended) => ended,
+        };
+        node.release().await;
+        result
+    }
+
+    /// Waits until the lock is granted, and returns whether the host is not drained then.
+    async fn wait_for_lock(&self, node: &mut QueueNode<'_>) -> Result<bool, Exit> {
+        let ttl = Duration::from_secs(self.ttl);
+        let mut deadline = None;
+        loop {
+            node.wait_for_lock().await?;
+            let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
+            // The cluster has just responded, so after a failure the last known state counts.
+            let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
+            match (self.drain.state(), checked) {
+                (HostState::Drained(_), _) => return Ok(false),
+                (HostState::Active, _) if clock::now() + ttl / 2 < node.deadline => {
+                    return Ok(true);
+                }
+                (HostState::Unknown, Err(why)) if clock::now() > deadline => {
+                    return Err(Exit::refused(why));
+                }
+                (HostState::Active | HostState::Unknown, _) => {
+                    tokio::time::sleep(ttl.min(CHECK_TIMEOUT) / 10).await
+                }
+            }
         }
-        Ok(Some(signal)) => Ok(CODE_SIGNALLED + signal as i32),
-        Err(exit) => Err(exit),
-    };
-    node.release().await;
-    result
+    }
 }
 
 /// Returns whether systemd started this very process, and not a script around it.
-fn is_service() -> bool {
+pub(super) fn is_service() -> bool {
     match env::var("SYSTEMD_EXEC_PID") {
         Ok(pid) => pid == std::process::id().to_string(),
         // Older versions of systemd do not set it.

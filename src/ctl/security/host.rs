@@ -16,7 +16,7 @@ use crate::access::hosts::check_name;
 use crate::client::{Answer, Body, Request};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
-use crate::ctl::{Exit, GlobalOptions, args, fleet, session};
+use crate::ctl::{Exit, GlobalOptions, args, drain, fleet, session};
 use crate::host::atomic_file::{self, PRIVATE};
 use crate::membership::enrolment::{HostList, Issued, NewClient, Verdict};
 use crate::net::managed::HostKey;
@@ -67,6 +67,7 @@ pub(crate) fn command() -> Command {
                 .arg(name()),
             fleet::report_command(),
         ])
+        .subcommands(drain::commands())
 }
 
 /// Runs a subcommand.
@@ -76,6 +77,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
     let name = auth::read_name(matches);
     match verb {
+        "drain" | "resume" => return drain::run(global, verb, matches),
         "report" => return fleet::report(global, matches),
         "add" | "revoke" => check_name(name).map_err(|refusal| Exit::usage(refusal.to_string()))?,
         _ => {}

@@ -1,0 +1,113 @@
+//! `etcdctl host drain` and `host resume`.
+
+mod watch;
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+pub(super) use self::watch::{CHECK_TIMEOUT, DrainWatch, HostState};
+use super::session::Session;
+use super::{Exit, GlobalOptions, args, session};
+use crate::report::view::State;
+use crate::rollout::Cause;
+
+/// Returns the two subcommands of `host`.
+pub(super) fn commands() -> [Command; 2] {
+    let name = || {
+        Arg::new("name")
+            .value_name("NAME")
+            .required(true)
+            .help("Name of the host.")
+    };
+    [
+        Command::new("drain")
+            .about("Withdraw the services of a host and move its locked jobs, until it is resumed.")
+            .after_help(
+                "Example: etcdctl host drain w2 --reason 'new disk'\n\
+                 The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl lock; the services \
+                 themselves, the hooks and etcd keep running.",
+            )
+            .args([
+                name(),
+                args::option("reason", "TEXT", "Reason, which host list and the status of the units show.")
+                    .default_value("no reason given"),
+                args::switch("force", "Accept a name that host list does not show."),
+            ]),
+        Command::new("resume")
+            .about("End the drain of a host.")
+            .after_help("Example: etcdctl host resume w2")
+            .arg(name()),
+    ]
+}
+
+/// Runs the subcommand `verb`.
+pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
+    let name = args::text(matches, "name").unwrap_or_default();
+    session::run(global, async |session| {
+        let message = if verb == "drain" {
+            let reason = args::text(matches, "reason").unwrap_or_default();
+            drain(session, name, reason, matches.get_flag("force")).await?
+        } else {
+            resume(session, name).await?
+        };
+        let json = json!({ "message": message });
+        Ok(session
+            .output
+            .print_result(&format!("{message}\n"), &json)?)
+    })
+}
+
+async fn drain(
+    session: &Session,
+    name: &str,
+    reason: &str,
+    is_forced: bool,
+) -> Result<String, Exit> {
+    let state = find_state(session, name).await?;
+    if state.is_none() && !is_forced {
+        return Err(Exit::refused(format!(
+            "no host {name:?} is known; see etcdctl host list, or drain it in advance with --force"
+        )));
+    }
+    session
+        .client
+        .set_drain(Some(name), Cause::Operator, Some(reason))
+        .await?;
+    Ok(if state == Some(State::Reporting) {
+        format!("Host {name} drained")
+    } else {
+        format!("Host {name} drained; it does not report now, and complies once its etcd does")
+    })
+}
+
+async fn resume(session: &Session, name: &str) -> Result<String, Exit> {
+    let drains = session.client.fetch_rollouts().await?.drains;
+    let has = |cause| {
+        drains
+            .iter()
+            .any(|drain| drain.host == name && drain.cause == cause)
+    };
+    let (is_drained, is_rebooting) = (has(Cause::Operator), has(Cause::Reboot));
+    if !is_drained && !is_rebooting && find_state(session, name).await?.is_none() {
+        return Err(Exit::refused(format!(
+            "no host {name:?} is known; see etcdctl host list"
+        )));
+    }
+    session
+        .client
+        .set_drain(Some(name), Cause::Operator, None)
+        .await?;
+    Ok(if is_rebooting {
+        format!("Host {name} resumes after its reboot; see etcdctl reboot --status")
+    } else if is_drained {
+        format!("Host {name} resumed")
+    } else {
+        format!("Host {name} is not drained")
+    })
+}
+
+async fn find_state(session: &Session, name: &str) -> Result<Option<State>, Exit> {
+    let view = session.client.read_fleet().await;
+    let view = view.map_err(|error| Exit::refused(error.to_string()))?;
+    Ok(view.host(name).map(|host| host.state))
+}

@@ -13,7 +13,7 @@ coreos:
     secret: "@SECRET@"
   # The roles that join tokens can name. They are created once; later, use etcdctl role.
   etcd-roles:
-    worker: {read: [/services/*], write: [/services/web/*, /locks/*]}
+    worker: {read: [/services/*], write: [/services/web/*, /locks/*, /coreos.com/updateengine/rebootlock/*]}
     balancer: {read: [/services/*]}
   units:
     - name: etcd.service

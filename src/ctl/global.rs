@@ -376,7 +376,10 @@ fn follows_credential_files(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("v3", inner)) => follows_credential_files(inner),
         Some(("lease", inner)) => inner.subcommand_name() == Some("keep-alive"),
-        Some((verb, _)) => matches!(verb, "hook" | "exec-watch" | "announce" | "lock" | "elect"),
+        Some((verb, _)) => matches!(
+            verb,
+            "hook" | "exec-watch" | "announce" | "lock" | "elect" | "reboot"
+        ),
         None => false,
     }
 }

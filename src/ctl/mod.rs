@@ -22,6 +22,7 @@ mod lock;
 mod manual;
 mod mode;
 mod number;
+mod reboot;
 mod rollout;
 mod security;
 mod session;
@@ -105,6 +106,7 @@ const GROUPS: &[Group] = &[
         verbs: &[
             verb(announce::command, announce::run),
             verb(lock::command, lock::run),
+            verb(reboot::command, reboot::run),
         ],
     },
     Group {

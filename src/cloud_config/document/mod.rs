@@ -260,7 +260,10 @@ impl Document {
                 self.announcements.get_or_insert_default().extend(items);
             }
             name if UNSUPPORTED.contains(&name) => {
-                let message = format!("coreos.{name} is for CoreOS itself; ignored");
+                let mut message = format!("coreos.{name} is for CoreOS itself; ignored");
+                if name == "update" {
+                    message += "; in place of reboot-strategy: etcd-lock, start etcd-reboot.path in coreos.units";
+                }
                 report.note(entry.position, message);
             }
             name if TOP.contains(&name) => {

@@ -100,7 +100,7 @@ async fn check(session: &Session, one: &Answered) -> Health {
 }
 
 /// Returns the reason why a member is unhealthy, if it is.
-async fn find_failure(session: &Session, one: &Answered) -> Option<String> {
+pub(in crate::ctl) async fn find_failure(session: &Session, one: &Answered) -> Option<String> {
     if let Ok(report) = &one.answer
         && report.route == Route::Summary
     {

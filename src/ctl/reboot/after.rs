@@ -1,0 +1,109 @@
+//! The end of a reboot: after the boot, or after `etcdctl reboot` was killed.
+
+use super::daemon::{Daemon, has_drain};
+use super::lock::Lock;
+use super::pending::{Pending, Record};
+use super::plan::{After, Holder, Recovery};
+use super::{Failure, Progress, limit, list_keys, system};
+use crate::ctl::session::Session;
+use crate::ctl::{Exit, GlobalOptions};
+use crate::rollout::Cause;
+
+/// Ends the drain and releases the lock of the pending reboot, as soon as that is safe.
+pub(super) async fn finish(global: &GlobalOptions) -> Result<(), Exit> {
+    let (session, mut progress) = (Session::new(global), Progress::default());
+    let boot = system::read_boot_id()?;
+    loop {
+        // The record is unlocked between the rounds, so that a host that does not recover can reboot again.
+        let Some(record) = Record::try_open()? else {
+            progress.wait_for("etcdctl reboot").await;
+            continue;
+        };
+        let Some(pending) = record.read()? else {
+            progress.show("no reboot is pending");
+            return Ok(());
+        };
+        if pending.boot == boot && (pending.is_committed || system::is_stopping().await) {
+            progress.show("the reboot lock stays with this host until it is back");
+            return Ok(());
+        }
+        let result = if pending.boot == boot {
+            limit(give_back(&session, &pending)).await.map(|()| None)
+        } else {
+            limit(advance(&session, &pending)).await
+        };
+        if matches!(result, Ok(None)) {
+            progress.show("released the reboot lock");
+            return record.remove();
+        }
+        drop(record);
+        match result {
+            Ok(reason) => progress.wait_for(&reason.unwrap_or_default()).await,
+            Err(failure) => progress.recover(&session.client, failure).await?,
+        }
+    }
+}
+
+/// Takes the steps after a boot. Returns the reason if the lock is still needed.
+async fn advance(session: &Session, pending: &Pending) -> Result<Option<String>, Failure> {
+    let (client, own) = (&session.client, identify(pending));
+    let daemon = find_daemon(session, pending)?;
+    let (mut records, mut failure, mut announced) = (None, None, Vec::new());
+    if let Some(daemon) = &daemon {
+        // This read also shows that a member has caught up.
+        records = daemon.fetch_records().await?;
+        failure = daemon.find_failure().await?;
+        announced = list_keys(&daemon.read_report().await?.items.services, &["announced"]);
+    }
+    let lock = Lock::read(client).await?;
+    let facts = After {
+        is_held: lock.claim(&own).is_held(),
+        has_reboot_drain: has_drain(records.as_ref(), Cause::Reboot),
+        has_operator_drain: has_drain(records.as_ref(), Cause::Operator),
+        failure: failure.as_deref(),
+        expected: &pending.services,
+        announced: &announced,
+    };
+    match facts.decide() {
+        Recovery::EndDrain => {
+            if let Some(daemon) = &daemon {
+                daemon.set_drain(false).await?;
+            }
+            Ok(Some(String::from("the end of the drain")))
+        }
+        Recovery::WaitFor(reason) => Ok(Some(reason)),
+        Recovery::Release => lock.release(client, &own).await.map(|()| None),
+    }
+}
+
+/// Ends the drain and releases the lock of a reboot that did not take place.
+pub(super) async fn give_back(session: &Session, pending: &Pending) -> Result<(), Failure> {
+    if let Some(daemon) = find_daemon(session, pending)?
+        && daemon.fetch_records().await?.is_some()
+    {
+        // Also without a drain, so that a delayed request for one fails.
+        daemon.set_drain(false).await?;
+    }
+    let client = &session.client;
+    Lock::read(client)
+        .await?
+        .release(client, &identify(pending))
+        .await
+}
+
+/// Returns the daemon, if the host had one when it took the lock.
+fn find_daemon(session: &Session, pending: &Pending) -> Result<Option<Daemon>, Failure> {
+    let missing = || Failure::Unavailable(Exit::unreachable("etcd does not run on this host"));
+    pending
+        .has_daemon
+        .then(|| Daemon::find(session).ok_or_else(missing))
+        .transpose()
+}
+
+fn identify(pending: &Pending) -> Holder {
+    Holder {
+        id: pending.id.clone(),
+        name: Some(pending.name.clone()),
+        is_worker: false,
+    }
+}

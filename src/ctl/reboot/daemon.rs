@@ -1,0 +1,61 @@
+//! The etcd of this host, at its unix socket.
+
+use serde_json::Value;
+
+use super::Failure;
+use crate::client::report::read_own_report;
+use crate::client::{Client, Request};
+use crate::cluster::Address;
+use crate::ctl::Exit;
+use crate::ctl::client_config::find_socket;
+use crate::ctl::session::Session;
+use crate::report::Report;
+use crate::rollout::{Cause, OwnRecords};
+
+/// A client that does not fail over, since another member would act for its own host.
+pub(super) struct Daemon {
+    client: Client,
+}
+
+impl Daemon {
+    /// Returns the daemon, if its socket exists.
+    pub(super) fn find(session: &Session) -> Option<Self> {
+        let exists = |socket: &Address| std::path::Path::new(&socket.host).exists();
+        let socket = find_socket(session.endpoints()).filter(exists)?;
+        Some(Self {
+            client: session.client_of(vec![socket]),
+        })
+    }
+
+    pub(super) async fn read_report(&self) -> Result<Report, Failure> {
+        let report = read_own_report(&self.client).await;
+        report.map_err(|error| Failure::Unavailable(Exit::unreachable(error.to_string())))
+    }
+
+    /// Returns the reason why it is not healthy.
+    pub(super) async fn find_failure(&self) -> Result<Option<String>, Failure> {
+        let response = self.client.send(&Request::page("/health")).await?;
+        let health: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let reason = health["reason"].as_str().unwrap_or("it is not healthy");
+        Ok((health["health"] != "true").then(|| reason.to_owned()))
+    }
+
+    /// Reads the drains and turns of this host linearizably; none below cluster version 4.
+    pub(super) async fn fetch_records(&self) -> Result<Option<OwnRecords>, Failure> {
+        match self.client.fetch_own_records().await {
+            Err(error) if error.is_unsupported() => Ok(None),
+            fetched => Ok(Some(fetched?)),
+        }
+    }
+
+    /// Begins or ends the drain of a reboot.
+    pub(super) async fn set_drain(&self, is_drained: bool) -> Result<(), Failure> {
+        let reason = is_drained.then_some("etcdctl reboot");
+        Ok(self.client.set_drain(None, Cause::Reboot, reason).await?)
+    }
+}
+
+/// Returns whether the host has a drain with this cause.
+pub(super) fn has_drain(records: Option<&OwnRecords>, cause: Cause) -> bool {
+    records.is_some_and(|records| records.drains.iter().any(|drain| drain.cause == cause))
+}

@@ -1,0 +1,158 @@
+//! Reading and changing the reboot lock.
+//!
+//! locksmith drops the fields that it does not know, so the name and the kind of each holder are in a key of their own.
+//! One transaction changes both.
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Failure;
+use super::plan::{Claim, Holder};
+use super::semaphore::Semaphore;
+use crate::client::error_code::NOT_FOUND;
+use crate::client::{Answer, Body, Client, Error, Get, Node, Request};
+use crate::ctl::Exit;
+
+const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
+const KEY: &str = "/coreos.com/updateengine/rebootlock/semaphore";
+
+/// The description of a holder.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    name: String,
+    worker: bool,
+}
+
+/// The lock at one moment. A change succeeds only if the lock is still the same.
+pub(super) struct Lock {
+    pub(super) semaphore: Semaphore,
+    pub(super) holders: Vec<Holder>,
+    /// The `modifiedIndex`; none if the key does not exist.
+    index: Option<u64>,
+}
+
+impl Lock {
+    /// Reads the lock linearizably.
+    pub(super) async fn read(client: &Client) -> Result<Self, Failure> {
+        let node = get(client, KEY).await?;
+        let semaphore = match &node {
+            None => Semaphore::default(),
+            Some(node) => serde_json::from_str(node.value.as_deref().unwrap_or_default()).map_err(|error| {
+                Exit::refused(format!(
+                    "{KEY} is not a reboot lock: {error}; correct it, or remove it if no host is rebooting"
+                ))
+            })?,
+        };
+        let mut holders = Vec::new();
+        for id in semaphore.holders() {
+            let value = get(client, &note_key(id))
+                .await?
+                .and_then(|node| node.value);
+            let note = value.and_then(|value| serde_json::from_str::<Note>(&value).ok());
+            holders.push(Holder {
+                id: id.clone(),
+                is_worker: note.as_ref().is_some_and(|note| note.worker),
+                name: note.map(|note| note.name),
+            });
+        }
+        let index = node.map(|node| node.modified_index);
+        Ok(Self {
+            semaphore,
+            holders,
+            index,
+        })
+    }
+
+    pub(super) fn claim<'a>(&'a self, own: &'a Holder) -> Claim<'a> {
+        Claim {
+            own,
+            holders: &self.holders,
+            available: self.semaphore.available(),
+        }
+    }
+
+    pub(super) async fn take(mut self, client: &Client, own: &Holder) -> Result<(), Failure> {
+        self.semaphore.add(&own.id);
+        let note = json!(Note {
+            name: own.label().to_owned(),
+            worker: own.is_worker,
+        });
+        let set = json!({"action": "set", "key": note_key(&own.id), "value": note.to_string()});
+        self.write(client, Some(set)).await
+    }
+
+    /// Removes a holder. The lock is written even without it, so that a delayed request to take it fails.
+    pub(super) async fn release(mut self, client: &Client, holder: &Holder) -> Result<(), Failure> {
+        let is_held = self.claim(holder).is_held();
+        if is_held {
+            self.semaphore.remove(&holder.id);
+        }
+        let delete = json!({"action": "delete", "key": note_key(&holder.id)});
+        self.write(client, (is_held && holder.name.is_some()).then_some(delete))
+            .await
+    }
+
+    pub(super) async fn set_max(mut self, client: &Client, max: i64) -> Result<(), Failure> {
+        self.semaphore.set_max(max);
+        self.write(client, None).await
+    }
+
+    async fn write(&self, client: &Client, note: Option<Value>) -> Result<(), Failure> {
+        let compare = match self.index {
+            Some(index) => json!({"key": KEY, "index": index}),
+            None => json!({"key": KEY, "exists": false}),
+        };
+        // Numbers and strings always have a JSON form.
+        let value = serde_json::to_string(&self.semaphore).unwrap_or_default();
+        let set = json!({"action": "set", "key": KEY, "value": value});
+        let then = Vec::from_iter([set].into_iter().chain(note));
+        let body = json!({"compare": [compare], "then": then});
+        let request = Request {
+            method: Method::POST,
+            body: Some(Body::Json(body.to_string().into())),
+            ..Request::page("/v2/txn")
+        };
+        let response = check(client.send(&request).await?)?;
+        let result: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        if result["succeeded"] == true {
+            Ok(())
+        } else {
+            Err(Failure::Conflict)
+        }
+    }
+}
+
+fn note_key(id: &str) -> String {
+    format!("{DIRECTORY}/hosts/{id}")
+}
+
+async fn get(client: &Client, key: &str) -> Result<Option<Node>, Failure> {
+    let get = Get {
+        quorum: true,
+        consistent: true,
+        ..Get::default()
+    };
+    let response = client.send(&get.request(key)).await?;
+    match response.event() {
+        Ok(event) => Ok(Some(event.node)),
+        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(None),
+        Err(error) => check(response).and(Err(Exit::from(error).into())),
+    }
+}
+
+fn check(response: Answer) -> Result<Answer, Failure> {
+    let mut exit = match response.status {
+        200..300 => return Ok(response),
+        _ => Exit::from_answer(&response),
+    };
+    match response.status {
+        408 | 409 | 429 | 500 | 502.. => return Err(Failure::Unavailable(exit)),
+        401 => {
+            exit.message +=
+                &format!("\nhint: the reboot lock needs a role that may write {DIRECTORY}/*")
+        }
+        _ => {}
+    }
+    Err(exit.into())
+}

@@ -1,0 +1,77 @@
+//! `etcdctl reboot --status`, `--release` and `--max`.
+
+use serde_json::json;
+
+use super::lock::Lock;
+use super::plan::Holder;
+use super::without_conflict;
+use crate::ctl::Exit;
+use crate::ctl::session::Session;
+use crate::ctl::terminal::table;
+use crate::rollout::Cause;
+
+pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
+    let Lock {
+        semaphore, holders, ..
+    } = without_conflict(async || Lock::read(&session.client).await).await?;
+    let (available, max) = (semaphore.available(), semaphore.max);
+    let mut text = format!("Available: {available}\nMax: {max}\n");
+    let row = |holder: &Holder| {
+        [
+            holder.name.as_deref().unwrap_or("-").to_owned(),
+            holder.id.clone(),
+        ]
+    };
+    if !holders.is_empty() {
+        text += "\n";
+        text += &table::aligned(
+            ["HOST", "MACHINE ID"],
+            &Vec::from_iter(holders.iter().map(row)),
+        );
+    }
+    let holders = holders
+        .iter()
+        .map(|holder| json!({"host": holder.name, "machineId": holder.id}));
+    let json = json!({"available": available, "max": max, "holders": Vec::from_iter(holders)});
+    Ok(session.output.print_result(&text, &json)?)
+}
+
+pub(super) async fn set_max(session: &Session, max: u16) -> Result<(), Exit> {
+    let client = &session.client;
+    without_conflict(async || Lock::read(client).await?.set_max(client, max.into()).await).await?;
+    print_status(session).await
+}
+
+/// Releases the lock of a host, and ends the drain of its reboot. A repetition does what is left of the two.
+pub(super) async fn release(session: &Session, host: &str) -> Result<(), Exit> {
+    let client = &session.client;
+    let released = without_conflict(async || {
+        let lock = Lock::read(client).await?;
+        let mut holders = lock.holders.iter();
+        let found = holders
+            .find(|holder| holder.id == host || holder.label() == host)
+            .cloned();
+        if let Some(holder) = &found {
+            lock.release(client, holder).await?;
+        }
+        Ok(found)
+    })
+    .await?;
+    let name = released.as_ref().map_or(host, Holder::label);
+    let is_drained = match client.fetch_rollouts().await {
+        Ok(overview) => overview
+            .drains
+            .iter()
+            .any(|drain| drain.host == name && drain.cause == Cause::Reboot),
+        Err(error) if error.is_unsupported() => false,
+        Err(error) => return Err(error.into()),
+    };
+    if is_drained {
+        client.set_drain(Some(name), Cause::Reboot, None).await?;
+    } else if released.is_none() {
+        return Err(Exit::refused(format!(
+            "{host:?} does not hold the reboot lock; see etcdctl reboot --status"
+        )));
+    }
+    print_status(session).await
+}

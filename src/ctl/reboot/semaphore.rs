@@ -1,0 +1,118 @@
+//! The value of CoreOS's reboot lock, as locksmith reads and writes it.
+
+use serde::{Deserialize, Serialize};
+
+/// A counting semaphore without a TTL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Semaphore {
+    /// The free slots; negative if the maximum was lowered below the number of holders.
+    #[serde(rename = "semaphore")]
+    free: i64,
+    pub(super) max: i64,
+    /// Machine ids, sorted for locksmith's binary search; `null` in a new lock.
+    holders: Option<Vec<String>>,
+}
+
+impl Default for Semaphore {
+    fn default() -> Self {
+        Self {
+            free: 1,
+            max: 1,
+            holders: None,
+        }
+    }
+}
+
+impl Semaphore {
+    pub(super) fn holders(&self) -> &[String] {
+        self.holders.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the number of further holders that it admits. The lower count wins if an edit has left two.
+    pub(super) fn available(&self) -> i64 {
+        self.free.min(self.max.saturating_sub(self.count())).max(0)
+    }
+
+    /// Adds a holder, unless it is one.
+    pub(super) fn add(&mut self, id: &str) {
+        let holders = self.holders.get_or_insert_default();
+        if !holders.iter().any(|holder| holder == id) {
+            holders.push(id.to_owned());
+            holders.sort();
+            self.free = self.free.saturating_sub(1);
+        }
+    }
+
+    /// Removes a holder, if it is one.
+    pub(super) fn remove(&mut self, id: &str) {
+        if let Some(holders) = &mut self.holders
+            && let Some(position) = holders.iter().position(|holder| holder == id)
+        {
+            holders.remove(position);
+            self.free = self.free.saturating_add(1);
+        }
+    }
+
+    /// Sets the maximum, and counts the free slots again. The holders stay.
+    pub(super) fn set_max(&mut self, max: i64) {
+        (self.max, self.free) = (max, max.saturating_sub(self.count()));
+    }
+
+    fn count(&self) -> i64 {
+        i64::try_from(self.holders().len()).unwrap_or(i64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(semaphore: &Semaphore) -> String {
+        serde_json::to_string(semaphore).expect("JSON")
+    }
+
+    fn decode(text: &str) -> Option<Semaphore> {
+        serde_json::from_str(text).ok()
+    }
+
+    #[test]
+    fn each_change_has_the_result_that_it_has_in_locksmith() {
+        let mut lock = Semaphore::default();
+        assert_eq!(encode(&lock), r#"{"semaphore":1,"max":1,"holders":null}"#);
+        lock.set_max(3);
+        for id in ["b", "a", "b"] {
+            lock.add(id);
+        }
+        assert_eq!(
+            encode(&lock),
+            r#"{"semaphore":1,"max":3,"holders":["a","b"]}"#
+        );
+        lock.set_max(1);
+        assert_eq!(
+            encode(&lock),
+            r#"{"semaphore":-1,"max":1,"holders":["a","b"]}"#
+        );
+        for (id, available) in [("a", 0), ("a", 0), ("b", 1)] {
+            lock.remove(id);
+            assert_eq!(lock.available(), available);
+        }
+        assert_eq!(encode(&lock), r#"{"semaphore":1,"max":1,"holders":[]}"#);
+    }
+
+    #[test]
+    fn an_edited_value_admits_no_more_than_its_maximum() {
+        let available = |text| decode(text).map(|lock| lock.available());
+        assert_eq!(available(r#"{"semaphore":2,"max":2}"#), Some(2));
+        assert_eq!(
+            available(r#"{"semaphore":0,"max":2,"holders":[]}"#),
+            Some(0)
+        );
+        assert_eq!(
+            available(r#"{"semaphore":5,"max":1,"holders":["a"]}"#),
+            Some(0)
+        );
+        for text in ["", "1", "{}", r#"{"semaphore":"1","max":1}"#] {
+            assert_eq!(decode(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,296 @@
+"""Drains and `etcdctl reboot`, on three members and two workers with managed TLS. Needs root.
+
+Each host has a mount namespace with its own ids, /run and /var/lib, and a `systemctl` that only writes a log.
+tests/system has the real reboots.
+"""
+
+import fcntl
+import json
+import signal
+import uuid
+
+import pytest
+from fixture.fleet import Fleet, request, write_private
+from fixture.processes import TIMEOUT, Processes, wait_for
+
+LOCK = "/coreos.com/updateengine/rebootlock/semaphore"
+ROLES = """
+worker: {read: [/config/*], write: [/services/*, /locks/*, /coreos.com/updateengine/rebootlock/*]}
+reader: {read: [/config/*, /coreos.com/*]}
+"""
+SYSTEMCTL = """#!/bin/sh
+echo "$*" >>/var/lib/systemctl
+[ ! -e "/var/lib/fails-$1" ] || { echo "Access denied" >&2; exit 1; }
+"""
+ENTER = """
+mount --bind "$0/machine-id" /etc/machine-id
+mount --bind "$0/boot-id" /proc/sys/kernel/random/boot_id
+mount --bind "$0/lib" /var/lib
+mount -t tmpfs none /run
+PATH=$0/bin exec "$@"
+"""
+
+
+class Machine:
+    """The operating system of a host."""
+
+    def __init__(self, host, processes):
+        self.host, self.processes, self.label = host, processes, host.label
+        self.root = processes.folder / f"{host.label}.root"
+        self.id, self.runs = uuid.uuid4().hex, 0
+        for name in ("bin", "lib/dpkg"):
+            (self.root / name).mkdir(parents=True)
+        (self.root / "machine-id").write_text(f"{self.id}\n")
+        (self.root / "bin/systemctl").write_text(SYSTEMCTL)
+        (self.root / "bin/systemctl").chmod(0o755)
+        (self.root / "lib/systemctl").touch()
+        self.boot()
+
+    def boot(self):
+        (self.root / "boot-id").write_text(f"{uuid.uuid4()}\n")
+
+    def command(self, *arguments):
+        return [self.host.fleet.programs / "etcdctl", "-C", f"unix://{self.host.socket}", *arguments]
+
+    def start(self, *arguments):
+        """Start etcdctl. Its `says(text)` waits for that output."""
+        self.runs += 1
+        name, command = f"{self.label}-{self.runs}-{arguments[0]}", self.command(*arguments)
+        if arguments[0] == "reboot":
+            command = ["unshare", "--mount", "sh", "-ec", ENTER, self.root, *command]
+        process = self.processes.start(name, *command)
+        # The daemon would report the services of a killed process to the next test.
+        self.processes.callback(process.wait, TIMEOUT)
+        self.processes.callback(process.terminate)
+        process.log = lambda: self.processes.read_log(name)
+        process.says = lambda text: wait_for(lambda: text in process.log(), f"{name} says {text!r}")
+        return process
+
+    def count_reboots(self):
+        return (self.root / "lib/systemctl").read_text().splitlines().count("reboot")
+
+    def finish(self):
+        self.boot()
+        assert self.start("reboot", "--finish").wait(TIMEOUT) == 0
+        assert not (self.root / "lib/etcd-reboot/pending").exists()
+
+    def list_drains(self):
+        status, body = request(self.host.as_root(), "GET", "/v2/self")
+        assert status == 200, body
+        return sorted(drain["cause"] for drain in json.loads(body)["drains"])
+
+    def wait_for_report(self, kind, name, state):
+        def has_state():
+            status, body = request(self.host.as_root(), "GET", "/v2/local/report")
+            assert status == 200, body
+            return (name, state) in [(item["name"], item["state"]) for item in json.loads(body).get(kind, [])]
+
+        wait_for(has_state, f"{self.label} reports {name} as {state}")
+
+    def block_packages(self):
+        file = open(self.root / "lib/dpkg/lock-frontend", "w")  # noqa: SIM115
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        return file
+
+
+@pytest.fixture(scope="module")
+def fleet(pytestconfig, tmp_path_factory):
+    with Processes(tmp_path_factory.mktemp("reboot")) as processes:
+        fleet = Fleet(pytestconfig.getoption("programs"), processes, 3, logging=())
+        write_private(fleet.roles_file, ROLES)
+        fleet.options = ("-peers", fleet.peers, "-cluster-size", "3")
+        for member in fleet.members:
+            fleet.start_member(member, *fleet.options)
+        fleet.workers = [fleet.start_worker(name, fleet.make_token()) for name in ("w1", "w2")]
+        fleet.reader = fleet.start_worker("r1", fleet.make_token(role="reader"))
+        for host in [*fleet.members, *fleet.workers, fleet.reader]:
+            host.wait_until_served()
+        yield fleet
+
+
+@pytest.fixture
+def machines(fleet, processes):
+    fleet.members[0].ctl("set", LOCK, '{"semaphore":1,"max":1,"holders":null}')
+    return [Machine(host, processes) for host in fleet.members + fleet.workers]
+
+
+def read_lock(machine):
+    return json.loads(machine.host.ctl("get", "--consistent", LOCK))
+
+
+def is_announced(machine, key):
+    status, body = request(machine.host.as_root(), "GET", f"/v2/keys{key}?quorum=true")
+    assert status in (200, 404), body
+    return status == 200
+
+
+def announce(machine, key, *options):
+    return machine.start("announce", key, "up", "--ttl", "600", *options)
+
+
+def test_a_drain_withdraws_services_and_moves_jobs_until_it_is_resumed(machines):
+    n1, _, _, w1, w2 = machines
+    job = ["lock", "/locks/job", "--", "sh", "-c", "trap 'echo stopped; exit' TERM; echo running; sleep 600 & wait"]
+    v2, v3 = announce(w1, "/services/a"), announce(w1, "/services/b", "--api", "v3")
+    first = w1.start(*job)
+    first.says("running")
+    other = announce(w2, "/services/c")
+    second = w2.start(*job)
+    for announcer in (v2, v3, other):
+        announcer.says("announcing")
+
+    assert n1.host.ctl("host", "drain", "w1", "--reason", "new disk").startswith("Host w1 drained")
+    for announcer in (v2, v3):
+        announcer.says("this host is drained: new disk")
+    assert not is_announced(n1, "/services/a") and is_announced(n1, "/services/c")
+    assert n1.host.ctl("v3", "get", "/services/b") == ""
+    assert first.wait(TIMEOUT) == 4
+    assert "stopped" in first.log() and "this host is drained: new disk" in first.log()
+    second.says("running")
+    second.terminate()
+    second.wait(TIMEOUT)
+
+    # As at a boot without a cluster: they start before the daemon does.
+    w1.host.stop()
+    late = announce(w1, "/services/late")
+    late.says("waiting for the cluster")
+    w1.host.fleet.restart_worker(w1.host, None).wait_until_served()
+    again = w1.start(*job)
+    for process in (late, again):
+        process.says("this host is drained: new disk")
+    assert "\nannouncing" not in late.log() and not is_announced(n1, "/services/late")
+    assert w2.host.ctl("lock", "/locks/job", "--", "echo", "free") == "free\n"
+    assert w1.host.ctl("lock", "--ignore-drain", "/locks/job", "--", "echo", "free") == "free\n"
+    assert "running" not in again.log()
+
+    assert n1.host.ctl("host", "resume", "w1") == "Host w1 resumed\n"
+    again.says("running")
+    wait_for(lambda: is_announced(n1, "/services/a") and is_announced(n1, "/services/late"), "the keys are back")
+    wait_for(lambda: n1.host.ctl("v3", "get", "/services/b"), "the v3 key is back")
+
+
+def test_only_root_drains_and_only_known_hosts(machines):
+    n1, _, _, w1, w2 = machines
+    for verb in ("drain", "resume"):
+        assert 'no host "w9" is known' in n1.host.ctl("host", verb, "w9", status=4)
+        w1.host.ctl("host", verb, "w2", status=4)
+    assert w2.list_drains() == []
+    assert n1.host.ctl("host", "resume", "w2") == "Host w2 is not drained\n"
+
+
+def test_the_lock_is_held_from_the_drain_until_the_services_are_back(machines, folder):
+    n1, _, _, w1, w2 = machines
+    (folder / "up").touch()
+    check = ("--check", f"test -e {folder}/up", "--check-interval", "1", "--check-timeout", "60")
+    announce(w1, "/services/web", *check).says("announcing")
+    w1.wait_for_report("services", "/services/web", "announced")
+    assert w1.start("reboot").wait(TIMEOUT) == 0
+    assert (w1.count_reboots(), w1.list_drains()) == (1, ["reboot"])
+    assert not is_announced(n1, "/services/web")
+    assert n1.host.ctl("get", "--consistent", LOCK) == f'{{"semaphore":0,"max":1,"holders":["{w1.id}"]}}\n'
+    assert f"w1    {w1.id}" in w2.host.ctl("reboot", "--status")
+
+    waiting = w2.start("reboot")
+    waiting.says("waiting for the reboot lock, held by w1")
+    assert w1.start("reboot", "--finish").wait(TIMEOUT) == 0
+    assert read_lock(n1)["holders"] == [w1.id], "released before the boot"
+    (folder / "up").unlink()
+    wait_for(lambda: "check failed" in n1.host.ctl("host", "show", "w1"), "the check fails")
+    w1.boot()
+    finishing = w1.start("reboot", "--finish")
+    finishing.says("waiting for the announcement of /services/web")
+    assert (w1.list_drains(), read_lock(n1)["holders"], w2.count_reboots()) == ([], [w1.id], 0)
+    n1.host.ctl("host", "drain", "w2")
+    (folder / "up").touch()
+    assert (finishing.wait(TIMEOUT), waiting.wait(TIMEOUT), w2.count_reboots()) == (0, 0, 1)
+
+    w2.finish()
+    assert w2.list_drains() == ["operator"]
+    assert read_lock(n1) == {"semaphore": 1, "max": 1, "holders": []}
+    n1.host.ctl("host", "resume", "w2")
+
+
+def test_members_go_one_at_a_time_and_only_while_all_are_healthy(machines, fleet):
+    n1, n2, n3, w1, _ = machines
+    # A host with locksmith holds it, and may be a member.
+    n1.host.ctl("set", LOCK, '{"semaphore":0,"max":1,"holders":["0123"]}')
+    assert n1.host.ctl("reboot", "--max", "5").startswith("Available: 4\nMax: 5\n")
+    runs = {machine: machine.start("reboot") for machine in (n1, n2)}
+    for process in runs.values():
+        process.says("held by 0123: members reboot one at a time")
+    n3.host.stop()
+    n1.host.wait_until_served()
+    n1.host.ctl("reboot", "--release", "0123")
+    for process in runs.values():
+        process.says("waiting for the voter n3")
+    assert w1.start("reboot").wait(TIMEOUT) == 0
+    assert read_lock(n1)["holders"] == [w1.id]
+
+    fleet.start_member(n3.host, *fleet.options)
+    first = wait_for(lambda: next((machine for machine in runs if machine.count_reboots()), None), "a member reboots")
+    second = n2 if first is n1 else n1
+    runs[second].says(f"held by {first.label}: members reboot one at a time")
+    assert (read_lock(n1)["holders"], second.count_reboots()) == (sorted([w1.id, first.id]), 0)
+    assert runs[first].wait(TIMEOUT) == 0
+    first.finish()
+    assert runs[second].wait(TIMEOUT) == 0
+    second.finish()
+
+    # w1 does not come back.
+    n1.host.ctl("reboot", "--release", "w1")
+    assert (read_lock(n1), w1.list_drains()) == ({"semaphore": 5, "max": 5, "holders": []}, [])
+    assert "does not hold the reboot lock" in n1.host.ctl("reboot", "--release", "w1", status=4)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_reboot_is_undone(machines, number):
+    n1, _, _, w1, _ = machines
+    # The job does not end, so the reboot waits in its drain.
+    w1.start("lock", "--ignore-drain", "/locks/slow", "--", "sleep", "600")
+    w1.wait_for_report("locks", "/locks/slow", "holding")
+    with w1.block_packages():
+        rebooting = w1.start("reboot")
+        rebooting.says("waiting for the package manager")
+        assert not read_lock(n1)["holders"]
+    rebooting.says("waiting for the drain of")
+    with w1.block_packages():
+        assert "enable --now --no-block etcd-reboot-finish.service" in (w1.root / "lib/systemctl").read_text()
+        finishing = w1.start("reboot", "--finish")
+        finishing.says("waiting for etcdctl reboot")
+        assert (w1.list_drains(), read_lock(n1)["holders"]) == (["reboot"], [w1.id])
+        rebooting.send_signal(number)
+        assert rebooting.wait(TIMEOUT) == {signal.SIGINT: 130, signal.SIGKILL: -9}[number]
+    assert finishing.wait(TIMEOUT) == 0
+    assert ("called the reboot off" in rebooting.log()) == (number == signal.SIGINT)
+    assert (w1.list_drains(), read_lock(n1)["holders"], w1.count_reboots()) == ([], [], 0)
+
+
+def test_a_reboot_that_cannot_be_done_says_why_and_holds_nothing(machines, fleet, processes):
+    n1 = machines[0]
+
+    def fails(machine, status, text):
+        process = machine.start("reboot")
+        assert process.wait(TIMEOUT) == status and text in process.log(), process.log()
+        assert machine.list_drains() == []
+
+    for verb in ("enable", "reboot"):
+        (n1.root / f"lib/fails-{verb}").touch()
+        fails(n1, 1, "Access denied")
+        assert read_lock(n1)["holders"] in (None, [])
+        (n1.root / f"lib/fails-{verb}").unlink()
+    reader = Machine(fleet.reader, processes)
+    fails(reader, 4, "a role that may write /coreos.com/updateengine/rebootlock/*")
+    assert not (reader.root / "lib/etcd-reboot/pending").exists()
+    n1.host.ctl("set", LOCK, "locked")
+    fails(n1, 4, "is not a reboot lock")
+
+
+def test_a_single_member_reboots_only_with_force(programs, processes):
+    single = Fleet(programs, processes, 1)
+    machine = Machine(single.start_member(single.members[0]).wait_until_served(), processes)
+    refused = machine.start("reboot")
+    assert refused.wait(TIMEOUT) == 4 and "--force" in refused.log()
+    assert machine.start("reboot", "--force").wait(TIMEOUT) == 0
+    assert (machine.count_reboots(), read_lock(machine)["holders"]) == (1, [machine.id])
+    assert machine.start("reboot", "--release").wait(TIMEOUT) == 0
+    assert (machine.list_drains(), read_lock(machine)["holders"]) == ([], [])

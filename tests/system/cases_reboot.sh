@@ -1,0 +1,93 @@
+# Cases of tests/system/run: drains and reboots in the fleet of docs/fleet.md. h1 to h3 are members, h4 and h5 workers.
+#
+# shellcheck shell=bash
+
+# reboot_add_witness HOST: add a unit that logs before the host's etcd starts and after it has stopped. The host goes down
+# only after a write has succeeded without it, and not while the file `stuck` exists.
+reboot_add_witness() {
+  local disk
+  disk=$(host_disk "$1")
+  mountpoint -q "$disk/shared" || mount --bind --mkdir "$(fleet_shared)" "$disk/shared"
+  cat >"$disk/usr/local/bin/witness" <<END
+#!/bin/sh
+echo "down $1" >>/shared/boots
+cd /shared/client
+until etcdctl -C https://$(host_address h1):4001,https://$(host_address h2):4001,https://$(host_address h3):4001 \
+  --ca-file etcd.ca --cert-file etcd.cert --key-file etcd.key set /down/$1 yes; do sleep 0.2; done
+echo "quorum $1" >>/shared/boots
+while [ -e /shared/stuck ]; do sleep 0.2; done
+END
+  chmod +x "$disk/usr/local/bin/witness"
+  cat >"$disk/etc/systemd/system/witness.service" <<END
+[Unit]
+Before=etcd.service
+RequiresMountsFor=/shared
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -c 'echo "up $1" >>/shared/boots'
+ExecStop=/usr/local/bin/witness
+TimeoutStopSec=infinity
+
+[Install]
+RequiredBy=etcd.service
+END
+  chroot "$disk" systemctl --quiet enable witness.service
+}
+
+reboot_announces() { [ "$(host_run h1 etcdctl ls /services/web | sed 's,.*/,,' | sort | xargs)" = "$*" ]; }
+reboot_says() { [[ $(print_property "$1" "$2" StatusText) = *"$3"* ]]; }
+reboot_is_free() { host_run h1 etcdctl reboot --status | grep -x 'Available: 1'; }
+reboot_has_boots() { [ "$(grep -c '^up ' "$(fleet_shared)/boots")" = "$1" ]; }
+
+case_reboot() {
+  local host first boots hosts=(h1 h2 h3 h4 h5)
+  fleet_make_disks "$(print_block docs/fleet.md "Make the user-data" 1)
+    $(print_block docs/fleet.md "Make the user-data" 2)" member member member worker worker
+  boots=$(fleet_shared)/boots
+  for host in "${hosts[@]}"; do reboot_add_witness "$host" && host_start "$host"; done
+  within 120 reboot_announces h4 h5
+  for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
+  host_run h1 etcdctl host add witness --role root --dir /shared/client >/dev/null
+
+  within 30 host_run h1 etcdctl host drain h4 --reason 'new disk'
+  within 30 reboot_announces h5
+  within 40 fleet_job_runs_on h5
+
+  # All at once; h5 as after an update.
+  : >"$boots"
+  touch "$(fleet_shared)/stuck"
+  is disabled host_run h5 'systemctl is-enabled etcd-reboot.path || true'
+  host_run h5 "$(print_block docs/reboots.md "Reboot after updates" 1)" 2>/dev/null
+  for host in h1 h2 h3 h4; do host_run "$host" systemd-run --quiet --no-block -u by-hand -p Type=notify etcdctl reboot; done
+  host_run h5 touch /run/reboot-required
+
+  # The first one loses its power on the way down.
+  within 60 grep -q '^quorum ' "$boots"
+  first=$(sed -n '1s/down //p' "$boots")
+  host_crash "$first"
+  rm "$(fleet_shared)/stuck"
+  for host in "${hosts[@]}"; do
+    [ "$host" != "$first" ] || continue
+    within 60 reboot_says "$host" "$([ "$host" = h5 ] && echo etcd-reboot || echo by-hand)" "held by $first"
+  done
+  within 60 host_run "$([ "$first" = h1 ] && echo h2 || echo h1)" "etcdctl host list | grep '^$first .*silent'"
+  is "down $first quorum $first" xargs -a "$boots"
+
+  host_start "$first"
+  within 240 reboot_has_boots 5
+  within 90 reboot_is_free
+  is "${hosts[*]}" bash -c "sed -n 's/^down //p' '$boots' | sort | xargs"
+  is "$(sed -n 's/^down \(.*\)/down \1 quorum \1 up \1/p' "$boots" | xargs)" xargs -a "$boots"
+
+  within 60 reboot_says h4 etcd-announce@web "drained: new disk"
+  within 60 reboot_says h4 job "drained: new disk"
+  within 40 fleet_job_runs_on h5
+  within 30 reboot_announces h5
+  is "" host_run h4 "journalctl -o cat -u etcd-announce@web | sed -n '/drained/,\$p' | grep '^announcing' || true"
+  is "" bash -c "sed -n '/h5/,\$p' '$(fleet_shared)/log' | grep -v h5 || true"
+  host_run h1 etcdctl host resume h4 >/dev/null
+  within 30 reboot_announces h4 h5
+  within 30 reboot_says h4 job "held by h5"
+}

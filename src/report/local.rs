@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{Item, Items, NAME_BYTES_MAX, Push, clean};
+use super::{Item, Items, NAME_BYTES_MAX, Push, UNKNOWN, clean};
 
 /// The time for which the hooks and services of an ended process stay listed.
 const RETENTION: Duration = Duration::from_secs(3600);
@@ -58,7 +58,7 @@ impl Statuses {
                     item.outdate("not running");
                 }
                 for item in &mut items.backups {
-                    item.outdate("unknown");
+                    item.outdate(UNKNOWN);
                 }
             }
             all.omitted = all.omitted.saturating_add(items.omitted);

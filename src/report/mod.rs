@@ -30,6 +30,9 @@ pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
+/// The state of an item that nobody confirms.
+const UNKNOWN: &str = "unknown";
+
 /// The largest length of the items of one host, as JSON.
 pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 
@@ -107,6 +110,9 @@ pub(crate) struct Report {
     pub(crate) version: String,
     /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
     pub(crate) started: i64,
+    /// Whether the daemon has started so recently that statuses may still be missing.
+    #[serde(default)]
+    pub(crate) is_starting: bool,
     /// The first expiry of its certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
     #[serde(flatten)]
@@ -204,6 +210,27 @@ impl Report {
             clean(text, NAME_BYTES_MAX);
         }
         self.items.bound();
+    }
+
+    /// Keeps the items from before a restart as unknown while they may still be pushed, so that no fault vanishes.
+    fn inherit(&mut self, earlier: &Self) {
+        if !self.is_starting || earlier.started > self.started {
+            return;
+        }
+        let mut missing = earlier.items.clone();
+        // A lock may end at any time.
+        missing.locks.clear();
+        for (list, missing) in self.items.lists_mut().into_iter().zip(missing.lists_mut()) {
+            missing.retain(|old| {
+                let is_pushed = |new: &Item| new.name == old.name && new.key == old.key;
+                let is_inherited = earlier.started < self.started || old.state == UNKNOWN;
+                is_inherited && !list.iter().any(is_pushed)
+            });
+            for item in missing.iter_mut().filter(|item| item.state != UNKNOWN) {
+                item.outdate(UNKNOWN);
+            }
+            list.append(missing);
+        }
     }
 }
 

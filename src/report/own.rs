@@ -1,10 +1,13 @@
 //! The report of this host.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::local::Statuses;
 use super::{Push, Report, Role};
+
+/// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
+const STARTING_FOR: Duration = Duration::from_secs(40);
 
 /// The source of this host's report. It outlasts the changes between member and standby.
 pub(crate) struct Reporter {
@@ -12,6 +15,7 @@ pub(crate) struct Reporter {
     state: Mutex<(Report, Statuses)>,
     /// Returns the first expiry of the certificates in use.
     find_expiry: Box<dyn Fn() -> Option<i64> + Send + Sync>,
+    created: Instant,
 }
 
 impl Reporter {
@@ -22,6 +26,7 @@ impl Reporter {
         Self {
             state: Mutex::new((report, Statuses::default())),
             find_expiry: Box::new(find_expiry),
+            created: Instant::now(),
         }
     }
 
@@ -42,6 +47,7 @@ impl Reporter {
         let (report, statuses) = &*self.state();
         let mut report = Report {
             certificate_expiry,
+            is_starting: self.created.elapsed() < STARTING_FOR,
             items: statuses.collect(Instant::now()),
             ..report.clone()
         };

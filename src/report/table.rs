@@ -144,11 +144,14 @@ impl Table {
         mut report: Option<(u64, Report)>,
     ) -> Result<(), Full> {
         let (mut bytes, mut is_member) = (0, false);
+        let old = self.entries.get(&name);
         if let Some((_, report)) = &mut report {
+            if let Some((_, earlier)) = old.and_then(|old| old.report.as_ref()) {
+                report.inherit(earlier);
+            }
             report.bound();
             (bytes, is_member) = (to_json(report).len(), report.role == Role::Member);
         }
-        let old = self.entries.get(&name);
         let total = self.bytes - old.map_or(0, |old| old.bytes) + bytes;
         let count = self.count - usize::from(old.and_then(Entry::digest).is_some())
             + usize::from(report.is_some());

@@ -25,6 +25,7 @@ fn report(name: &str, items: Items) -> Report {
         address: None,
         version: "1".to_owned(),
         started: 100,
+        is_starting: false,
         certificate_expiry: None,
         items,
     }
@@ -76,6 +77,39 @@ fn texts_become_short_lines_and_failures_are_omitted_last() {
     let once = items.clone();
     items.bound();
     assert_eq!(items, once);
+}
+
+#[test]
+fn a_restart_hides_no_fault() {
+    let (mut table, now) = (Table::default(), Instant::now());
+    let failing = hooks("failing", Level::Problem);
+    let mut show = |started, is_starting, items| {
+        let report = Report {
+            started,
+            is_starting,
+            ..report("w1", items)
+        };
+        store(&mut table, report, now);
+        let host = list(&[], &table, now).remove(0);
+        let hooks = host.items.hooks.iter().map(Item::describe);
+        (host.level, hooks.collect::<Vec<_>>().join("; "))
+    };
+    let unknown = (
+        Level::Warning,
+        "unknown (last reported: failing)".to_owned(),
+    );
+    let empty = (Level::Ok, String::new());
+    show(1, false, failing.clone());
+    for started in [2, 2, 3] {
+        assert_eq!(show(started, true, Items::default()), unknown);
+    }
+    let pushed = show(3, true, hooks("up to date", Level::Ok));
+    assert_eq!(pushed, (Level::Ok, "up to date".to_owned()));
+    // The hook was removed after its push, and then during a restart.
+    assert_eq!(show(3, true, Items::default()), empty);
+    show(3, false, failing);
+    assert_eq!(show(4, true, Items::default()), unknown);
+    assert_eq!(show(4, false, Items::default()), empty);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::table::{Entry, SILENCE, Table};
-use super::{DETAIL_BYTES_MAX, Item, Items, Level, Report, clean};
+use super::{DETAIL_BYTES_MAX, Item, Items, Level, Report, UNKNOWN, clean};
 use crate::plural::counted;
 use crate::rollout::{Overview, Phase};
 
@@ -217,6 +217,18 @@ impl Host {
         lists.flat_map(|(kind, list)| list.iter().map(move |item| (kind, item)))
     }
 
+    /// Describes its items and rollouts that are not healthy.
+    pub(crate) fn list_faults(&self) -> impl Iterator<Item = Problem> {
+        let bad = self
+            .list_items()
+            .filter(|(_, item)| item.level != Level::Ok);
+        bad.map(|(check, item)| Problem {
+            level: item.level,
+            check,
+            text: format!("{} {}: {}", check.name(), item.name, item.describe()),
+        })
+    }
+
     fn add_report(&mut self, entry: &Entry, report: &Report, now: Instant) {
         let age = now - entry.heard;
         if self.state == State::Silent && age < SILENCE {
@@ -230,7 +242,7 @@ impl Host {
         self.items = report.items.clone();
         if self.state != State::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
-                item.outdate("unknown");
+                item.outdate(UNKNOWN);
             }
         }
         if (entry.contested).is_some_and(|time| now - time < CONTESTED_FOR) {
@@ -258,14 +270,9 @@ impl Host {
         let omitted = self.items.omitted.saturating_add(records.omitted);
         self.diagnose_state();
         let is_current = self.state == State::Reporting;
-        let bad = self.list_items().filter(|(check, item)| {
-            item.level != Level::Ok && (is_current || *check == Check::Rollout)
-        });
-        let bad = bad.map(|(check, item)| {
-            let text = format!("{} {}: {}", check.name(), item.name, item.describe());
-            (item.level, check, text)
-        });
-        for (level, check, text) in bad.collect::<Vec<_>>() {
+        let faults = self.list_faults();
+        let faults = faults.filter(|fault| is_current || fault.check == Check::Rollout);
+        for Problem { level, check, text } in faults.collect::<Vec<_>>() {
             self.add_problem(level, check, text);
         }
         if omitted > 0 {

@@ -38,6 +38,7 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         address: None,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started: Timestamp::now().as_millisecond(),
+        is_starting: true,
         certificate_expiry: None,
         items: Items::default(),
     };

@@ -162,7 +162,7 @@ def test_an_enrolled_host_reports_only_itself(programs, processes):
     host = wait_for_host(member, "w1")
     assert (host["enrolment"]["role"], host["certificateExpiry"]) == ("worker", None)
     assert "only root may read" in worker.ctl("host", "list", status=4)
-    assert "other hosts were not checked" in worker.diagnose()
+    check_doctor_on_a_worker(worker)
 
     other = fleet.make_stranger("w2")
     assert fleet.enrol(other, "w2", token)[0] == 200
@@ -179,6 +179,17 @@ def test_an_enrolled_host_reports_only_itself(programs, processes):
         "n1": "reporting",
         "w2": "silent",
     }
+
+
+def check_doctor_on_a_worker(worker):
+    def list_findings():
+        return [(one["level"], one["finding"]) for one in json.loads(worker.diagnose()) if one["check"] == "hosts"]
+
+    [(level, text)] = list_findings()
+    assert level == "ok" and "only root on a member can check the other hosts" in text
+    push = {"source": "1", "ttl": 600, "services": [{"name": "web", "state": "failing", "level": "problem"}]}
+    assert request(worker.as_root(), "PUT", "/v2/local/status", push)[0] == 204
+    assert list_findings() == [("problem", "w1: service web: failing")]
 
 
 def test_with_access_control_a_report_needs_a_certificate_or_a_permission(programs, processes):

@@ -2,11 +2,11 @@
 
 use super::finding::{Finding, Level, finding};
 use super::survey::Survey;
-use crate::client::report::FleetError;
+use crate::client::report::{FleetError, read_own_report};
 use crate::ctl::session::Session;
 use crate::plural::counted;
-use crate::report;
-use crate::report::view::{Check, Host, Problem, State};
+use crate::report::view::{Check, Host, Problem, Role, State};
+use crate::report::{self, Report};
 
 const CHECK: &str = "hosts";
 
@@ -19,6 +19,12 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         Ok(view) => view.hosts,
         Err(FleetError::Unsupported) => return Vec::new(),
         Err(error @ (FleetError::Denied | FleetError::Unreachable(_) | FleetError::Other(_))) => {
+            if matches!(error, FleetError::Denied)
+                && let Ok(own) = read_own_report(&session.client).await
+                && own.role != report::Role::Member
+            {
+                return diagnose_own(&own);
+            }
             let text = "the hooks, services and backups of other hosts were not checked";
             return vec![finding(Level::Warning, CHECK, text, error.to_string())];
         }
@@ -56,6 +62,21 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             .count();
         let hosts = counted(count, "host reports", "hosts report");
         let text = format!("{hosts} no failing hook, service or backup");
+        findings.push(finding(Level::Good, CHECK, text, ""));
+    }
+    findings
+}
+
+/// Checks the services and locks of a host whose root may not read the view. Its hooks and backups have their own checks.
+fn diagnose_own(own: &Report) -> Vec<Finding> {
+    let mut host = Host::new(&own.name, Role::Worker);
+    host.items.services.clone_from(&own.items.services);
+    host.items.locks.clone_from(&own.items.locks);
+    let problems = host.list_faults();
+    let mut findings = Vec::from_iter(problems.map(|problem| to_finding(&host, &problem)));
+    if findings.is_empty() {
+        let text =
+            "this host reports no failing service; only root on a member can check the other hosts";
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
     findings

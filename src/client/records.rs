@@ -9,12 +9,16 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Body, Client, Error, Request};
+use crate::cluster::Address;
 use crate::rollout::{
     self, Answer, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Step, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
 const ATTEMPTS_MAX: usize = 20;
+
+/// The client ports of etcd 0.4 and of its later releases.
+const DEFAULT_PORTS: [u16; 2] = [4001, 2379];
 
 /// The timeout of a wait for the drains, which the member ends after 30 s.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
@@ -142,12 +146,11 @@ impl Client {
     /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that, and a
     /// second daemon on this machine would give the caller another name.
     async fn send_as_host<T: DeserializeOwned>(&self, request: &Request) -> Result<T, RecordError> {
-        let first_local = self
-            .configured
-            .iter()
-            .find(|one| one.is_loopback() && !one.is_socket());
-        let endpoints = (self.configured.iter())
-            .filter(|one| one.is_socket() || !one.is_loopback() || Some(*one) == first_local);
+        let is_port = |one: &&Address| one.is_loopback() && !one.is_socket();
+        let first_port = self.configured.iter().find(is_port);
+        let endpoints = (self.configured.iter()).filter(|one| {
+            !is_port(one) || first_port.is_some_and(|first| is_same_daemon(first, one))
+        });
         let (mut tried, mut hostless) = (Vec::new(), None);
         for member in endpoints {
             self.observe(member, request);
@@ -159,7 +162,12 @@ impl Client {
                 response = self.send_to(member, request).await;
             }
             match response.map(|answer| parse(&answer)) {
-                Ok(Err(error)) if error.is_hostless() => hostless = Some(error),
+                // Locally that is final: the endpoint is a tunnel or a container's port, or its daemon has no usable name.
+                Ok(Err(error))
+                    if error.is_hostless() && !member.is_socket() && !member.is_loopback() =>
+                {
+                    hostless = Some(error);
+                }
                 Ok(result) => return result,
                 Err(failure) => tried.push((member.clone(), failure.cause)),
             }
@@ -167,6 +175,12 @@ impl Client {
         // An endpoint that is down may be the local daemon.
         Err((hostless.filter(|_| tried.is_empty())).unwrap_or(Error::NoMember(tried).into()))
     }
+}
+
+/// Returns whether two loopback addresses are the same, or the default ports of one daemon, which may have only one of them.
+fn is_same_daemon(one: &Address, other: &Address) -> bool {
+    let has_default_port = |address: &Address| DEFAULT_PORTS.contains(&address.port);
+    one == other || (one.host == other.host && has_default_port(one) && has_default_port(other))
 }
 
 fn with_json(method: Method, path: &str, body: &impl Serialize) -> Request {

@@ -109,7 +109,7 @@ def check_a_caller_cannot_choose_its_host(member, worker):
         assert call(host.as_guest(), "GET", "/v2/self", None, {"X-Oxetcd-Host": "w9"})[1]["host"] == host.label
         remote = {"X-Oxetcd-Host": "w9", "X-Forwarded-For": "192.0.2.1"}
         assert call(host.as_guest(), "GET", "/v2/self", None, remote)[0] == 421
-    assert call(member.as_guest(), "GET", "/v2/self", None, {"Via": "1.1 oxetcd", "X-Oxetcd-Host": "n1"})[0] == 403
+    assert call(member.as_guest(), "GET", "/v2/self", None, {"Via": "1.1 oxetcd", "X-Oxetcd-Host": "n1"})[0] == 421
     assert post_step(worker.as_root(), {"kind": "other"})[0] == 400
 
 

@@ -37,12 +37,12 @@ pub(super) fn refusal_status(refusal: &Refusal) -> StatusCode {
 pub(super) fn denied_status(denied: &Denied) -> (StatusCode, Code) {
     match denied {
         Denied::Credentials | Denied::Password => (StatusCode::UNAUTHORIZED, Code::Unauthorized),
-        Denied::Hostless => (StatusCode::MISDIRECTED_REQUEST, Code::Forbidden),
-        Denied::Remote
-        | Denied::Host(_)
-        | Denied::Origin(_)
-        | Denied::Enrolment(_)
-        | Denied::OtherHost(_) => (StatusCode::FORBIDDEN, Code::Forbidden),
+        Denied::Hostless | Denied::OtherHost(_) => {
+            (StatusCode::MISDIRECTED_REQUEST, Code::Forbidden)
+        }
+        Denied::Remote | Denied::Host(_) | Denied::Origin(_) | Denied::Enrolment(_) => {
+            (StatusCode::FORBIDDEN, Code::Forbidden)
+        }
     }
 }
 

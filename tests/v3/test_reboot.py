@@ -10,7 +10,7 @@ import signal
 import uuid
 
 import pytest
-from fixture.fleet import Fleet, request, write_private
+from fixture.fleet import Fleet, Host, request, write_private
 from fixture.processes import TIMEOUT, Processes, wait_for
 
 LOCK = "/coreos.com/updateengine/rebootlock/semaphore"
@@ -38,6 +38,7 @@ class Machine:
         self.host, self.processes, self.label = host, processes, host.label
         self.root = processes.folder / f"{host.label}.root"
         self.id, self.runs = uuid.uuid4().hex, 0
+        self.endpoints = f"unix://{host.socket}"
         for name in ("bin", "lib/dpkg"):
             (self.root / name).mkdir(parents=True)
         (self.root / "machine-id").write_text(f"{self.id}\n")
@@ -50,7 +51,7 @@ class Machine:
         (self.root / "boot-id").write_text(f"{uuid.uuid4()}\n")
 
     def command(self, *arguments):
-        return [self.host.fleet.programs / "etcdctl", "-C", f"unix://{self.host.socket}", *arguments]
+        return [self.host.fleet.programs / "etcdctl", "-C", self.endpoints, *arguments]
 
     def start(self, *arguments):
         """Start etcdctl. Its `says(text)` waits for that output."""
@@ -242,6 +243,19 @@ def test_members_go_one_at_a_time_and_only_while_all_are_healthy(machines, fleet
     assert "does not hold the reboot lock" in n1.host.ctl("reboot", "--release", "w1", status=4)
 
 
+def test_a_member_whose_etcd_starts_during_the_wait_is_drained(machines, fleet):
+    n1, _, n3, _, _ = machines
+    n3.host.stop()
+    n3.host.socket.unlink(missing_ok=True)
+    n3.endpoints += f",{n1.endpoints}"
+    rebooting = n3.start("reboot")
+    rebooting.says("waiting for the voter n3")
+    fleet.start_member(n3.host, *fleet.options).wait_until_served()
+    assert rebooting.wait(TIMEOUT) == 0
+    assert n3.list_drains() == ["reboot"]
+    n3.finish()
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_an_interrupted_reboot_is_undone(machines, number):
     n1, _, _, w1, _ = machines
@@ -294,3 +308,28 @@ def test_a_single_member_reboots_only_with_force(programs, processes):
     assert (machine.count_reboots(), read_lock(machine)["holders"]) == (1, [machine.id])
     assert machine.start("reboot", "--release").wait(TIMEOUT) == 0
     assert (machine.list_drains(), read_lock(machine)["holders"]) == ([], [])
+
+
+def check_jobs_and_announcers_work(processes, name, *etcdctl):
+    for verb, arguments, text in (("lock", ["--", "echo", "has run"], "has run"), ("announce", ["up"], "announcing")):
+        log = f"{name}-{verb}"
+        processes.start(log, *etcdctl, verb, f"/{log}", *arguments)
+        wait_for(lambda log=log, text=text: text in processes.read_log(log), f"{log} says {text!r}")
+
+
+def test_a_worker_with_the_name_of_a_member_still_locks_and_announces(programs, processes):
+    plain = Fleet(programs, processes, 1)
+    plain.members[0].start().wait_until_served()
+    worker = Host(plain, "twin")
+    worker.start("-proxy", "on", "-peers", plain.peers, "-name", "n1").wait_until_served()
+    status, body = request(worker.as_guest(), "GET", "/v2/self")
+    assert status == 421 and "give this worker another -name" in body
+    check_jobs_and_announcers_work(processes, "twin", programs / "etcdctl", "-C", f"127.0.0.1:{worker.port}")
+
+
+def test_the_default_endpoints_still_reach_an_etcd_with_only_port_2379(programs, upstream, processes):
+    script = 'mount -t tmpfs none /run; ip link set lo up; exec "$0" --enable-v2'
+    etcd = processes.start("etcd", "unshare", "--net", "--mount", "sh", "-ec", script, upstream / "etcd")
+    wait_for(lambda: "serving insecure client requests" in processes.read_log("etcd"), "etcd serves")
+    enter = ["nsenter", "--target", str(etcd.pid), "--net", "--mount", "env", "ETCDCTL_DEFAULT_API=3", "ETCDCTL_API=2"]
+    check_jobs_and_announcers_work(processes, "default", *enter, programs / "etcdctl")

@@ -99,12 +99,12 @@ impl Reboot {
     /// Finds out what this host is. That needs a cluster that responds: until then, the daemon may be starting.
     async fn identify(&mut self) -> Result<(), Failure> {
         Lock::read(&self.session.client).await?;
-        self.daemon = Daemon::find(&self.session);
-        if let Some(daemon) = &self.daemon {
+        if let Some(daemon) = Daemon::find(&self.session) {
             let report = daemon.read_report().await?;
             // A standby may become a member at any time.
             self.own.is_worker = report.role == Role::Worker;
             self.own.name = Some(report.name);
+            self.daemon = Some(daemon);
         }
         Ok(())
     }
@@ -186,7 +186,13 @@ impl Reboot {
         match facts.decide() {
             Step::Refuse(reason) => return Err(Exit::refused(reason).into()),
             Step::WaitFor(reason) => self.progress.wait_for(&reason).await,
+            Step::Take if self.has_new_daemon() => self.identify().await?,
             Step::Take => {
+                if self.daemon.is_none() {
+                    self.progress.show(
+                        "found no socket of an etcd on this host: it is not drained, and its services are not awaited",
+                    );
+                }
                 let services = self.pending.take().map(|pending| pending.services);
                 self.save(|pending| pending.services = services.unwrap_or_default())?;
                 system::arrange_finish().await?;
@@ -216,6 +222,11 @@ impl Reboot {
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether etcd has started during the wait. Once the lock may be taken, the identity must stay.
+    fn has_new_daemon(&self) -> bool {
+        self.daemon.is_none() && !self.is_revocable() && Daemon::find(&self.session).is_some()
     }
 
     /// Adds the announced services to those that must come back.

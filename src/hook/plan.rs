@@ -22,7 +22,7 @@ pub(crate) enum HookPlan {
     /// Its command runs for each change.
     Events(Plan),
     /// It keeps files, or a service, in line with the keys.
-    State(StatePlan),
+    State(Box<StatePlan>),
 }
 
 /// One watch, and the command that runs for each change.
@@ -92,7 +92,7 @@ impl HookPlan {
         if hook.is_by_state() {
             let state = state.join(format!("{name}.rendered"));
             let plan = StatePlan::new(name, hook, spec, directory, state);
-            return plan.map(Self::State).map_err(failed);
+            return plan.map(Box::new).map(Self::State).map_err(failed);
         }
         let state = state.join(format!("{name}.state"));
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))

@@ -247,8 +247,15 @@ impl Service {
                     }
                     HookPlan::State(plan) => {
                         let feed = feeds.subscribe(&client, &plan.subject);
-                        reconcile::run(plan, feed, client, stage.clone(), Rc::clone(&notify), print)
-                            .await
+                        reconcile::run(
+                            *plan,
+                            feed,
+                            client,
+                            stage.clone(),
+                            Rc::clone(&notify),
+                            print,
+                        )
+                        .await
                     }
                 };
                 match ended {

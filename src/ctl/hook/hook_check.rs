@@ -40,7 +40,7 @@ pub(crate) fn check(
                 if let HookPlan::State(plan) = plan
                     && plan.has_templates()
                 {
-                    plans.push(plan);
+                    plans.push(*plan);
                 }
             }
             Err(error) => errors.push(error.to_string()),
@@ -130,7 +130,7 @@ pub(crate) fn print_differences(
         let plan = plan.map_err(|error| Exit::plain(1, error.to_string()))?;
         subjects.push((name, plan.subject().clone()));
         match plan {
-            HookPlan::State(plan) if plan.has_templates() => plans.push(plan),
+            HookPlan::State(plan) if plan.has_templates() => plans.push(*plan),
             HookPlan::State(_) | HookPlan::Events(_) => {
                 print_line(Some(name), "has no templates; there is nothing to show");
             }

@@ -19,6 +19,7 @@ use nix::sys::signal::Signal;
 
 use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState};
 use super::{Exit, GlobalOptions, args, number, session};
+use crate::announce::settings::SECONDS;
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::host::{stderr, systemd};
@@ -235,9 +236,8 @@ pub(super) fn publish(publisher: &Publisher, key: &str, state: &str, level: Leve
 
 /// Parse a time to live: a lock without one would stay after the loss of its holder.
 pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
-    let longest = Duration::from_secs(366 * 24 * 60 * 60).as_secs();
     match number::parse(text)? {
-        ttl if (1..=longest).contains(&ttl) => Ok(ttl),
-        _ => Err(format!("expected 1 to {longest} seconds")),
+        ttl if SECONDS.contains(&ttl) => Ok(ttl),
+        _ => Err(format!("expected 1 to {} seconds", SECONDS.end())),
     }
 }

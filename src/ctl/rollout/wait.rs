@@ -1,6 +1,7 @@
 //! `etcdctl rollout wait`.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use serde_json::json;
@@ -32,10 +33,11 @@ impl Targets {
         for rollout in rollouts {
             for host in &rollout.hosts {
                 let subject = to_subject(&rollout.group, host.recursive);
-                if !targets.0.contains_key(&subject) {
-                    let state = read_state(&session.client, &subject).await;
-                    let state = state.map_err(|error| Exit::refused(error.explain(&subject)))?;
-                    targets.0.insert(subject, state);
+                if let Entry::Vacant(target) = targets.0.entry(subject) {
+                    let subject = target.key();
+                    let state = read_state(&session.client, subject).await;
+                    let state = state.map_err(|error| Exit::refused(error.explain(subject)))?;
+                    target.insert(state);
                 }
             }
         }

@@ -59,6 +59,7 @@
 #[doc(hidden)]
 pub mod access;
 mod announce;
+mod api;
 mod backoff;
 #[doc(hidden)]
 pub mod backup;

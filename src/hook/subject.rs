@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub(crate) use crate::api::Api;
+
 /// The number of names in a key, as in the v2 tree.
 const DEPTH_MAX: usize = 128;
 
@@ -27,32 +29,7 @@ impl fmt::Display for Subject {
     }
 }
 
-/// The API of a hook.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Api {
-    #[default]
-    V2,
-    V3,
-}
-
 impl Api {
-    /// The names that users write.
-    pub(crate) const NAMES: [&str; 2] = ["v2", "v3"];
-
-    /// Returns the API of this name.
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "v2" => Some(Self::V2),
-            "v3" => Some(Self::V3),
-            _ => None,
-        }
-    }
-
-    /// Returns its name.
-    pub(super) fn name(self) -> &'static str {
-        Self::NAMES[self as usize]
-    }
-
     /// Returns the key that a user has named, without a trailing slash; none if it is a v3 key and not a clean path. In v3,
     /// `a` and `/a` are different keys.
     pub(crate) fn to_key(self, text: &str) -> Option<String> {
@@ -65,14 +42,6 @@ impl Api {
     /// Returns whether a key that a user has named stands for the keys below it, as one with a trailing slash does in v3.
     pub(crate) fn is_prefix(self, text: &str) -> bool {
         self == Self::V3 && text.ends_with('/')
-    }
-
-    /// Returns a key as messages and tables show it.
-    pub(crate) fn label(self, key: &str) -> String {
-        match self {
-            Self::V2 => key.to_owned(),
-            Self::V3 => format!("v3:{key}"),
-        }
     }
 }
 

@@ -7,18 +7,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The keyspace of a hook.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Keyspace {
-    V2,
-    V3,
-}
+use crate::api::Api;
 
 /// The identity of a rollout: hosts whose hooks have the same name and key take turns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Group {
-    pub(crate) api: Keyspace,
+    pub(crate) api: Api,
     pub(crate) key: String,
     pub(crate) hook: String,
 }
@@ -26,10 +20,7 @@ pub(crate) struct Group {
 impl Group {
     /// Returns the key as messages and tables show it.
     pub(crate) fn label(&self) -> String {
-        match self.api {
-            Keyspace::V2 => self.key.clone(),
-            Keyspace::V3 => format!("v3:{}", self.key),
-        }
+        self.api.label(&self.key)
     }
 }
 

@@ -7,9 +7,9 @@ use super::rights::may_read;
 use super::{Refused, Scope, Service};
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
+use crate::api::Api;
 use crate::rollout::{
-    Answer, Cause, Change, DrainOrder, Group, Keyspace, Overview, OwnRecords, Refusal, Request,
-    Verdict,
+    Answer, Cause, Change, DrainOrder, Group, Overview, OwnRecords, Refusal, Request, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
@@ -101,8 +101,8 @@ impl Service {
             return Err(RecordError::Denied);
         }
         request.step.limit_index(match group.api {
-            Keyspace::V2 => store.index(),
-            Keyspace::V3 => store.keyspace().revision().unsigned_abs(),
+            Api::V2 => store.index(),
+            Api::V3 => store.keyspace().revision().unsigned_abs(),
         });
         let change = Change::Step {
             group,
@@ -194,10 +194,10 @@ impl Service {
 /// Returns whether the caller may read the key of a rollout, or the keys below it.
 fn may_follow(store: &Store, caller: &Principal, group: &Group) -> bool {
     match group.api {
-        Keyspace::V2 => {
+        Api::V2 => {
             Path::parse(&group.key).is_ok_and(|key| may_read(store, caller, &key, Scope::Directory))
         }
-        Keyspace::V3 => store.rights(caller).is_ok_and(|rights| {
+        Api::V3 => store.rights(caller).is_ok_and(|rights| {
             let below = format!("{}/", group.key.trim_end_matches('/'));
             rights.permits_key(Permission::Read, group.key.as_bytes())
                 || rights.permits(Permission::Read, &KeyRange::prefix(below.as_bytes()))

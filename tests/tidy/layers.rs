@@ -271,6 +271,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 
 /// Where serde may derive: the edges, never the domain.
 const SERDE_EDGES: &[&str] = &[
+    "src/api.rs",
     "src/bootstrap/takeover/",
     "src/etcd3/log.rs",
     "src/etcd_data/",

@@ -14,7 +14,7 @@ use super::{Exit, GlobalOptions, args, global};
 use crate::client::RecordError;
 use crate::hook::Api;
 use crate::report::view::State;
-use crate::rollout::{Group, Keyspace, ListedRollout, Order, Overview, Phase};
+use crate::rollout::{Group, ListedRollout, Order, Overview, Phase};
 
 /// The rollouts that a command line names.
 struct Selection<'a> {
@@ -134,7 +134,7 @@ impl<'a> Selection<'a> {
     }
 
     fn has(&self, group: &Group) -> bool {
-        let api = to_api(group.api);
+        let api = group.api;
         self.api.is_none_or(|wanted| wanted == api)
             && self.hook.is_none_or(|hook| hook == group.hook)
             && (self.key).is_none_or(|key| api.to_key(key).as_ref() == Some(&group.key))
@@ -159,13 +159,6 @@ impl From<RecordError> for Exit {
             return error.into();
         }
         Self::refused(error.to_string())
-    }
-}
-
-fn to_api(keyspace: Keyspace) -> Api {
-    match keyspace {
-        Keyspace::V2 => Api::V2,
-        Keyspace::V3 => Api::V3,
     }
 }
 

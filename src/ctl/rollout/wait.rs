@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Selection, Silent, describe, find_silent, name_phase, to_api, to_line};
+use super::{Selection, Silent, describe, find_silent, name_phase, to_line};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::hook::{Subject, read_state};
@@ -100,7 +100,7 @@ impl Targets {
 
 fn to_subject(group: &Group, recursive: bool) -> Subject {
     Subject {
-        api: to_api(group.api),
+        api: group.api,
         key: group.key.clone(),
         recursive,
     }

@@ -16,8 +16,8 @@ use crate::client::Client;
 use crate::hook::PrintLine;
 use crate::hook::event::state::{Lock, StateError, replace_file};
 use crate::hook::schema::directory::HookDirectory;
-use crate::hook::subject::{Api, Subject};
-use crate::rollout::{Group, Keyspace};
+use crate::hook::subject::Subject;
+use crate::rollout::Group;
 
 /// The number of the format.
 const FORMAT: u32 = 1;
@@ -83,10 +83,7 @@ impl Note {
 /// Returns the rollout of a hook.
 pub(super) fn to_group(name: &str, subject: &Subject) -> Group {
     Group {
-        api: match subject.api {
-            Api::V2 => Keyspace::V2,
-            Api::V3 => Keyspace::V3,
-        },
+        api: subject.api,
         key: subject.key.clone(),
         hook: name.to_owned(),
     }

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use super::machine::PRECEDENCE_MAX;
 use super::records::{REASON_MAX, RECORDS_MAX, ROLLOUTS_OF_HOST_MAX};
 use super::*;
+use crate::api::Api;
 
 pub(super) fn group() -> Group {
     Group {
-        api: Keyspace::V2,
+        api: Api::V2,
         key: "/app".to_owned(),
         hook: "app".to_owned(),
     }

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::access_codec::text;
+use crate::api::Api;
 use crate::rollout::{
-    Cause, Change, Condition, Group, Halt, Keyspace, Phase, Rank, Records, Registration, Request,
-    Rollout, Step, View,
+    Cause, Change, Condition, Group, Halt, Phase, Rank, Records, Registration, Request, Rollout,
+    Step, View,
 };
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_RECORDS;
@@ -26,7 +27,7 @@ mod kind {
 }
 
 // A variant is encoded as its position in these lists.
-const KEYSPACES: &[Keyspace] = &[Keyspace::V2, Keyspace::V3];
+const APIS: &[Api] = &[Api::V2, Api::V3];
 const CAUSES: &[Cause] = &[Cause::Operator, Cause::Reboot];
 const RANKS: &[Rank] = &[Rank::First, Rank::Normal, Rank::Last];
 const CONDITIONS: &[Condition] = &[Condition::Working, Condition::New, Condition::Unfinished];
@@ -269,14 +270,14 @@ fn halt(reader: &mut Reader<'_>) -> Result<Halt, Malformed> {
 }
 
 fn put_group(out: &mut Vec<u8>, group: &Group) {
-    put_variant(out, KEYSPACES, &group.api);
+    put_variant(out, APIS, &group.api);
     put_text(out, &group.key);
     put_text(out, &group.hook);
 }
 
 fn group(reader: &mut Reader<'_>) -> Result<Group, Malformed> {
     Ok(Group {
-        api: variant(reader, KEYSPACES)?,
+        api: variant(reader, APIS)?,
         key: text(reader)?,
         hook: text(reader)?,
     })

@@ -4,12 +4,13 @@ use data_encoding::HEXLOWER;
 
 use super::*;
 use crate::access::hosts::HostChange;
-use crate::rollout::{Cause, Change, Condition, Group, Keyspace, Phase, Request, Step, View};
+use crate::api::Api;
+use crate::rollout::{Cause, Change, Condition, Group, Phase, Request, Step, View};
 
 /// Returns a change of each kind, and of each kind of step. Each has an effect.
 fn all_changes() -> Vec<Change> {
     let group = || Group {
-        api: Keyspace::V3,
+        api: Api::V3,
         key: "/app".to_owned(),
         hook: "app".to_owned(),
     };

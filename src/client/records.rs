@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Body, Client, Error, Request};
+use super::{Client, Error, Request};
 use crate::cluster::Address;
 use crate::rollout::{
     self, Answer, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Step, Verdict,
@@ -89,10 +88,11 @@ impl Client {
         for _ in 0..ATTEMPTS_MAX {
             let answer: Answer = if let Some(host) = host {
                 let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
-                let request = with_json(Method::PUT, &format!("/v2/hosts/{name}/drain"), &order);
+                let request =
+                    Request::json(Method::PUT, &format!("/v2/hosts/{name}/drain"), &order);
                 parse(&self.send(&request).await?)?
             } else {
-                let request = with_json(Method::PUT, "/v2/self/drain", &order);
+                let request = Request::json(Method::PUT, "/v2/self/drain", &order);
                 self.send_as_host(&request).await?
             };
             if answer.verdict == Verdict::Accepted {
@@ -111,7 +111,7 @@ impl Client {
     ) -> Result<Answer, RecordError> {
         let (group, request) = (group.clone(), request.clone());
         let step = HostStep { group, request };
-        self.send_as_host(&with_json(Method::POST, "/v2/self/rollout", &step))
+        self.send_as_host(&Request::json(Method::POST, "/v2/self/rollout", &step))
             .await
     }
 
@@ -136,7 +136,7 @@ impl Client {
     /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
     pub(crate) async fn send_order(&self, order: &Order) -> Result<(), RecordError> {
         let verb = order.host.as_ref().map_or("resume", |_| "release");
-        let request = with_json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
+        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
         let answer: Answer = parse(&self.send(&request).await?)?;
         (answer.verdict == Verdict::Accepted)
             .then_some(())
@@ -181,16 +181,6 @@ impl Client {
 fn is_same_daemon(one: &Address, other: &Address) -> bool {
     let has_default_port = |address: &Address| DEFAULT_PORTS.contains(&address.port);
     one == other || (one.host == other.host && has_default_port(one) && has_default_port(other))
-}
-
-fn with_json(method: Method, path: &str, body: &impl Serialize) -> Request {
-    // These types have no map with other keys than strings.
-    let json = serde_json::to_vec(body).unwrap_or_default();
-    Request {
-        method,
-        body: Some(Body::Json(json.into())),
-        ..Request::page(path)
-    }
 }
 
 fn contended() -> RecordError {

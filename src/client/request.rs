@@ -6,6 +6,7 @@ use bytes::Bytes;
 use form_urlencoded::{Serializer, byte_serialize};
 use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
 
 /// The timeout for a response, except for a watch.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -115,6 +116,16 @@ impl Request {
             body: None,
             timeout: Some(RESPONSE_TIMEOUT),
             idempotency_key: None,
+        }
+    }
+
+    /// Creates a request with a JSON body. The keys of the maps in `body` must be strings.
+    pub(crate) fn json(method: Method, path: &str, body: &impl Serialize) -> Self {
+        let json = serde_json::to_vec(body).unwrap_or_default();
+        Self {
+            method,
+            body: Some(Body::Json(json.into())),
+            ..Self::page(path)
         }
     }
 

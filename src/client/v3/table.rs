@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::error::Error;
 use crate::client::error::{Cause, Failure};
-use crate::client::{self, Body, Request};
+use crate::client::{self, Request};
 use crate::cluster::Address;
 use crate::proto;
 
@@ -123,11 +123,5 @@ pub(super) async fn within<T>(
 
 /// Returns the gateway's request for a call.
 pub(super) fn to_request<C: Call>(call: &C) -> Request {
-    // Every message has a JSON form.
-    let json = serde_json::to_vec(call).unwrap_or_default();
-    Request {
-        method: Method::POST,
-        body: Some(Body::Json(json.into())),
-        ..Request::page(C::PATH)
-    }
+    Request::json(Method::POST, C::PATH, call)
 }

@@ -6,7 +6,7 @@ use hyper::Method;
 use serde_json::{Map, Number, Value};
 
 use super::members;
-use crate::client::{Body, Request};
+use crate::client::Request;
 use crate::ctl::health::survey;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
@@ -88,11 +88,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         if let (Some(setting), Some(value)) = (setting, matches.get_one::<Number>("value")) {
             change.insert(String::from(setting), Value::Number(value.clone()));
         }
-        let request = Request {
-            method: Method::PUT,
-            body: Some(Body::Json(Value::Object(change).to_string().into())),
-            ..Request::page(&page)
-        };
+        let request = Request::json(Method::PUT, &page, &change);
         send(session, &request, None).await
     })
 }

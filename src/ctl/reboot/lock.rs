@@ -11,7 +11,7 @@ use super::Failure;
 use super::plan::{Claim, Holder};
 use super::semaphore::Semaphore;
 use crate::client::error_code::NOT_FOUND;
-use crate::client::{Answer, Body, Client, Error, Get, Node, Request};
+use crate::client::{Answer, Client, Error, Get, Node, Request};
 use crate::ctl::Exit;
 
 const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
@@ -108,11 +108,7 @@ impl Lock {
         let set = json!({"action": "set", "key": KEY, "value": value});
         let then = Vec::from_iter([set].into_iter().chain(note));
         let body = json!({"compare": [compare], "then": then});
-        let request = Request {
-            method: Method::POST,
-            body: Some(Body::Json(body.to_string().into())),
-            ..Request::page("/v2/txn")
-        };
+        let request = Request::json(Method::POST, "/v2/txn", &body);
         let response = check(client.send(&request).await?)?;
         let result: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if result["succeeded"] == true {

@@ -1,7 +1,5 @@
 //! Rollouts and drains.
 
-use std::time::Duration;
-
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -18,9 +16,6 @@ const ATTEMPTS_MAX: usize = 20;
 
 /// The client ports of etcd 0.4 and of its later releases.
 const DEFAULT_PORTS: [u16; 2] = [4001, 2379];
-
-/// The timeout of a wait for the drains, which the member ends after 30 s.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The failure of a request about rollouts or drains.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -63,14 +58,14 @@ impl Client {
         self.send_as_host(&Request::page("/v2/self")).await
     }
 
-    /// Waits until a drain has changed after a revision, but at most for 30 s, and returns the records of this host.
+    /// Waits until a drain has changed after a revision, and returns the records of this host. The member responds after 30 s
+    /// at the latest; the caller sets the timeout.
     pub(crate) async fn wait_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
         let request = Request {
             timeout: None,
             ..Request::page(&format!("/v2/self?wait=true&after={after}"))
         };
-        let response = tokio::time::timeout(WAIT_TIMEOUT, self.send_as_host(&request)).await;
-        response.map_err(|_| RecordError::Refused("no response to a wait for drains".to_owned()))?
+        self.send_as_host(&request).await
     }
 
     /// Begins a drain of a host, or of this one; without a reason, ends it. The drain of the other cause stays.

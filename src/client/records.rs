@@ -5,10 +5,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Client, Error, Request};
+use super::{Answer, Client, Error, Request};
 use crate::cluster::Address;
 use crate::rollout::{
-    self, Answer, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Step, Verdict,
+    self, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Response, Step, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -81,7 +81,7 @@ impl Client {
             seen: Some(0),
         };
         for _ in 0..ATTEMPTS_MAX {
-            let answer: Answer = if let Some(host) = host {
+            let response: Response = if let Some(host) = host {
                 let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
                 let request =
                     Request::json(Method::PUT, &format!("/v2/hosts/{name}/drain"), &order);
@@ -90,10 +90,10 @@ impl Client {
                 let request = Request::json(Method::PUT, "/v2/self/drain", &order);
                 self.send_as_host(&request).await?
             };
-            if answer.verdict == Verdict::Accepted {
+            if response.verdict == Verdict::Accepted {
                 return Ok(());
             }
-            order.seen = Some(answer.revision);
+            order.seen = Some(response.revision);
         }
         Err(contended())
     }
@@ -103,7 +103,7 @@ impl Client {
         &self,
         group: &Group,
         request: &rollout::Request,
-    ) -> Result<Answer, RecordError> {
+    ) -> Result<Response, RecordError> {
         let (group, request) = (group.clone(), request.clone());
         let step = HostStep { group, request };
         self.send_as_host(&Request::json(Method::POST, "/v2/self/rollout", &step))
@@ -119,11 +119,11 @@ impl Client {
             step: Step::Leave,
         };
         for _ in 0..ATTEMPTS_MAX {
-            let answer = self.send_step(group, &request).await?;
-            if answer.verdict == Verdict::Accepted {
+            let response = self.send_step(group, &request).await?;
+            if response.verdict == Verdict::Accepted {
                 return Ok(());
             }
-            request.seen = answer.revision;
+            request.seen = response.revision;
         }
         Err(contended())
     }
@@ -132,8 +132,8 @@ impl Client {
     pub(crate) async fn send_order(&self, order: &Order) -> Result<(), RecordError> {
         let verb = order.host.as_ref().map_or("resume", |_| "release");
         let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
-        let answer: Answer = parse(&self.send(&request).await?)?;
-        (answer.verdict == Verdict::Accepted)
+        let response: Response = parse(&self.send(&request).await?)?;
+        (response.verdict == Verdict::Accepted)
             .then_some(())
             .ok_or_else(contended)
     }
@@ -151,12 +151,14 @@ impl Client {
             self.observe(member, request);
             let mut reloads = self.reloads();
             let mut response = self.send_to(member, request).await;
-            if response.as_ref().is_ok_and(|answer| answer.status == 401)
+            if response
+                .as_ref()
+                .is_ok_and(|response| response.status == 401)
                 && self.has_new_credentials(&mut reloads)
             {
                 response = self.send_to(member, request).await;
             }
-            match response.map(|answer| parse(&answer)) {
+            match response.map(|response| parse(&response)) {
                 // Locally that is final: the endpoint is a tunnel or a container's port, or its daemon has no usable name.
                 Ok(Err(error))
                     if error.is_hostless() && !member.is_socket() && !member.is_loopback() =>
@@ -184,26 +186,26 @@ fn contended() -> RecordError {
     )
 }
 
-fn parse<T: DeserializeOwned>(answer: &super::Answer) -> Result<T, RecordError> {
-    let member = &answer.member;
-    if !answer.is_oxetcd && answer.status < 500 {
+fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
+    let member = &response.member;
+    if !response.is_oxetcd && response.status < 500 {
         return Err(RecordError::Unsupported(format!(
             "{member} is not oxetcd, and has no rollouts and drains"
         )));
     }
-    if answer.is_success() {
-        return serde_json::from_slice(&answer.body).map_err(|error| {
+    if response.is_success() {
+        return serde_json::from_slice(&response.body).map_err(|error| {
             RecordError::Refused(format!("{member}: incomplete response ({error})"))
         });
     }
-    let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let message = json["message"]
         .as_str()
         .map(|message| match json["cause"].as_str() {
             Some(cause) if !cause.is_empty() => format!("{message} ({cause})"),
             Some(_) | None => message.to_owned(),
         });
-    Err(match (answer.status, message) {
+    Err(match (response.status, message) {
         (404, _) | (405 | 501, None) => RecordError::Unsupported(format!(
             "{member} runs a release without rollouts and drains: upgrade it"
         )),

@@ -48,17 +48,19 @@ pub(crate) enum FleetError {
 impl Client {
     /// Reads the view of all hosts.
     pub(crate) async fn read_fleet(&self) -> Result<View, FleetError> {
-        let answer = self.send(&Request::page(FLEET_PATH)).await?;
-        let member = &answer.member;
-        match answer.status {
-            200 => serde_json::from_slice(&answer.body).map_err(|error| {
+        let response = self.send(&Request::page(FLEET_PATH)).await?;
+        let member = &response.member;
+        match response.status {
+            200 => serde_json::from_slice(&response.body).map_err(|error| {
                 FleetError::Other(format!("{member}: not a list of hosts: {error}"))
             }),
             401 => Err(FleetError::Denied),
             404 => Err(FleetError::Unsupported),
             status => Err(FleetError::Other(format!(
                 "{member}: status {status}: {}",
-                String::from_utf8_lossy(&answer.body).trim().escape_debug()
+                String::from_utf8_lossy(&response.body)
+                    .trim()
+                    .escape_debug()
             ))),
         }
     }

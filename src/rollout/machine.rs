@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::records::REASON_MAX;
-use super::{Answer, Condition, Obstacle, Phase, Request, Status, Step, Verdict, View};
+use super::{Condition, Obstacle, Phase, Request, Response, Status, Step, Verdict, View};
 use crate::backoff::Backoff;
 
 /// The interval at which a host asks while the turns are taken. Such a request writes nothing.
@@ -81,7 +81,7 @@ pub(crate) enum Progress {
 pub(crate) enum Action {
     /// Write this durably; then [`Machine::saved`].
     Save(Progress),
-    /// Send this; then [`Machine::answered`], also after giving up.
+    /// Send this; then [`Machine::responded`], also after giving up.
     Send(Request),
     /// Replace the files by those of the target, run the command and verify, even if no file differs; then
     /// [`Machine::applied`].
@@ -429,7 +429,7 @@ impl Machine {
     }
 
     /// Takes the result of [`Action::Send`].
-    pub(crate) fn answered(&mut self, answer: Result<Answer, impl Display>, now: Instant) {
+    pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
         let Some(step) = self.sent.take() else {
             return;
         };
@@ -438,8 +438,8 @@ impl Machine {
         if is_ask && matches!(self.reported, Some((Step::Applied { .. }, _))) {
             self.reported = None;
         }
-        let Answer { revision, verdict } = match answer {
-            Ok(answer) => answer,
+        let Response { revision, verdict } = match response {
+            Ok(response) => response,
             Err(error) => {
                 (self.error, self.obstacle) = (Some(error.to_string()), None);
                 self.sending = Timer::until(now + PAUSE);

@@ -200,7 +200,7 @@ pub(crate) struct DrainOrder {
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     /// The `seen` of the next request.
     pub(crate) revision: u64,
     pub(crate) verdict: Verdict,

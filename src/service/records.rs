@@ -9,7 +9,7 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::rollout::{
-    Answer, Cause, Change, DrainOrder, Group, Overview, OwnRecords, Refusal, Request, Verdict,
+    Cause, Change, DrainOrder, Group, Overview, OwnRecords, Refusal, Request, Response, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
@@ -95,7 +95,7 @@ impl Service {
         caller: &Principal,
         host: String,
         (group, mut request): (Group, Request),
-    ) -> Result<Answer, RecordError> {
+    ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
         if !may_follow(&store, caller, &group) {
             return Err(RecordError::Denied);
@@ -118,7 +118,7 @@ impl Service {
         caller: &Principal,
         host: String,
         order: DrainOrder,
-    ) -> Result<Answer, RecordError> {
+    ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
         let may = |need, key| store.access().allows(caller, need, key);
         let may_reboot = matches!(caller, Principal::Host(_)) || may(Need::Write, REBOOT_LOCK);
@@ -134,7 +134,7 @@ impl Service {
         &self,
         host: String,
         order: DrainOrder,
-    ) -> Result<Answer, RecordError> {
+    ) -> Result<Response, RecordError> {
         let change = Change::Drain {
             host,
             cause: order.cause,
@@ -167,19 +167,19 @@ impl Service {
     }
 
     /// Commits a change, after a barrier. One that has no effect on this member's records does not reach the log.
-    pub(crate) async fn change_records(&self, change: &Change) -> Result<Answer, RecordError> {
+    pub(crate) async fn change_records(&self, change: &Change) -> Result<Response, RecordError> {
         self.applied().store.check_records()?;
         let mut trial = self.applied().store.records().clone();
         let revision = trial.revision;
         let verdict = trial.apply(change)?;
         if trial.revision == revision {
-            return Ok(Answer { revision, verdict });
+            return Ok(Response { revision, verdict });
         }
         let written = self.handle.write_encoded(encode_record_change(change));
         // The next attempt finds the reason for a refusal without a write.
         let verdict = (written.await?.result).map_or(Verdict::Outdated, |_| Verdict::Accepted);
         let revision = self.records_revision();
-        Ok(Answer { revision, verdict })
+        Ok(Response { revision, verdict })
     }
 
     /// Returns a clone of the store with all that is committed, if it has records.

@@ -190,10 +190,10 @@ impl Guard {
             REQUEST_TIMEOUT
         };
         let client = &self.attempt.client;
-        let answer = match &self.registration {
+        let response = match &self.registration {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
-                    Ok(answer) => answer.map_err(|error| error.to_string()),
+                    Ok(response) => response.map_err(|error| error.to_string()),
                     Err(_) => Err(String::from(
                         "the cluster does not respond; it may have no quorum",
                     )),
@@ -201,10 +201,10 @@ impl Guard {
             }
             None => Err(String::from("the hook has no `rollout`")),
         };
-        if answer.is_err() {
+        if response.is_err() {
             client.reload_credentials();
         }
-        self.machine.answered(answer, Instant::now());
+        self.machine.responded(response, Instant::now());
     }
 
     async fn apply(&mut self) {

@@ -131,7 +131,7 @@ async fn respond(
     let own_host = |request: &Request<Incoming>| {
         own_host::identify(api, source, request).map_err(Failure::Denied)
     };
-    let answer = match route {
+    let response = match route {
         RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
         RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
         RecordRoute::OwnStep => {
@@ -150,11 +150,11 @@ async fn respond(
         RecordRoute::Drain(host) => {
             let order: DrainOrder = parse(request).await?;
             let (cause, is_drained) = (order.cause, order.reason.is_some());
-            let answer = service.drain(host.to_owned(), order).await?;
-            if answer.verdict == Verdict::Accepted {
+            let response = service.drain(host.to_owned(), order).await?;
+            if response.verdict == Verdict::Accepted {
                 info!(host, ?cause, is_drained, "drain changed");
             }
-            answer
+            response
         }
         RecordRoute::Resume | RecordRoute::Release => {
             let Order { group, host, seen } = parse(request).await?;
@@ -168,12 +168,12 @@ async fn respond(
                     return Err(Failure::Invalid(why.to_owned()));
                 }
             };
-            let answer = service.change_records(&change).await?;
+            let response = service.change_records(&change).await?;
             info!(key, hook, host, "{event}");
-            answer
+            response
         }
     };
-    Ok(reply::json(encode(&answer)))
+    Ok(reply::json(encode(&response)))
 }
 
 /// Responds with the records of a host. With `wait=true` the head is sent at once, as that of a watch is.

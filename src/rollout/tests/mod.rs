@@ -325,7 +325,7 @@ fn a_host_fails_visibly_without_the_cluster_and_waits_only_so_long_for_another()
     let (start, second) = (Instant::now(), Duration::from_secs(1));
     let mut machine = machine(Some(1), Progress::default(), "x");
     assert!(matches!(machine.next(start), Action::Send(_)));
-    machine.answered(Err("no leader".to_owned()), start);
+    machine.responded(Err("no leader".to_owned()), start);
     assert_eq!(machine.next(start), Action::Wait(Some(start + second)));
     assert_eq!(
         machine.status().to_string(),
@@ -344,8 +344,8 @@ fn a_host_fails_visibly_without_the_cluster_and_waits_only_so_long_for_another()
         let verdict = Verdict::Wait(Obstacle::Precedence {
             host: "a".to_owned(),
         });
-        machine.answered(
-            Ok::<_, String>(Answer {
+        machine.responded(
+            Ok::<_, String>(Response {
                 revision: 3,
                 verdict,
             }),
@@ -363,13 +363,13 @@ fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
     let (mut disk, now) = (Progress::default(), Instant::now());
     let mut machine = machine(Some(1), disk.clone(), "x");
     let accepted = || {
-        Ok::<_, String>(Answer {
+        Ok::<_, String>(Response {
             revision: 3,
             verdict: Verdict::Accepted,
         })
     };
     assert!(matches!(machine.next(now), Action::Send(_)));
-    machine.answered(accepted(), now);
+    machine.responded(accepted(), now);
     assert_eq!(act(&mut machine, &mut disk, now), Action::Apply);
     machine.applied(Outcome::Passed, now);
     machine.observe(target("y"));
@@ -377,7 +377,7 @@ fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
         panic!("no request");
     };
     assert_eq!(step, Step::Applied { view: view(5, "x") });
-    machine.answered(accepted(), now);
+    machine.responded(accepted(), now);
     assert!(
         matches!(machine.next(now), Action::Wait(Some(_))),
         "others go first"

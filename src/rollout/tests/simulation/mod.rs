@@ -53,7 +53,7 @@ enum Event {
 enum Finished {
     Sleep,
     Save(Progress),
-    Send(Result<Answer, String>),
+    Send(Result<Response, String>),
     Apply(Value),
     RollBack,
 }
@@ -395,7 +395,7 @@ impl World {
         }
         if let Some((host, ticket)) = waiter.filter(|_| !self.happens(50, "lost response")) {
             let revision = self.records.revision;
-            let finished = Finished::Send(Ok(Answer { revision, verdict }));
+            let finished = Finished::Send(Ok(Response { revision, verdict }));
             self.schedule(5, Event::Continue(host, ticket, finished));
         }
         Ok(())

@@ -63,7 +63,7 @@ impl World {
                 host.is_new &= host.good.is_none() || host.progress != Progress::Settled;
                 machine.saved(luck, now);
             }
-            Finished::Send(answer) => machine.answered(answer, now),
+            Finished::Send(response) => machine.responded(response, now),
             Finished::Apply(value) if value % 10 == FAILS_CHECK => {
                 machine.applied(Outcome::Untouched("check".to_owned()), now);
             }

@@ -9,7 +9,7 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::rollout::{
-    Cause, Change, DrainOrder, Group, Overview, OwnRecords, Refusal, Request, Response, Verdict,
+    Cause, Change, DrainOrder, Group, HostStep, Overview, OwnRecords, Refusal, Response, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
@@ -94,7 +94,7 @@ impl Service {
         &self,
         caller: &Principal,
         host: String,
-        (group, mut request): (Group, Request),
+        HostStep { group, mut request }: HostStep,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
         if !may_follow(&store, caller, &group) {

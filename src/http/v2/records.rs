@@ -18,7 +18,7 @@ use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
-use crate::rollout::{Change, DrainOrder, HostStep, Order, Verdict};
+use crate::rollout::{Change, DrainOrder, Order, Verdict};
 use crate::service::records::RecordError;
 
 /// The limits of a request, which may need no rights.
@@ -135,12 +135,9 @@ async fn respond(
         RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
         RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
         RecordRoute::OwnStep => {
-            let HostStep {
-                group,
-                request: step,
-            } = parse(request).await?;
+            let step = parse(request).await?;
             let host = own_host(request)?;
-            service.take_step(caller, host, (group, step)).await?
+            service.take_step(caller, host, step).await?
         }
         RecordRoute::OwnDrain => {
             let order = parse(request).await?;

@@ -30,6 +30,11 @@ pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
+/// The states of services and locks that `etcdctl reboot` acts on.
+pub(crate) const ANNOUNCED: &str = "announced";
+pub(crate) const CUT_OFF: &str = "waiting for the cluster";
+pub(crate) const HOLDING: &str = "holding";
+
 /// The state of an item that nobody confirms.
 const UNKNOWN: &str = "unknown";
 

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
+/// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
+pub(crate) const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
+
 /// The identity of a rollout: hosts whose hooks have the same name and key take turns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Group {

@@ -9,13 +9,11 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::rollout::{
-    Cause, Change, DrainOrder, Group, HostStep, Overview, OwnRecords, Refusal, Response, Verdict,
+    Cause, Change, DrainOrder, Group, HostStep, Overview, OwnRecords, REBOOT_LOCK, Refusal,
+    Response, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
-
-/// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
-const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
 
 /// The longest time between a change of the drains and the response to those who wait for one.
 const DRAIN_DELAY: Duration = Duration::from_millis(100);

@@ -16,7 +16,7 @@ use crate::ctl::drain::{DrainWatch, HostState};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
 use crate::host::{stderr, systemd};
-use crate::report::{Item, Items, Level};
+use crate::report::{ANNOUNCED, CUT_OFF, Item, Items, Level};
 
 /// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -104,7 +104,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                             };
                             self.publish("drained", Level::Ok, &detail);
                         }
-                        State::Running(Health::Passing) => self.publish("announced", Level::Ok, ""),
+                        State::Running(Health::Passing) => self.publish(ANNOUNCED, Level::Ok, ""),
                         State::Running(Health::Failing(reason)) => {
                             self.publish("failing", Level::Problem, &reason.to_string());
                         }
@@ -132,7 +132,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                     // The reason differs from member to member; one line for each outage is enough.
                     if !self.is_waiting {
                         self.report(format!("waiting for the cluster: {why}"));
-                        self.publish("waiting for the cluster", Level::Problem, &why);
+                        self.publish(CUT_OFF, Level::Problem, &why);
                         self.is_waiting = true;
                     }
                     next = Instant::now() + RETRY_AFTER;

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 
 use crate::ctl::terminal::table;
 use crate::report::view::{Check, Host, State, format_age};
-use crate::report::{Item, Level};
+use crate::report::{ANNOUNCED, HOLDING, Item, Level};
 
 /// The number of items that a cell names; it counts the others.
 const NAMED_MAX: usize = 3;
@@ -19,8 +19,8 @@ pub(super) fn format_hosts(hosts: &[Host]) -> String {
         let [hooks, services, locks] = if host.state == State::Reporting {
             [
                 summarize(&items.hooks, ""),
-                summarize(&items.services, "announced"),
-                summarize(&items.locks, "holding"),
+                summarize(&items.services, ANNOUNCED),
+                summarize(&items.locks, HOLDING),
             ]
         } else {
             [

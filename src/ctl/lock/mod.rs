@@ -23,7 +23,7 @@ use crate::announce::settings::SECONDS;
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::host::{stderr, systemd};
-use crate::report::{Item, Items, Level};
+use crate::report::{HOLDING, Item, Items, Level};
 pub(super) use holder::DRAIN_GRACE;
 use holder::Holder;
 use queue::QueueNode;
@@ -172,7 +172,7 @@ impl Job<'_> {
         let result = match granted {
             Ok(true) => {
                 report(&format!("holding {key}"));
-                publish(self.publisher, key, "holding", Level::Ok);
+                publish(self.publisher, key, HOLDING, Level::Ok);
                 Holder::run(self.words, &mut node, signals, self.drain)
                     .await
                     .map(Some)

@@ -7,6 +7,7 @@ use super::plan::{After, Holder, Recovery};
 use super::{Failure, Progress, limit, list_keys, system};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
+use crate::report::ANNOUNCED;
 use crate::rollout::Cause;
 
 /// Ends the drain and releases the lock of the pending reboot, as soon as that is safe.
@@ -53,7 +54,7 @@ async fn advance(session: &Session, pending: &Pending) -> Result<Option<String>,
         // This read also shows that a member has caught up.
         records = daemon.fetch_records().await?;
         failure = daemon.find_failure().await?;
-        announced = list_keys(&daemon.read_report().await?.items.services, &["announced"]);
+        announced = list_keys(&daemon.read_report().await?.items.services, &[ANNOUNCED]);
     }
     let lock = Lock::read(client).await?;
     let facts = After {

@@ -19,7 +19,7 @@ use crate::ctl::health::survey::{Answered, Survey};
 use crate::ctl::lock::{CODE_SIGNALLED, DRAIN_GRACE, Signals, is_service};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
-use crate::report::{Items, Role};
+use crate::report::{ANNOUNCED, CUT_OFF, HOLDING, Items, Role};
 use crate::rollout::Cause;
 
 /// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
@@ -170,8 +170,8 @@ impl Reboot {
         if !is_drained {
             self.drained_at = None;
         } else if self.drained_at.get_or_insert_with(Instant::now).elapsed() < DRAIN_TIMEOUT {
-            remaining = list_keys(&items.services, &["announced"]);
-            remaining.extend(list_keys(&items.locks, &["holding"]));
+            remaining = list_keys(&items.services, &[ANNOUNCED]);
+            remaining.extend(list_keys(&items.locks, &[HOLDING]));
         }
         let work = turn.or_else(system::find_package_change);
         let facts = Before {
@@ -232,10 +232,9 @@ impl Reboot {
     /// Adds the announced services to those that must come back.
     fn note_services(&mut self, items: &Items) -> Result<(), Exit> {
         self.save(|pending| {
-            pending.services.extend(list_keys(
-                &items.services,
-                &["announced", "waiting for the cluster"],
-            ));
+            pending
+                .services
+                .extend(list_keys(&items.services, &[ANNOUNCED, CUT_OFF]));
             pending.services.sort();
             pending.services.dedup();
         })

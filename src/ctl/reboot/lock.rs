@@ -13,9 +13,9 @@ use super::semaphore::Semaphore;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::{Answer, Client, Error, Get, Node, Request};
 use crate::ctl::Exit;
+use crate::rollout::REBOOT_LOCK;
 
 const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
-const KEY: &str = "/coreos.com/updateengine/rebootlock/semaphore";
 
 /// The description of a holder.
 #[derive(Serialize, Deserialize)]
@@ -35,12 +35,12 @@ pub(super) struct Lock {
 impl Lock {
     /// Reads the lock linearizably.
     pub(super) async fn read(client: &Client) -> Result<Self, Failure> {
-        let node = get(client, KEY).await?;
+        let node = get(client, REBOOT_LOCK).await?;
         let semaphore = match &node {
             None => Semaphore::default(),
             Some(node) => serde_json::from_str(node.value.as_deref().unwrap_or_default()).map_err(|error| {
                 Exit::refused(format!(
-                    "{KEY} is not a reboot lock: {error}; correct it, or remove it if no host is rebooting"
+                    "{REBOOT_LOCK} is not a reboot lock: {error}; correct it, or remove it if no host is rebooting"
                 ))
             })?,
         };
@@ -100,12 +100,12 @@ impl Lock {
 
     async fn write(&self, client: &Client, note: Option<Value>) -> Result<(), Failure> {
         let compare = match self.index {
-            Some(index) => json!({"key": KEY, "index": index}),
-            None => json!({"key": KEY, "exists": false}),
+            Some(index) => json!({"key": REBOOT_LOCK, "index": index}),
+            None => json!({"key": REBOOT_LOCK, "exists": false}),
         };
         // Numbers and strings always have a JSON form.
         let value = serde_json::to_string(&self.semaphore).unwrap_or_default();
-        let set = json!({"action": "set", "key": KEY, "value": value});
+        let set = json!({"action": "set", "key": REBOOT_LOCK, "value": value});
         let then = Vec::from_iter([set].into_iter().chain(note));
         let body = json!({"compare": [compare], "then": then});
         let request = Request::json(Method::POST, "/v2/txn", &body);

@@ -26,7 +26,7 @@ use crate::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
     SortOrder, SortTarget, WatchCreateRequest,
 };
-use crate::report::Level;
+use crate::report::{HOLDING, Level};
 
 /// The TTL of a candidate, and of a lock with `--ttl 0`, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -125,7 +125,7 @@ fn contend(
                 () = &mut expiry => return Err(expired()),
                 own = wait_until_first(client, prefix, &put) => own?,
             };
-            publish(&publisher, &name, "holding", Level::Ok);
+            publish(&publisher, &name, HOLDING, Level::Ok);
             if let Some((program, arguments)) = words.split_first() {
                 let mut running = pin!(run_command(context, program, arguments, &own));
                 tokio::select! {

@@ -62,3 +62,11 @@ pub(crate) use subject::{Api, Subject};
 
 /// Prints one line for people, with the name of the hook it is about.
 pub(crate) type PrintLine = fn(hook: Option<&str>, text: &str);
+
+/// Sleeps until a time; without one, forever.
+async fn sleep_until(due: Option<std::time::Instant>) {
+    match due {
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => std::future::pending().await,
+    }
+}

@@ -16,6 +16,7 @@ use super::registration::{REQUEST_TIMEOUT, Registration};
 use super::trial::Comparison;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
+use crate::hook::sleep_until;
 use crate::hook::status::{self, Failing, HookStatus};
 use crate::rollout::{
     Action, Machine, Obstacle, Outcome, Progress, Request, Status, Step, Target, View,
@@ -351,12 +352,5 @@ impl Guard {
 
     fn print(&self, text: &str) {
         (self.attempt.print)(Some(&self.attempt.plan.name), text);
-    }
-}
-
-pub(super) async fn sleep_until(due: Option<Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due.into()).await,
-        None => std::future::pending().await,
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::apply::{ApplyError, Attempt};
 use super::claim::{ClaimError, claim};
 use super::feed::{Feed, FeedState};
-use super::guard::{Guard, sleep_until};
+use super::guard::Guard;
 use super::output::Signature;
 use super::plan::StatePlan;
 use super::prepare::{Prepared, prepare};
@@ -20,13 +20,13 @@ use super::record::{Record, RecordFile};
 use super::registration::{Registration, to_group};
 use super::schedule::Schedule;
 use crate::client::Client;
-use crate::hook::PrintLine;
 use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
 use crate::hook::lookout::Lookout;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
+use crate::hook::{PrintLine, sleep_until};
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -19,7 +19,6 @@ use super::saver::{Saved, Saver};
 use super::state::{self, Loaded, State, StateError};
 use crate::client::Client;
 use crate::cluster::Address;
-use crate::hook::PrintLine;
 use crate::hook::command::{self, Input, Outcome};
 use crate::hook::environment;
 use crate::hook::lookout::Lookout;
@@ -30,6 +29,7 @@ use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
 use crate::hook::v3::{Warnings, has_nul};
 use crate::hook::watch::{Update, Watch};
+use crate::hook::{PrintLine, sleep_until};
 
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -521,12 +521,5 @@ async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
             tokio::time::sleep_until((*at).into()).await;
             None
         }
-    }
-}
-
-async fn sleep_until(due: Option<Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due.into()).await,
-        None => std::future::pending().await,
     }
 }

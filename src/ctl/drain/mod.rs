@@ -3,9 +3,9 @@
 mod watch;
 
 use clap::{Arg, ArgMatches, Command};
-use serde_json::json;
 
 pub(super) use self::watch::{CHECK_TIMEOUT, DrainWatch, HostState};
+use super::security::auth::print_done;
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, session};
 use crate::report::view::State;
@@ -50,10 +50,7 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
         } else {
             resume(session, name).await?
         };
-        let json = json!({ "message": message });
-        Ok(session
-            .output
-            .print_result(&format!("{message}\n"), &json)?)
+        print_done(session, &message)
     })
 }
 

@@ -113,8 +113,8 @@ impl WorkerReports {
                 Some(result) if result == KNOWN => log_refusal(&mut refusals, None),
                 Some(result) if result == WANTED => {
                     // After a failure the next poll shows that it is still wanted.
-                    if let Ok(response) = fetch(&upstream, &member, make_put(&self.reporter)).await
-                    {
+                    let request = make_put(&self.reporter.report());
+                    if let Ok(response) = fetch(&upstream, &member, request).await {
                         log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
                     }
                 }
@@ -145,14 +145,18 @@ pub(super) async fn report_as_standby(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (mut address, mut refusals) = (None, RepeatFilter::default());
-    while reporter.report().role == Role::Standby {
+    loop {
+        let report = reporter.report();
+        if report.role != Role::Standby {
+            return;
+        }
         let current = leader.borrow().clone();
         address = current
             .and_then(|leader| peer_address(&leader.peer_url).ok())
             .or(address);
         // The standby logs by itself that it reaches no member.
         if let Some(address) = &address
-            && let Ok(response) = http::request(&tls, address, make_put(&reporter), INTERVAL).await
+            && let Ok(response) = http::request(&tls, address, make_put(&report), INTERVAL).await
         {
             log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
         }
@@ -160,8 +164,8 @@ pub(super) async fn report_as_standby(
     }
 }
 
-fn make_put(reporter: &Reporter) -> Request<Full<Bytes>> {
-    let mut request = Request::new(Full::from(to_json(&reporter.report())));
+fn make_put(report: &Report) -> Request<Full<Bytes>> {
+    let mut request = Request::new(Full::from(to_json(report)));
     *request.method_mut() = Method::PUT;
     *request.uri_mut() = Uri::from_static(FLEET_PATH);
     request

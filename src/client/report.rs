@@ -1,4 +1,4 @@
-//! The reports of hosts: pushing the status of this process to the local daemon, and reading the view.
+//! The report of this host, at the socket of its daemon: pushing the status of this process, and reading the whole.
 
 use std::time::Duration;
 use std::{env, io};
@@ -9,11 +9,10 @@ use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{Client, Request, random_key};
+use super::{Client, random_key};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
-use crate::report::view::View;
-use crate::report::{FLEET_PATH, Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
+use crate::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
 use crate::transport::http;
 
 /// The variable with the path of the daemon's unix socket, for a client that does not use it as an endpoint.
@@ -27,44 +26,6 @@ const TTL: u16 = 10;
 
 /// The longest delay of an exit by the last push.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The failure to read the view.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FleetError {
-    #[error(
-        "only root may read the reports of the hosts: run this as root on a member, or with --username root"
-    )]
-    Denied,
-    #[error(
-        "the release of this member has no reports of hosts: upgrade it, or ask another member"
-    )]
-    Unsupported,
-    #[error(transparent)]
-    Unreachable(#[from] super::Error),
-    #[error("{0}")]
-    Other(String),
-}
-
-impl Client {
-    /// Reads the view of all hosts.
-    pub(crate) async fn read_fleet(&self) -> Result<View, FleetError> {
-        let response = self.send(&Request::page(FLEET_PATH)).await?;
-        let member = &response.member;
-        match response.status {
-            200 => serde_json::from_slice(&response.body).map_err(|error| {
-                FleetError::Other(format!("{member}: not a list of hosts: {error}"))
-            }),
-            401 => Err(FleetError::Denied),
-            404 => Err(FleetError::Unsupported),
-            status => Err(FleetError::Other(format!(
-                "{member}: status {status}: {}",
-                String::from_utf8_lossy(&response.body)
-                    .trim()
-                    .escape_debug()
-            ))),
-        }
-    }
-}
 
 /// The task that keeps the status of this process current at the local daemon. Failures have no effect on the process.
 pub(crate) struct Publisher {

@@ -13,7 +13,7 @@ use super::health::backups::BackupStatus;
 use super::hook::STATE_DIRECTORY;
 use super::session::{self, Session};
 use super::{Exit, GlobalOptions, args};
-use crate::client::report::{self, FleetError};
+use crate::client::{FleetError, report};
 use crate::hook::status::{self, Statuses};
 use crate::host::stderr;
 use crate::report::view::View;

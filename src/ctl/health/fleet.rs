@@ -2,7 +2,8 @@
 
 use super::finding::{Finding, Level, finding};
 use super::survey::Survey;
-use crate::client::report::{FleetError, read_own_report};
+use crate::client::FleetError;
+use crate::client::report::read_own_report;
 use crate::ctl::session::Session;
 use crate::plural::counted;
 use crate::report::view::{Check, Host, Problem, Role, State};

@@ -74,10 +74,20 @@ pub(crate) async fn send(
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
+    request(session, method, &format!("auth/{path}"), json).await
+}
+
+/// Sends a request to `path` below `/v2`.
+pub(super) async fn request(
+    session: &Session,
+    method: Method,
+    path: &str,
+    json: Option<Value>,
+) -> Result<Answer, Exit> {
     let request = Request {
         method,
         body: json.map(|json| Body::Json(json.to_string().into())),
-        ..Request::page(&format!("/v2/auth/{path}"))
+        ..Request::page(&format!("/v2/{path}"))
     };
     Ok(session.client.send(&request).await?)
 }

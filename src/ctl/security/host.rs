@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::certificates::{CA, CERTIFICATE, KEY};
 use super::{auth, browser};
 use crate::access::hosts::check_name;
-use crate::client::{Answer, Body, Request};
+use crate::client::Answer;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
 use crate::ctl::{Exit, GlobalOptions, args, drain, fleet, session};
@@ -103,7 +103,7 @@ pub(in crate::ctl) async fn list(session: &Session) -> Result<HostList, Exit> {
 
 /// Fetches the enrolled hosts; none if the caller may not list them.
 pub(in crate::ctl) async fn list_if_allowed(session: &Session) -> Result<Option<HostList>, Exit> {
-    let answer = request(session, Method::GET, "hosts", None).await?;
+    let answer = auth::request(session, Method::GET, "hosts", None).await?;
     (answer.status != UNAUTHORIZED)
         .then(|| auth::parse(&expect(answer)?))
         .transpose()
@@ -122,21 +122,7 @@ pub(super) async fn send(
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
-    expect(request(session, method, path, json).await?)
-}
-
-async fn request(
-    session: &Session,
-    method: Method,
-    path: &str,
-    json: Option<Value>,
-) -> Result<Answer, Exit> {
-    let request = Request {
-        method,
-        body: json.map(|json| Body::Json(json.to_string().into())),
-        ..Request::page(&format!("/v2/{path}"))
-    };
-    Ok(session.client.send(&request).await?)
+    expect(auth::request(session, method, path, json).await?)
 }
 
 fn expect(answer: Answer) -> Result<Answer, Exit> {
@@ -201,7 +187,7 @@ async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), 
     let key = open_key(directory).map_err(|error| failed(KEY, error))?;
     let key = key.public().to_string();
     let client = Some(json!(NewClient { role, key }));
-    let answer = request(session, Method::PUT, &format!("hosts/{name}"), client).await?;
+    let answer = auth::request(session, Method::PUT, &format!("hosts/{name}"), client).await?;
     // After another failure the key may be enrolled.
     if CLIENT_ERRORS.contains(&answer.status) && !had_key {
         let _ = fs::remove_file(directory.join(KEY));

@@ -205,14 +205,15 @@ fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
             Some(cause) if !cause.is_empty() => format!("{message} ({cause})"),
             Some(_) | None => message.to_owned(),
         });
-    Err(match (response.status, message) {
+    let status = response.status;
+    let describe = || format!("{member}: response with status {status}");
+    Err(match (status, message) {
         (404, _) | (405 | 501, None) => RecordError::Unsupported(format!(
             "{member} runs a release without rollouts and drains: upgrade it"
         )),
         (501, Some(message)) => RecordError::Unsupported(message),
         (421, Some(message)) => RecordError::Hostless(message),
-        (408 | 429 | 500.., Some(message)) => RecordError::Unavailable(message),
-        (_, Some(message)) => RecordError::Refused(message),
-        (status, None) => RecordError::Refused(format!("{member}: response with status {status}")),
+        (408 | 429 | 500.., message) => RecordError::Unavailable(message.unwrap_or_else(describe)),
+        (_, message) => RecordError::Refused(message.unwrap_or_else(describe)),
     })
 }

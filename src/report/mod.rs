@@ -277,7 +277,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 }
 
 /// Returns whether a character breaks a line, controls a terminal, or changes the direction of text.
-fn is_control(c: char) -> bool {
+pub(crate) fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

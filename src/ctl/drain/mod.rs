@@ -104,7 +104,6 @@ async fn resume(session: &Session, name: &str) -> Result<String, Exit> {
 }
 
 async fn find_state(session: &Session, name: &str) -> Result<Option<State>, Exit> {
-    let view = session.client.read_fleet().await;
-    let view = view.map_err(|error| Exit::refused(error.to_string()))?;
+    let view = session.client.read_fleet().await?;
     Ok(view.host(name).map(|host| host.state))
 }

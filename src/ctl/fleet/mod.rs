@@ -84,16 +84,18 @@ pub(super) fn encode_name(name: &str) -> Result<String, Exit> {
     Ok(utf8_percent_encode(name, NON_ALPHANUMERIC).to_string())
 }
 
+impl From<FleetError> for Exit {
+    fn from(error: FleetError) -> Self {
+        match error {
+            FleetError::Unreachable(error) => Self::from(error),
+            FleetError::Denied => Self::refused(format!("Insufficient credentials: {error}")),
+            FleetError::Unsupported | FleetError::Other(_) => Self::refused(error.to_string()),
+        }
+    }
+}
+
 async fn read(session: &Session) -> Result<View, Exit> {
-    let view = session
-        .client
-        .read_fleet()
-        .await
-        .map_err(|error| match error {
-            FleetError::Unreachable(error) => Exit::from(error),
-            FleetError::Denied => Exit::refused(format!("Insufficient credentials: {error}")),
-            FleetError::Unsupported | FleetError::Other(_) => Exit::refused(error.to_string()),
-        })?;
+    let view = session.client.read_fleet().await?;
     if !view.unreached.is_empty() {
         stderr::line(format_args!(
             "etcdctl: warning: no reports from {}; workers that report there may be missing",

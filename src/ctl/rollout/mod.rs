@@ -13,7 +13,7 @@ use super::terminal::table;
 use super::{Exit, GlobalOptions, args, global};
 use crate::client::RecordError;
 use crate::hook::Api;
-use crate::report::view::State;
+use crate::report::{self, view::State};
 use crate::rollout::{Group, ListedRollout, Order, Overview, Phase};
 
 /// The rollouts that a command line names.
@@ -234,7 +234,7 @@ fn name_phase(rollout: &ListedRollout, phase: Phase) -> &'static str {
 
 /// Returns a host's own text on one line.
 fn to_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    text.replace(report::is_control, " ")
 }
 
 fn to_json(rollouts: &[ListedRollout], silent: &Silent) -> Value {

@@ -168,7 +168,7 @@ def run_members(args: argparse.Namespace, programs: Path) -> Iterator[list[Host]
         # Only now, since the etcdctl of a release may not make the secret.
         fleet.programs = programs.absolute()
         for member in fleet.members:
-            member.start("-peers", fleet.peers, "-cluster-size", "3")
+            member.start("-peers", fleet.peers, "-cluster-size", "3", "-peer-election-timeout", "1000")
         yield [member.wait_until_served() for member in fleet.members]
 
 

@@ -50,7 +50,8 @@ def test_every_member_knows_every_host(programs, processes):
     fleet = Fleet(programs, processes, 3)
     for member in fleet.members:
         member.start("-peers", fleet.peers, "-cluster-size", "3")
-    first, second, third = (member.wait_until_served() for member in fleet.members)
+    fleet.wait_for_voters()
+    first, second, third = fleet.members
     assert request(first.as_root(), "PUT", "/v2/cluster/config", {"activeSize": 3})[0] == 200
     worker, gone = (start_worker(fleet, label, first).wait_until_served() for label in ("w1", "w 2"))
     Host(fleet, "s1").start("-peers", fleet.peers)

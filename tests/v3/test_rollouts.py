@@ -126,7 +126,7 @@ def test_hosts_take_turns(programs, processes):
         fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "2")
     worker = fleet.start_worker("w1", fleet.make_token(role="reader"), "-proxy", "readonly")
     daemons = [daemon.wait_until_served() for daemon in (*fleet.members, worker)]
-    wait_for(lambda: "learner" not in daemons[0].ctl("member", "list"), "both members vote")
+    fleet.wait_for_voters()
     rollouts = [Rollout(fleet, daemons, api) for api in ("v2", "v3")]
     # A process ends with the thread that has started it.
     with ThreadPoolExecutor() as pool:

@@ -80,13 +80,17 @@ class Machine:
         assert status == 200, body
         return sorted(drain["cause"] for drain in json.loads(body)["drains"])
 
-    def wait_for_report(self, kind, name, state):
-        def has_state():
-            status, body = request(self.host.as_root(), "GET", "/v2/local/report")
-            assert status == 200, body
-            return (name, state) in [(item["name"], item["state"]) for item in json.loads(body).get(kind, [])]
+    def list_states(self, kind):
+        status, body = request(self.host.as_root(), "GET", "/v2/local/report")
+        assert status == 200, body
+        return [(item["name"], item["state"]) for item in json.loads(body).get(kind, [])]
 
-        wait_for(has_state, f"{self.label} reports {name} as {state}")
+    def wait_for_report(self, kind, name, state):
+        wait_for(lambda: (name, state) in self.list_states(kind), f"{self.label} reports {name} as {state}")
+
+    def is_idle(self):
+        states = {state for _, state in self.list_states("services")}
+        return states <= {"not running"} and not self.list_states("locks")
 
     def block_packages(self):
         file = open(self.root / "lib/dpkg/lock-frontend", "w")  # noqa: SIM115
@@ -104,7 +108,8 @@ def fleet(pytestconfig, tmp_path_factory):
             fleet.start_member(member, *fleet.options)
         fleet.workers = [fleet.start_worker(name, fleet.make_token()) for name in ("w1", "w2")]
         fleet.reader = fleet.start_worker("r1", fleet.make_token(role="reader"))
-        for host in [*fleet.members, *fleet.workers, fleet.reader]:
+        fleet.wait_for_voters()
+        for host in [*fleet.workers, fleet.reader]:
             host.wait_until_served()
         yield fleet
 
@@ -112,7 +117,10 @@ def fleet(pytestconfig, tmp_path_factory):
 @pytest.fixture
 def machines(fleet, processes):
     fleet.members[0].ctl("set", LOCK, '{"semaphore":1,"max":1,"holders":null}')
-    return [Machine(host, processes) for host in fleet.members + fleet.workers]
+    machines = [Machine(host, processes) for host in fleet.members + fleet.workers]
+    # The last push of a process may be lost. A reboot would then wait for a service of the previous test.
+    wait_for(lambda: all(machine.is_idle() for machine in machines), "the earlier services and locks have ended")
+    return machines
 
 
 def read_lock(machine):

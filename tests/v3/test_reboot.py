@@ -12,6 +12,7 @@ import uuid
 import pytest
 from fixture.fleet import Fleet, Host, request, write_private
 from fixture.processes import TIMEOUT, Processes, wait_for
+from test_records import take_step
 
 LOCK = "/coreos.com/updateengine/rebootlock/semaphore"
 ROLES = """
@@ -341,3 +342,16 @@ def test_the_default_endpoints_still_reach_an_etcd_with_only_port_2379(programs,
     wait_for(lambda: "serving insecure client requests" in processes.read_log("etcd"), "etcd serves")
     enter = ["nsenter", "--target", str(etcd.pid), "--net", "--mount", "env", "ETCDCTL_DEFAULT_API=3", "ETCDCTL_API=2"]
     check_jobs_and_announcers_work(processes, "default", *enter, programs / "etcdctl")
+
+
+def test_a_reboot_waits_for_the_turn_of_its_host(machines):
+    n1, _, _, w1, _ = machines
+    assert take_step(w1.host, "ask", 1) == "accepted"
+    rebooting = w1.start("reboot")
+    rebooting.says("the turn of the hook app")
+    assert (w1.count_reboots(), w1.list_drains(), read_lock(n1)["holders"]) == (0, [], None)
+    assert take_step(w1.host, "applied", 1) == "accepted"
+    assert (rebooting.wait(TIMEOUT), w1.count_reboots()) == (0, 1)
+    assert take_step(w1.host, "ask", 2) == {"wait": {"kind": "rebooting"}}
+    w1.finish()
+    assert take_step(w1.host, "leave", 2) == "accepted"

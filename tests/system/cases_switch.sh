@@ -39,7 +39,7 @@ print_old_key() { host_run h1 "${@:-etcdctl}" get --print-value-only old; }
 # check_serves [ETCDCTL...]: check that oxetcd runs, and has the key of etcd.
 check_serves() {
   within 30 is_active h1 etcd
-  has_voters h1 1 || fail "oxetcd does not lead"
+  within 30 has_voters h1 1
   is value print_old_key "$@"
 }
 

@@ -117,11 +117,11 @@ define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql 
 step_v3() {
   await_release
   # In two halves side by side, since most of these tests wait. The first call installs their tools.
-  local half='test_takeover or test_members or test_etcd_commands' waiting=test_managed_reinstall before job
+  local half='test_takeover or test_members or test_etcd_commands' waiting='test_managed_reinstall or test_drain_failover' before job
   tests/v3/run --collect-only >/dev/null
   tests/v3/run --programs "$programs" -k "$half" >"$work/v3.log" 2>&1 &
   running[v3]=$!
-  # This one is idle for a minute.
+  # These are idle for most of their time.
   tests/v3/run --programs "$programs" -k "$waiting" >"$work/reinstall.log" 2>&1 &
   running[reinstall]=$!
   counted tests/v3/run --programs "$programs" -k "not ($half or $waiting)"

@@ -1,5 +1,6 @@
 //! Rollouts and drains.
 
+use futures_util::future::select_ok;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -8,7 +9,8 @@ use serde_json::Value;
 use super::{Answer, Client, Error, Request};
 use crate::cluster::Address;
 use crate::rollout::{
-    self, Cause, DrainOrder, Group, HostStep, Order, Overview, OwnRecords, Response, Step, Verdict,
+    self, Cause, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName, OwnRecords,
+    Response, Step, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -45,6 +47,11 @@ impl RecordError {
     pub(crate) fn is_hostless(&self) -> bool {
         matches!(self, Self::Hostless(_))
     }
+
+    /// Returns whether the caller cannot have records, so that neither a retry nor another member helps.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_unsupported() || self.is_hostless()
+    }
 }
 
 impl Client {
@@ -58,8 +65,45 @@ impl Client {
         self.send_as_host(&Request::page("/v2/self")).await
     }
 
-    /// Waits until a drain has changed after a revision, and returns the records of this host. The member responds after 30 s
-    /// at the latest; the caller sets the timeout.
+    /// Fetches the drains of this host. Linearizable.
+    pub(crate) async fn fetch_own_drains(&self) -> Result<HostDrains, RecordError> {
+        self.send_as_host(&Request::page("/v2/self")).await
+    }
+
+    /// Fetches the name of this host, which needs no quorum.
+    pub(crate) async fn fetch_own_name(&self) -> Result<String, RecordError> {
+        let name: OwnName = self.send_as_host(&Request::page("/v2/self/name")).await?;
+        Ok(name.host)
+    }
+
+    /// Fetches the drains of a host. Linearizable. It asks all `members` at once, since one that is cut off responds late.
+    pub(crate) async fn fetch_drains(
+        &self,
+        host: &str,
+        members: &[Address],
+    ) -> Result<HostDrains, RecordError> {
+        let request = Request::page(&format_drain_path(host));
+        if members.is_empty() {
+            return Err(Error::NoMember(Vec::new()).into());
+        }
+        let ask = async |member: &Address| {
+            let response = self.send_to(member, &request).await;
+            let response = response
+                .map_err(|failure| Error::NoMember(vec![(member.clone(), failure.cause)]))?;
+            match parse(&response) {
+                // The refusal of a load balancer says nothing about the cluster.
+                Err(error) if !response.is_oxetcd || !error.is_final() => {
+                    Err(RecordError::Unavailable(error.to_string()))
+                }
+                result => Ok(result),
+            }
+        };
+        let asked = members.iter().map(|member| Box::pin(ask(member)));
+        select_ok(asked).await?.0
+    }
+
+    /// Waits until a drain may have changed after a revision, and returns the records of this host. The member responds after
+    /// 30 s at the latest; the caller sets the timeout.
     pub(crate) async fn wait_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
         let request = Request {
             timeout: None,
@@ -75,27 +119,19 @@ impl Client {
         cause: Cause,
         reason: Option<&str>,
     ) -> Result<(), RecordError> {
-        let mut order = DrainOrder {
-            cause,
-            reason: reason.map(str::to_owned),
-            seen: Some(0),
-        };
-        for _ in 0..ATTEMPTS_MAX {
-            let response: Response = if let Some(host) = host {
-                let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
-                let request =
-                    Request::json(Method::PUT, &format!("/v2/hosts/{name}/drain"), &order);
-                parse(&self.send(&request).await?)?
-            } else {
-                let request = Request::json(Method::PUT, "/v2/self/drain", &order);
-                self.send_as_host(&request).await?
+        repeat_until_accepted(|seen| async move {
+            let order = DrainOrder {
+                cause,
+                reason: reason.map(str::to_owned),
+                seen: Some(seen),
             };
-            if response.verdict == Verdict::Accepted {
-                return Ok(());
+            let put = |path: &str| Request::json(Method::PUT, path, &order);
+            match host {
+                Some(host) => parse(&self.send(&put(&format_drain_path(host))).await?),
+                None => self.send_as_host(&put("/v2/self/drain")).await,
             }
-            order.seen = Some(response.revision);
-        }
-        Err(contended())
+        })
+        .await
     }
 
     /// Sends a step of this host, once.
@@ -112,20 +148,16 @@ impl Client {
 
     /// Ends the registration of this host, if it has one.
     pub(crate) async fn leave_rollout(&self, group: &Group) -> Result<(), RecordError> {
-        let mut request = rollout::Request {
-            seen: 0,
-            at_once: 1,
-            recursive: false,
-            step: Step::Leave,
-        };
-        for _ in 0..ATTEMPTS_MAX {
-            let response = self.send_step(group, &request).await?;
-            if response.verdict == Verdict::Accepted {
-                return Ok(());
-            }
-            request.seen = response.revision;
-        }
-        Err(contended())
+        repeat_until_accepted(|seen| async move {
+            let request = rollout::Request {
+                seen,
+                at_once: 1,
+                recursive: false,
+                step: Step::Leave,
+            };
+            self.send_step(group, &request).await
+        })
+        .await
     }
 
     /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
@@ -172,6 +204,27 @@ impl Client {
         // An endpoint that is down may be the local daemon.
         Err((hostless.filter(|_| tried.is_empty())).unwrap_or(Error::NoMember(tried).into()))
     }
+}
+
+/// Sends a change with the last revision seen, until it is not outdated.
+async fn repeat_until_accepted<F>(send: impl Fn(u64) -> F) -> Result<(), RecordError>
+where
+    F: Future<Output = Result<Response, RecordError>>,
+{
+    let mut seen = 0;
+    for _ in 0..ATTEMPTS_MAX {
+        let response = send(seen).await?;
+        if response.verdict == Verdict::Accepted {
+            return Ok(());
+        }
+        seen = response.revision;
+    }
+    Err(contended())
+}
+
+fn format_drain_path(host: &str) -> String {
+    let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+    format!("/v2/hosts/{name}/drain")
 }
 
 /// Returns whether two loopback addresses are the same, or the default ports of one daemon, which may have only one of them.

@@ -194,7 +194,7 @@ impl Route<'_> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
-            Self::Records(route) => return route.need(),
+            Self::Records(route) => return route.need(reads),
             Self::Fleet if reads => return None,
             Self::Version
             | Self::Monitoring(_)

@@ -15,7 +15,7 @@ mod tests;
 mod turns;
 
 pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Target};
-pub(crate) use overview::{ListedHost, ListedRollout, Overview, OwnRecords};
+pub(crate) use overview::{HostDrains, ListedHost, ListedRollout, Overview, OwnName, OwnRecords};
 pub(crate) use records::{Change, Records, Refusal};
 pub(crate) use status::Status;
 pub(crate) use step::{

@@ -69,6 +69,20 @@ pub(crate) struct OwnRecords {
     pub(crate) turns: Vec<Group>,
 }
 
+/// The drains of one host. The JSON of [`OwnRecords`] has the same fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HostDrains {
+    pub(crate) host: String,
+    pub(crate) revision: u64,
+    pub(crate) drains: Vec<Drain>,
+}
+
+/// The name of the caller's host.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OwnName {
+    pub(crate) host: String,
+}
+
 impl Records {
     /// Lists all rollouts and drains.
     pub(crate) fn overview(&self) -> Overview {

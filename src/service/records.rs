@@ -9,8 +9,8 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::rollout::{
-    Cause, Change, DrainOrder, Group, HostStep, Overview, OwnRecords, REBOOT_LOCK, Refusal,
-    Response, Verdict,
+    Cause, Change, DrainOrder, Group, HostDrains, HostStep, Overview, OwnRecords, REBOOT_LOCK,
+    Refusal, Response, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
@@ -41,7 +41,7 @@ impl Service {
         let store = self.read_latest().await?;
         let mut overview = store.records().overview();
         (overview.rollouts).retain(|rollout| may_follow(&store, caller, &rollout.group));
-        if store.access().enabled && !store.access().allows(caller, Need::ChangeCluster, "") {
+        if !may_read_drains(&store, caller) {
             overview.drains.clear();
         }
         Ok(overview)
@@ -52,6 +52,29 @@ impl Service {
         Ok(self.read_latest().await?.records().own(host))
     }
 
+    /// Returns the drains of a host, with the reasons only for root. Linearizable.
+    pub(crate) async fn read_drains(
+        &self,
+        caller: &Principal,
+        host: &str,
+    ) -> Result<HostDrains, RecordError> {
+        let store = self.read_latest().await?;
+        let OwnRecords {
+            host,
+            revision,
+            mut drains,
+            ..
+        } = store.records().own(host);
+        if !may_read_drains(&store, caller) {
+            drains.iter_mut().for_each(|drain| drain.reason.clear());
+        }
+        Ok(HostDrains {
+            host,
+            revision,
+            drains,
+        })
+    }
+
     /// Prepares [`Service::wait_for_drains`]. It needs a quorum only if this member is behind the revision `after`.
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
@@ -60,7 +83,8 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Returns the records of a host once any drain has changed after a revision, or after `limit`.
+    /// Returns the records of a host once any drain has changed after a revision, or this member has no leader and so would
+    /// miss a change, or after `limit`.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
@@ -68,16 +92,17 @@ impl Service {
         limit: Duration,
     ) -> OwnRecords {
         // A revision that is too high is from before a restore.
-        let has_changed = || {
+        let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
             !(records.drained.max(1)..=records.revision).contains(&after)
+                || applied.raft_status.leader.is_none()
         };
-        if !has_changed() {
+        if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
                 // Only the oldest waiter polls. A change that ends a later wait ends its wait too.
                 let _poller = self.drain_poller.lock().await;
-                while !has_changed() {
+                while !has_ended() {
                     tokio::time::sleep(DRAIN_DELAY).await;
                 }
             })
@@ -187,6 +212,10 @@ impl Service {
         store.check_records()?;
         Ok(store)
     }
+}
+
+fn may_read_drains(store: &Store, caller: &Principal) -> bool {
+    !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
 /// Returns whether the caller may read the key of a rollout, or the keys below it.

@@ -12,9 +12,9 @@ use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::{Action, Claim};
 use crate::announce::health::Health;
 use crate::client::report::Publisher;
+use crate::ctl::Exit;
 use crate::ctl::drain::{DrainWatch, HostState};
 use crate::ctl::session::Session;
-use crate::ctl::{Exit, GlobalOptions};
 use crate::host::{stderr, systemd};
 use crate::report::{ANNOUNCED, CUT_OFF, Item, Items, Level};
 
@@ -30,7 +30,7 @@ pub(super) enum State {
 
 /// The writer of the key.
 pub(super) struct Announcer<'a, K> {
-    global: &'a GlobalOptions,
+    session: &'a Session,
     entry: Entry<'a>,
     publisher: &'a Publisher,
     drain: &'a DrainWatch,
@@ -48,13 +48,13 @@ pub(super) struct Announcer<'a, K> {
 
 impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     pub(super) fn new(
-        global: &'a GlobalOptions,
+        session: &'a Session,
         entry: Entry<'a>,
         publisher: &'a Publisher,
         drain: &'a DrainWatch,
     ) -> Self {
         Self {
-            global,
+            session,
             entry,
             publisher,
             drain,
@@ -187,7 +187,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, Failure> {
         let mut keyspace = match self.keyspace.take() {
             Some(keyspace) => keyspace,
-            None => K::open(&Session::new(self.global), self.entry)
+            None => K::open(self.session, self.entry)
                 .await
                 .map_err(|exit| Failure::Unavailable(exit.message))?,
         };

@@ -22,6 +22,7 @@ use self::check::Check;
 use self::keyspace::Entry;
 use super::drain::DrainWatch;
 use super::lock::{Signals, parse_ttl};
+use super::session::Session;
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::announce::health::{Health, Thresholds, Tracker};
 use crate::announce::settings::{self, CHECKS};
@@ -137,16 +138,17 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             ));
         };
         let publisher = Publisher::for_endpoints(&global.members);
-        let drain = DrainWatch::new(global);
+        let session = Session::new(global);
+        let drain = DrainWatch::new(global, &session.client);
         let announcing = async {
             match api.unwrap_or_default() {
                 Api::V2 => {
-                    Announcer::<v2::Key>::new(global, entry, &publisher, &drain)
+                    Announcer::<v2::Key>::new(&session, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }
                 Api::V3 => {
-                    Announcer::<v3::Key>::new(global, entry, &publisher, &drain)
+                    Announcer::<v3::Key>::new(&session, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }

@@ -2,10 +2,10 @@
 
 mod watch;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 pub(super) use self::watch::{CHECK_TIMEOUT, DrainWatch, HostState};
-use super::security::auth::print_done;
+use super::security::auth::{self, print_done};
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, session};
 use crate::report::view::State;
@@ -13,12 +13,7 @@ use crate::rollout::Cause;
 
 /// Returns the two subcommands of `host`.
 pub(super) fn commands() -> [Command; 2] {
-    let name = || {
-        Arg::new("name")
-            .value_name("NAME")
-            .required(true)
-            .help("Name of the host.")
-    };
+    let name = || auth::name("NAME", "Name of the host.");
     [
         Command::new("drain")
             .about("Withdraw the services of a host and move its locked jobs, until it is resumed.")
@@ -42,7 +37,7 @@ pub(super) fn commands() -> [Command; 2] {
 
 /// Runs the subcommand `verb`.
 pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
-    let name = args::text(matches, "name").unwrap_or_default();
+    let name = auth::read_name(matches);
     session::run(global, async |session| {
         let message = if verb == "drain" {
             let reason = args::text(matches, "reason").unwrap_or_default();

@@ -1,18 +1,22 @@
 //! The drain of this host, as its announcers and locks follow it.
 //!
-//! Only the local daemon knows the name of the host, so it is asked also while other requests fail over to other members.
+//! Only the local daemon knows the name of the host. While it is down or has no quorum, the other members are asked by that name.
 
 use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select_ok};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, Credentials};
+use crate::client::{Client, Credentials, RecordError, Request};
 use crate::cluster::Address;
 use crate::ctl::client_config::find_socket;
 use crate::ctl::terminal::output::escape_controls;
 use crate::ctl::{GlobalOptions, session};
+use crate::rollout::HostDrains;
 
 /// The longest time for one check.
 pub(in crate::ctl) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,6 +26,9 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay after a request that failed, and the shortest time between two checks.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// The time for the local daemon to respond, before the other members are asked too.
+const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
 /// The time after which a server without drains is asked again, since it may have been upgraded.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(30);
@@ -45,13 +52,37 @@ impl HostState {
     }
 }
 
+impl From<&HostDrains> for HostState {
+    fn from(own: &HostDrains) -> Self {
+        // Another member tells the reasons only to root.
+        let reasons = own.drains.iter().map(|drain| match drain.reason.as_str() {
+            "" => String::from("see etcdctl host list"),
+            reason => escape_controls(reason).into(),
+        });
+        let reasons = Vec::from_iter(reasons).join("; ");
+        if reasons.is_empty() {
+            Self::Active
+        } else {
+            Self::Drained(format!("this host is drained: {reasons}"))
+        }
+    }
+}
+
 /// An observer of this host's drains.
 pub(in crate::ctl) struct DrainWatch {
     /// None if drains do not apply.
     daemon: Option<Daemon>,
     state: watch::Sender<HostState>,
-    /// Orders the checks, so that an older result does not replace a newer one.
-    checking: Mutex<()>,
+    /// The name of this host, once it is known. Held during a check, so that an older result does not replace a newer one.
+    name: Mutex<Option<String>>,
+}
+
+/// The response to a check.
+pub(in crate::ctl) enum Checked {
+    ByDaemon(HostDrains),
+    ByOtherMember(HostDrains),
+    /// Drains do not apply to this command.
+    Inapplicable,
 }
 
 /// The daemon that may run on this host.
@@ -59,12 +90,14 @@ struct Daemon {
     client: Client,
     /// Whether the command was given other endpoints, and so works without the daemon.
     is_optional: bool,
-    /// The command's own endpoints, if they do not include the daemon, which may then belong to another cluster.
-    cluster: Option<Client>,
+    /// Whether the command's endpoints include it. Otherwise it may belong to another cluster.
+    is_endpoint: bool,
+    /// The command's own client.
+    cluster: Arc<Client>,
 }
 
 impl Daemon {
-    fn find(global: &GlobalOptions) -> Option<Self> {
+    fn find(global: &GlobalOptions, cluster: Arc<Client>) -> Option<Self> {
         let user = global.credentials.clone();
         // Each caller on the host may ask.
         let global = GlobalOptions {
@@ -74,11 +107,10 @@ impl Daemon {
         };
         let is_local = |address: &&Address| address.is_socket() || address.is_loopback();
         let mut local = Vec::from_iter(global.members.iter().filter(is_local).cloned());
-        let is_optional = local.is_empty() || global.endpoints.len() > 1;
-        let mut cluster = None;
-        if local.is_empty() {
+        let is_endpoint = !local.is_empty();
+        let is_optional = !is_endpoint || global.endpoints.len() > 1;
+        if !is_endpoint {
             local.push(find_socket(&[])?);
-            cluster = Some(session::client(&global, global.members.clone()));
         }
         let client = session::client(&global, local);
         if let Some(mut files) = global.credential_files {
@@ -98,24 +130,63 @@ impl Daemon {
         Some(Self {
             client,
             is_optional,
+            is_endpoint,
             cluster,
         })
     }
 
     async fn is_foreign(&self) -> bool {
-        let Some(cluster) = &self.cluster else {
+        if self.is_endpoint {
             return false;
-        };
-        if cluster.cluster_id().is_none() {
-            let _ = cluster.sync().await;
         }
-        matches!((cluster.cluster_id(), self.client.cluster_id()), (Some(one), Some(other)) if one != other)
+        if self.cluster.cluster_id().is_none() {
+            let _ = self.cluster.send(&Request::page("/v2/machines")).await;
+        }
+        matches!((self.cluster.cluster_id(), self.client.cluster_id()), (Some(one), Some(other)) if one != other)
+    }
+
+    /// Fetches the drains from the daemon or, if that fails or is slow, from another member.
+    async fn fetch(&self, name: &mut Option<String>) -> Result<Checked, RecordError> {
+        let accept_final = |error: RecordError| {
+            if error.is_final() {
+                Ok(Checked::Inapplicable)
+            } else {
+                Err(error)
+            }
+        };
+        let mut local = pin!(async {
+            let fetched = self.client.fetch_own_drains().await;
+            let fetched = fetched.map(Checked::ByDaemon).or_else(accept_final);
+            fetched.inspect_err(|_| _ = self.client.reload_credentials())
+        });
+        let other = pin!(async {
+            let fetched = self.fetch_elsewhere(name).await;
+            fetched.map(Checked::ByOtherMember).or_else(accept_final)
+        });
+        match timeout(HEDGE_AFTER, &mut local).await {
+            Ok(Ok(checked)) => Ok(checked),
+            Ok(Err(error)) => other.await.or(Err(error)),
+            Err(_) => {
+                let both = [Either::Left(local), Either::Right(other)];
+                Ok(select_ok(both).await?.0)
+            }
+        }
+    }
+
+    async fn fetch_elsewhere(&self, name: &mut Option<String>) -> Result<HostDrains, RecordError> {
+        let name = match name {
+            Some(name) => name,
+            None => name.insert(self.client.fetch_own_name().await?),
+        };
+        let (mut others, local) = (self.cluster.members(), self.client.members());
+        others.retain(|member| !local.contains(member));
+        self.cluster.fetch_drains(name, &others).await
     }
 }
 
 impl DrainWatch {
-    pub(in crate::ctl) fn new(global: &GlobalOptions) -> Self {
-        Self::of(Daemon::find(global))
+    pub(in crate::ctl) fn new(global: &GlobalOptions, cluster: &Arc<Client>) -> Self {
+        Self::of(Daemon::find(global, Arc::clone(cluster)))
     }
 
     /// Creates an observer that never reports a drain.
@@ -130,7 +201,7 @@ impl DrainWatch {
         Self {
             daemon,
             state: watch::Sender::new(state),
-            checking: Mutex::default(),
+            name: Mutex::default(),
         }
     }
 
@@ -161,10 +232,10 @@ impl DrainWatch {
             .await;
     }
 
-    /// Updates the state by a linearizable read. Returns the revision of the drains, if the server has any.
-    pub(in crate::ctl) async fn check(&self, limit: Duration) -> Result<Option<u64>, String> {
+    /// Updates the state by a linearizable read.
+    pub(in crate::ctl) async fn check(&self, limit: Duration) -> Result<Checked, String> {
         let Some(daemon) = &self.daemon else {
-            return Ok(None);
+            return Ok(Checked::Inapplicable);
         };
         let checked = timeout(limit, self.read(daemon))
             .await
@@ -175,34 +246,23 @@ impl DrainWatch {
         checked.map_err(|why| format!("cannot tell whether this host is drained: {why}"))
     }
 
-    async fn read(&self, daemon: &Daemon) -> Result<Option<u64>, String> {
-        let _checking = self.checking.lock().await;
-        let fetched = daemon.client.fetch_own_records().await;
-        let (state, revision) = match fetched {
-            _ if daemon.is_foreign().await => (HostState::Active, None),
-            Ok(records) if records.drains.is_empty() => (HostState::Active, Some(records.revision)),
-            Ok(records) => {
-                let reasons = Vec::from_iter(
-                    records
-                        .drains
-                        .iter()
-                        .map(|drain| escape_controls(&drain.reason)),
-                );
-                let reason = format!("this host is drained: {}", reasons.join("; "));
-                (HostState::Drained(reason), Some(records.revision))
+    async fn read(&self, daemon: &Daemon) -> Result<Checked, String> {
+        let mut name = self.name.lock().await;
+        let checked = match daemon.fetch(&mut name).await {
+            _ if daemon.is_foreign().await => Checked::Inapplicable,
+            fetched => fetched.map_err(|error| error.to_string())?,
+        };
+        let state = match &checked {
+            Checked::ByDaemon(own) | Checked::ByOtherMember(own) => {
+                *name = Some(own.host.clone());
+                HostState::from(own)
             }
-            Err(error) if error.is_unsupported() || error.is_hostless() => {
-                (HostState::Active, None)
-            }
-            Err(error) => {
-                daemon.client.reload_credentials();
-                return Err(error.to_string());
-            }
+            Checked::Inapplicable => HostState::Active,
         };
         if state != self.state() {
             self.state.send_replace(state);
         }
-        Ok(revision)
+        Ok(checked)
     }
 
     /// Keeps the state current. Never returns.
@@ -213,12 +273,12 @@ impl DrainWatch {
         loop {
             match self.check(CHECK_TIMEOUT).await {
                 // The poll is only a trigger: a member that lags behind may respond to it.
-                Ok(Some(revision)) => {
+                Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
                     let poll = timeout(POLL_TIMEOUT, client.wait_for_own_drains(revision));
                     let _ = tokio::join!(poll, sleep(RETRY_AFTER));
                 }
-                Ok(None) => sleep(UNSUPPORTED_PAUSE).await,
-                Err(_) => sleep(RETRY_AFTER).await,
+                Ok(Checked::Inapplicable) => sleep(UNSUPPORTED_PAUSE).await,
+                Ok(Checked::ByOtherMember(_)) | Err(_) => sleep(RETRY_AFTER).await,
             }
         }
     }

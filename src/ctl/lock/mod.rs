@@ -92,7 +92,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let drain = if matches.get_flag("ignore-drain") {
             DrainWatch::disabled()
         } else {
-            DrainWatch::new(global)
+            DrainWatch::new(global, &session.client)
         };
         let job = Job {
             client: &session.client,

@@ -18,7 +18,7 @@ use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
-use crate::rollout::{Change, DrainOrder, Order, Verdict};
+use crate::rollout::{Change, DrainOrder, Order, OwnName, Verdict};
 use crate::service::records::RecordError;
 
 /// The limits of a request, which may need no rights.
@@ -41,6 +41,7 @@ pub(crate) enum RecordRoute<'a> {
     Drain(&'a str),
     /// The records of the caller's host.
     Own,
+    OwnName,
     OwnStep,
     OwnDrain,
 }
@@ -68,6 +69,7 @@ impl<'a> RecordRoute<'a> {
             ["rollouts", "release"] => Self::Release,
             ["hosts", name, "drain"] => Self::Drain(name),
             ["self"] => Self::Own,
+            ["self", "name"] => Self::OwnName,
             ["self", "rollout"] => Self::OwnStep,
             ["self", "drain"] => Self::OwnDrain,
             _ => return None,
@@ -76,13 +78,17 @@ impl<'a> RecordRoute<'a> {
 
     /// Returns whether it is about the host of the caller.
     pub(crate) fn is_own(self) -> bool {
-        matches!(self, Self::Own | Self::OwnStep | Self::OwnDrain)
+        matches!(
+            self,
+            Self::Own | Self::OwnName | Self::OwnStep | Self::OwnDrain
+        )
     }
 
     /// Returns the permission that it needs; `None` if the service decides.
-    pub(crate) fn need(self) -> Option<Need> {
+    pub(crate) fn need(self, reads: bool) -> Option<Need> {
         match self {
-            Self::Own => Some(Need::Nothing),
+            Self::Own | Self::OwnName => Some(Need::Nothing),
+            Self::Drain(_) if reads => None,
             Self::Resume | Self::Release | Self::Drain(_) => Some(Need::ChangeCluster),
             Self::List | Self::OwnStep | Self::OwnDrain => None,
         }
@@ -91,11 +97,15 @@ impl<'a> RecordRoute<'a> {
     /// Returns whether it serves a method, and the methods that it does.
     pub(crate) fn serves(self, method: &Method) -> (bool, &'static str) {
         match self {
-            Self::List | Self::Own => (method == Method::GET, "GET, OPTIONS"),
+            Self::List | Self::Own | Self::OwnName => (method == Method::GET, "GET, OPTIONS"),
             Self::Resume | Self::Release | Self::OwnStep => {
                 (method == Method::POST, "POST, OPTIONS")
             }
-            Self::Drain(_) | Self::OwnDrain => (method == Method::PUT, "PUT, OPTIONS"),
+            Self::Drain(_) => (
+                matches!(*method, Method::GET | Method::PUT),
+                "GET, PUT, OPTIONS",
+            ),
+            Self::OwnDrain => (method == Method::PUT, "PUT, OPTIONS"),
         }
     }
 }
@@ -115,7 +125,7 @@ pub(crate) async fn handle(
         Err(Failure::Service(error)) => return reply::refused_record(&error),
     };
     // Each announcer and lock of a host without a daemon asks once.
-    if route != RecordRoute::Own {
+    if !matches!(route, RecordRoute::Own | RecordRoute::OwnName) {
         denied.log(source, request);
     }
     reply::denied_message(&denied)
@@ -134,6 +144,10 @@ async fn respond(
     let response = match route {
         RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
         RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
+        RecordRoute::OwnName => {
+            let host = own_host(request)?;
+            return Ok(reply::json(encode(&OwnName { host })));
+        }
         RecordRoute::OwnStep => {
             let step = parse(request).await?;
             let host = own_host(request)?;
@@ -143,6 +157,11 @@ async fn respond(
             let order = parse(request).await?;
             let host = own_host(request)?;
             service.drain_own_host(caller, host, order).await?
+        }
+        RecordRoute::Drain(host) if request.method() != Method::PUT => {
+            return Ok(reply::json(encode(
+                &service.read_drains(caller, host).await?,
+            )));
         }
         RecordRoute::Drain(host) => {
             let order: DrainOrder = parse(request).await?;

@@ -1,0 +1,61 @@
+"""Locks and announcers on a host whose member is cut off or down, with TLS and access control."""
+
+from fixture.gateway import Gateway
+from fixture.members import ROOT
+from fixture.processes import TIMEOUT, run, wait_for
+
+AS_ROOT, AS_USER = ["-u", ":".join(ROOT)], ["-u", "job:pw"]
+JOB = ["lock", "/jobs/lock", "--", "sh", "-c", "echo running; exec sleep 600"]
+DRAINED = "this host is drained: see etcdctl host list"
+USER = """user add job:pw
+role add job
+role grant job --path /jobs/* --readwrite
+v3 role grant-permission job readwrite /jobs/ --prefix
+user grant job --roles job
+role revoke guest --path /* --readwrite"""
+
+
+def test_they_fail_over_and_still_follow_the_drain(programs, start_cluster, processes):
+    cluster = start_cluster(has_network=True, has_tls=True)
+    cluster.enable_access_control()
+    leader, own = cluster.leader(), cluster.follower()
+    etcdctl = [programs / "etcdctl", "--ca-file", cluster.ca, "-C"]
+
+    def operate(*arguments):
+        return run(*etcdctl, leader.client_url, *AS_ROOT, *arguments)
+
+    def start(name, *arguments):
+        return processes.start(name, *etcdctl, own.client_url, *arguments)
+
+    def wait_for_log(name, text):
+        wait_for(lambda: text in processes.read_log(name), f"{name} says {text!r}")
+
+    for line in USER.splitlines():
+        operate(*line.split())
+    cluster.wait_until_serving()
+    start("early", *AS_ROOT, "announce", "/jobs/early", "up", "--ttl", "600")
+    wait_for_log("early", "announcing")
+
+    with cluster.network.isolate(own):
+        job = start("job", *AS_USER, *JOB)
+        for api in ("v2", "v3"):
+            start(api, *AS_USER, "announce", f"/jobs/{api}", "up", "--api", api)
+        for name, text in (("job", "running"), ("v2", "announcing"), ("v3", "announcing")):
+            wait_for_log(name, text)
+
+        operate("host", "drain", own.name, "--reason", "new disk")
+        assert job.wait(TIMEOUT) == 4 and DRAINED in processes.read_log("job")
+        # The member itself never learns of the drain.
+        start("late", *AS_USER, *JOB)
+        for name in ("v2", "v3", "late"):
+            wait_for_log(name, DRAINED)
+        wait_for_log("early", "this host is drained: new disk")
+        assert (operate("ls", "/jobs"), operate("v3", "get", "/jobs/v3")) == ("/jobs/lock\n", "")
+        assert "running" not in processes.read_log("late")
+        with Gateway(leader.client_port, cluster.tls).send("GET", f"/v2/hosts/{own.name}/drain") as guest:
+            assert guest.read()["drains"] == [{"host": own.name, "cause": "operator", "reason": ""}]
+
+        own.kill()
+        operate("host", "resume", own.name)
+        wait_for_log("late", "running")
+        wait_for(lambda: operate("v3", "get", "/jobs/v3"), "the key is back")

@@ -161,8 +161,9 @@ groups:
           action: "journalctl -u etcd-backup, on that host, has the reason. Then: systemctl start etcd-backup."
 
       - alert: EtcdHostFailing
-        expr: max by (job, check) (oxetcd_hosts_failing{check!="silent"}) > 0
-        for: 5m
+        # A fault of 5 minutes. The window bridges a restart of the host or of the only member.
+        expr: max by (job, check) (max_over_time(oxetcd_hosts_failing{check!="silent"}[2m])) > 0
+        for: 7m
         labels: {severity: warning}
         annotations:
           summary: "Hosts with a failing {{ $labels.check }}: {{ $value }}."

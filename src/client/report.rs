@@ -126,6 +126,10 @@ async fn send(
     match response.status.as_u16() {
         200..300 => Ok(response.body),
         403 => Err(failed("only root may read or set the status of this host")),
+        // An earlier standby redirects, and an earlier worker forwards.
+        307 | 404 => Err(failed(
+            "the etcd of this host is of a release without reports: upgrade and restart it",
+        )),
         status => Err(failed(&format!(
             "status {status}; etcd may be of an earlier release"
         ))),

@@ -53,10 +53,14 @@ impl Notify {
         Self { publisher, ..self }
     }
 
-    /// Tells the daemon that the hooks end.
-    pub(super) async fn finish(&self) {
+    /// Records that the hooks end, and whether the process was told to stop.
+    pub(super) async fn finish(&self, is_stopped: bool) {
+        for (name, status) in self.hooks.borrow_mut().iter_mut() {
+            (status.process, status.should_run) = (None, !is_stopped);
+            self.changed.borrow_mut().insert(name.clone());
+        }
+        self.publish();
         if let Some(publisher) = &self.publisher {
-            publisher.set(status::to_items(&self.hooks.borrow()));
             publisher.finish().await;
         }
     }
@@ -77,6 +81,7 @@ impl Notify {
             let id = std::process::id();
             HookStatus {
                 process: Some((id, status::started_at(id).unwrap_or_default())),
+                should_run: true,
                 ..HookStatus::default()
             }
         });
@@ -117,6 +122,11 @@ impl Notify {
             send(&[NotifyState::Status(&line)]);
             self.sent.replace(line);
         }
+        self.publish();
+    }
+
+    /// Updates the status at the daemon, and the status files.
+    fn publish(&self) {
         let Some(directory) = &self.directory else {
             return;
         };

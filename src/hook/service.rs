@@ -144,7 +144,7 @@ pub(crate) async fn run_hooks(
     };
     // A cloud-config stops the service as it removes the last hook.
     leave_obsolete(&state, &client, print, print).await;
-    service.notify.finish().await;
+    service.notify.finish(result.is_ok()).await;
     result
 }
 

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::plural::counted;
-use crate::report::{Item, Items, Level};
+use crate::report::{DEAD, Item, Items, Level, NOT_RUNNING};
 use serde::{Deserialize, Serialize};
 
 /// The extension of a status file.
@@ -59,6 +59,9 @@ pub(crate) struct HookStatus {
     pub(crate) succeeded_at: Option<u64>,
     /// The process that runs the hook, and when it was started, in the kernel's unit.
     pub(crate) process: Option<(u32, u64)>,
+    /// Whether that process has not been stopped, so that its end is a fault. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) should_run: bool,
 }
 
 /// Consecutive failed attempts.
@@ -101,7 +104,7 @@ impl Condition {
     /// Its name.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::NotRunning => "not running",
+            Self::NotRunning => NOT_RUNNING,
             Self::Waiting => "waiting for the cluster",
             Self::Failing => "failing",
             Self::Stopped => "stopped",
@@ -157,6 +160,11 @@ impl HookStatus {
             } => Condition::Partial,
             _ => Condition::UpToDate,
         }
+    }
+
+    /// Returns whether its process was killed, has crashed, or has ended with an error.
+    pub(crate) fn is_dead(&self) -> bool {
+        self.should_run && self.process.is_none()
     }
 
     /// Records that the keys cannot be reached or read. Returns whether they could until now.
@@ -230,7 +238,11 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             .elsewhere
             .as_ref()
             .map_or(Level::Ok, |_| Level::Warning);
-        let item = Item::new(name, condition.name(), condition.level().max(least));
+        let item = if hook.is_dead() {
+            Item::new(name, DEAD, Level::Problem)
+        } else {
+            Item::new(name, condition.name(), condition.level().max(least))
+        };
         Item {
             index: hook.index,
             ..item.with_key(&hook.key).with_detail(hook.detail(now()))

@@ -4,7 +4,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request};
 
 use super::Source;
-use super::auth::caller::is_from_here;
+use super::auth::caller::{is_from_here, is_via_proxy};
 use super::http1::body;
 use super::reply::{self, Reply};
 use super::v2::fleet::LIMITS;
@@ -17,6 +17,10 @@ pub(super) async fn handle(
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
+    // Only a worker of an earlier release forwards these paths.
+    if is_via_proxy(request.headers()) {
+        return reply::not_found();
+    }
     let own = nix::unistd::geteuid().as_raw();
     let is_trusted = matches!(source, Source::Unix { uid } if [0, own].contains(uid));
     if !is_trusted || !is_from_here(request.headers()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{Item, Items, NAME_BYTES_MAX, Push, UNKNOWN, clean};
+use super::{DEAD, Item, Items, Level, NAME_BYTES_MAX, NOT_RUNNING, Push, clean};
 
 /// The time for which the hooks and services of an ended process stay listed.
 const RETENTION: Duration = Duration::from_secs(3600);
@@ -54,12 +54,14 @@ impl Statuses {
             let mut items = items.clone();
             if now >= *expiry {
                 items.locks.clear();
-                for item in items.hooks.iter_mut().chain(&mut items.services) {
-                    item.outdate("not running");
+                // A process that is stopped reports that as the last state of its hooks.
+                for hook in (items.hooks.iter_mut()).filter(|hook| hook.state != NOT_RUNNING) {
+                    hook.outdate(DEAD, Level::Problem);
                 }
-                for item in &mut items.backups {
-                    item.outdate(UNKNOWN);
+                for service in &mut items.services {
+                    service.outdate(NOT_RUNNING, Level::Warning);
                 }
+                items.backups.iter_mut().for_each(Item::doubt);
             }
             all.omitted = all.omitted.saturating_add(items.omitted);
             for (list, more) in all.lists_mut().into_iter().zip(items.lists_mut()) {

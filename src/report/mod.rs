@@ -1,4 +1,4 @@
-//! The reports of hosts: soft state that is never written to the log or to a disk.
+//! The reports of hosts: soft state that is never written to the log.
 //!
 //! Hooks, announcers, locks and backups push [`Items`] to the daemon of their host (`local`), which makes a [`Report`] of
 //! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
@@ -34,6 +34,10 @@ pub(crate) const WANTED: &str = "wanted";
 pub(crate) const ANNOUNCED: &str = "announced";
 pub(crate) const CUT_OFF: &str = "waiting for the cluster";
 pub(crate) const HOLDING: &str = "holding";
+
+/// The states of an item whose process was stopped, and of a hook whose process has ended otherwise.
+pub(crate) const NOT_RUNNING: &str = "not running";
+pub(crate) const DEAD: &str = "dead";
 
 /// The state of an item that nobody confirms.
 const UNKNOWN: &str = "unknown";
@@ -163,10 +167,17 @@ impl Item {
     }
 
     /// Replaces a state that nobody confirms any more, and keeps it as the detail.
-    fn outdate(&mut self, state: &str) {
-        self.detail = format!("last reported: {}", self.describe());
-        self.state = state.to_owned();
-        self.level = Level::Warning;
+    fn outdate(&mut self, state: &str, level: Level) {
+        if self.state != state {
+            self.detail = format!("last reported: {}", self.describe());
+            self.state = state.to_owned();
+        }
+        self.level = level;
+    }
+
+    /// Makes the state unknown. A problem remains one until its source reports again.
+    fn doubt(&mut self) {
+        self.outdate(UNKNOWN, self.level.max(Level::Warning));
     }
 }
 
@@ -178,6 +189,18 @@ impl Items {
             &mut self.services,
             &mut self.locks,
         ]
+    }
+
+    /// Adds the `earlier` items that were not pushed again as unknown, and removes the others from `earlier`.
+    fn inherit(&mut self, earlier: &mut Self) {
+        // A lock may end at any time.
+        earlier.locks.clear();
+        for (list, missing) in self.lists_mut().into_iter().zip(earlier.lists_mut()) {
+            missing
+                .retain(|old| !(list.iter()).any(|new| new.name == old.name && new.key == old.key));
+            missing.iter_mut().for_each(Item::doubt);
+            list.extend_from_slice(missing);
+        }
     }
 
     /// Makes each text one short line, and omits the items that do not fit, the healthy ones first.
@@ -223,19 +246,12 @@ impl Report {
             return;
         }
         let mut missing = earlier.items.clone();
-        // A lock may end at any time.
-        missing.locks.clear();
-        for (list, missing) in self.items.lists_mut().into_iter().zip(missing.lists_mut()) {
-            missing.retain(|old| {
-                let is_pushed = |new: &Item| new.name == old.name && new.key == old.key;
-                let is_inherited = earlier.started < self.started || old.state == UNKNOWN;
-                is_inherited && !list.iter().any(is_pushed)
-            });
-            for item in missing.iter_mut().filter(|item| item.state != UNKNOWN) {
-                item.outdate(UNKNOWN);
+        if earlier.started == self.started {
+            for list in missing.lists_mut() {
+                list.retain(|item| item.state == UNKNOWN);
             }
-            list.append(missing);
         }
+        self.items.inherit(&mut missing);
     }
 }
 

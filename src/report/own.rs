@@ -3,19 +3,42 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
 use super::local::Statuses;
-use super::{Push, Report, Role};
+use super::{Items, Level, Push, Report, Role, UNKNOWN, to_json};
 
 /// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
-const STARTING_FOR: Duration = Duration::from_secs(40);
+const STARTING_FOR: Duration = Duration::from_secs(60);
+
+/// The version of [`Summary`].
+const FORMAT: u32 = 1;
 
 /// The source of this host's report. It outlasts the changes between member and standby.
 pub(crate) struct Reporter {
-    /// The report without items, and the statuses that become its items.
-    state: Mutex<(Report, Statuses)>,
+    state: Mutex<State>,
     /// Returns the first expiry of the certificates in use.
     find_expiry: Box<dyn Fn() -> Option<i64> + Send + Sync>,
     created: Instant,
+    /// The signal that a process has pushed its status.
+    pub(crate) pushed: Notify,
+}
+
+struct State {
+    /// The report without items.
+    report: Report,
+    statuses: Statuses,
+    /// The items from before the start that were not pushed since.
+    earlier: Items,
+}
+
+/// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    format: u32,
+    #[serde(flatten)]
+    items: Items,
 }
 
 impl Reporter {
@@ -24,38 +47,75 @@ impl Reporter {
         find_expiry: impl Fn() -> Option<i64> + Send + Sync + 'static,
     ) -> Self {
         Self {
-            state: Mutex::new((report, Statuses::default())),
+            state: Mutex::new(State {
+                report,
+                statuses: Statuses::default(),
+                earlier: Items::default(),
+            }),
             find_expiry: Box::new(find_expiry),
             created: Instant::now(),
+            pushed: Notify::new(),
         }
     }
 
     /// Sets the name and the role that the cluster knows this host by.
     pub(crate) fn identify(&self, name: &str, role: Role) {
-        let (report, _) = &mut *self.state();
+        let report = &mut self.state().report;
         (report.name, report.role) = (name.to_owned(), role);
     }
 
     /// Replaces the items of one process.
     pub(crate) fn push(&self, push: Push) {
-        self.state().1.push(push, Instant::now());
+        self.state().statuses.push(push, Instant::now());
+        self.pushed.notify_one();
     }
 
     /// Returns the current report.
     pub(crate) fn report(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
-        let (report, statuses) = &*self.state();
+        let state = &mut *self.state();
         let mut report = Report {
             certificate_expiry,
             is_starting: self.created.elapsed() < STARTING_FOR,
-            items: statuses.collect(Instant::now()),
-            ..report.clone()
+            items: state.statuses.collect(Instant::now()),
+            ..state.report.clone()
         };
+        if report.is_starting {
+            report.items.inherit(&mut state.earlier);
+        }
         report.bound();
         report
     }
 
-    fn state(&self) -> MutexGuard<'_, (Report, Statuses)> {
+    /// Encodes the items for [`Self::restore`]. The result changes only when an item or a fault comes or goes.
+    pub(crate) fn summarize(&self) -> Vec<u8> {
+        let mut items = self.report().items;
+        (items.locks, items.omitted) = (Vec::new(), 0);
+        let known = items.lists_mut().into_iter().flatten();
+        for item in known.filter(|item| item.state != UNKNOWN) {
+            (item.detail, item.index) = (String::new(), None);
+            if item.level == Level::Ok {
+                "ok".clone_into(&mut item.state);
+            }
+        }
+        to_json(&Summary {
+            format: FORMAT,
+            items,
+        })
+    }
+
+    /// Reports the items of an earlier run as unknown while they may still be pushed. Ignores another format.
+    pub(crate) fn restore(&self, json: &[u8]) {
+        if let Ok(Summary {
+            format: FORMAT,
+            items,
+        }) = serde_json::from_slice(json)
+        {
+            self.state().earlier = items;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

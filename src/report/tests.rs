@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::local::Statuses;
+use super::own::Reporter;
 use super::table::{Full, HOSTS_MAX, RETENTION, SILENCE, Table};
 use super::view::{self, Check, Drain, Host, State};
 use super::*;
@@ -95,7 +96,7 @@ fn a_restart_hides_no_fault() {
         (host.level, hooks.collect::<Vec<_>>().join("; "))
     };
     let unknown = (
-        Level::Warning,
+        Level::Problem,
         "unknown (last reported: failing)".to_owned(),
     );
     let empty = (Level::Ok, String::new());
@@ -110,6 +111,50 @@ fn a_restart_hides_no_fault() {
     show(3, false, failing);
     assert_eq!(show(4, true, Items::default()), unknown);
     assert_eq!(show(4, false, Items::default()), empty);
+}
+
+#[test]
+fn a_member_restores_its_statuses_until_they_are_pushed() {
+    const SAVED: &str = r#"{"format":1,"hooks":[{"name":"app","state":"ok","level":"ok","detail":""}],"services":[],"locks":[],"backups":[{"name":"daily","state":"overdue","level":"problem","detail":""}],"omitted":0}"#;
+    let start = || Reporter::new(report("n1", Items::default()), || None);
+    let push = |reporter: &Reporter, items| {
+        let source = "one".to_owned();
+        reporter.push(Push {
+            source,
+            ttl: 600,
+            items,
+        });
+    };
+    let first = start();
+    for (state, age) in [("up to date", "27 h"), ("running", "28 h")] {
+        let items = Items {
+            backups: vec![Item::new("daily", "overdue", Level::Problem).with_detail(age)],
+            locks: vec![Item::new("/job", HOLDING, Level::Ok)],
+            ..hooks(state, Level::Ok)
+        };
+        push(&first, items);
+        assert_eq!(first.summarize(), SAVED.as_bytes());
+    }
+
+    let (second, third) = (start(), start());
+    for ignored in ["", &SAVED.replace(":1,", ":2,")] {
+        second.restore(ignored.as_bytes());
+        assert_eq!(second.report().items, Items::default());
+    }
+    second.restore(SAVED.as_bytes());
+    third.restore(&second.summarize());
+    let overdue = Item::new("daily", UNKNOWN, Level::Problem).with_detail("last reported: overdue");
+    let items = third.report().items;
+    assert_eq!(items.backups, std::slice::from_ref(&overdue));
+    assert_eq!(
+        (&*items.hooks[0].state, items.hooks[0].level),
+        (UNKNOWN, Level::Warning)
+    );
+    for mut items in [hooks("up to date", Level::Ok), Items::default()] {
+        push(&third, items.clone());
+        items.backups.push(overdue.clone());
+        assert_eq!(third.report().items, items);
+    }
 }
 
 #[test]
@@ -128,7 +173,7 @@ fn a_heartbeat_carries_any_name() {
 }
 
 #[test]
-fn an_ended_process_is_not_running_until_another_replaces_it() {
+fn an_ended_process_is_listed_until_another_replaces_it() {
     let (mut statuses, start) = (Statuses::default(), Instant::now());
     let push = |source: &str| Push {
         source: source.to_owned(),
@@ -144,9 +189,11 @@ fn an_ended_process_is_not_running_until_another_replaces_it() {
     let later = start + 10 * SECOND;
     let ended = statuses.collect(later);
     assert_eq!(ended.locks, []);
-    for item in [&ended.hooks[0], &ended.services[0]] {
-        assert_eq!((&*item.state, item.level), ("not running", Level::Warning));
-    }
+    let states = [&ended.hooks[0], &ended.services[0]].map(|item| (&*item.state, item.level));
+    assert_eq!(
+        states,
+        [(DEAD, Level::Problem), (NOT_RUNNING, Level::Warning)]
+    );
     assert_eq!(statuses.collect(later + 3600 * SECOND), Items::default());
     statuses.push(push("second"), later);
     assert_eq!(statuses.collect(later), push("").items);

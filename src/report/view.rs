@@ -242,7 +242,7 @@ impl Host {
         self.items = report.items.clone();
         if self.state != State::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
-                item.outdate(UNKNOWN);
+                item.outdate(UNKNOWN, Level::Warning);
             }
         }
         if (entry.contested).is_some_and(|time| now - time < CONTESTED_FOR) {

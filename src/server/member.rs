@@ -15,6 +15,7 @@ use super::inbox::inbox;
 use super::managed::ManagedTls;
 use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
+use super::reporting::keep_statuses;
 use crate::bootstrap::PreparedMember;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
 use crate::config::{Console, MemberConfig, V3Limits};
@@ -129,7 +130,7 @@ impl Member {
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
-        let reports = Reports::new(handle.clone(), local.clone(), reporter);
+        let reports = Reports::new(handle.clone(), local.clone(), reporter.clone());
         let administration = Administration::new(handle.clone(), local.clone())
             .with_reports(reports.clone())
             .with_etcd3(config.is_etcd3)
@@ -151,6 +152,9 @@ impl Member {
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
         tasks.spawn(reports.follow());
+        if let Some(reporter) = reporter {
+            tasks.spawn(keep_statuses(reporter, disk.clone()));
+        }
         let path = directory.path().to_path_buf();
         tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));
         let handlers = handlers(inbox, &disk, &handle, answers);

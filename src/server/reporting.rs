@@ -1,4 +1,4 @@
-//! The sending of this host's report, by a worker or a standby.
+//! This host's report: a worker or a standby sends it, and a member keeps its statuses across a restart.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::Tls;
@@ -25,9 +26,13 @@ use crate::report::{
     self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
 };
 use crate::transport::http;
+use crate::wal::{RealDisk, load_statuses, save_statuses};
 
 /// The time between two reports of a standby, and between two attempts of a worker to find a member that takes reports.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The longest delay until a member saves a status that has changed without a push.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the source of this host's report.
 pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter> {
@@ -51,6 +56,31 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         let expiries = ports.map(Acceptor::expiry).chain(own);
         expiries.filter(|expiry| *expiry != 0).min()
     }))
+}
+
+/// Restores the statuses of a member's last run at once. Returns the task that saves them whenever they change.
+pub(super) fn keep_statuses(reporter: Arc<Reporter>, disk: RealDisk) -> impl Future<Output = ()> {
+    let mut saved = reporter.summarize();
+    match load_statuses(&disk) {
+        Ok(None) => {}
+        Ok(Some(json)) => {
+            reporter.restore(&json);
+            saved = json;
+        }
+        Err(error) => warn!(%error, "last statuses of this host not restored"),
+    }
+    async move {
+        loop {
+            let _ = timeout(SAVE_INTERVAL, reporter.pushed.notified()).await;
+            let (json, disk) = (reporter.summarize(), disk.clone());
+            if json != saved {
+                saved.clone_from(&json);
+                if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {
+                    warn!(%error, "statuses of this host not saved for the next start");
+                }
+            }
+        }
+    }
 }
 
 /// The reports of a worker. Its poll of a member carries their digest; a report is sent only if that member lacks it.

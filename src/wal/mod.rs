@@ -32,7 +32,9 @@ pub use self::log::intact;
 pub use self::log::recover;
 pub(crate) use data_dir::foreign::find_replaced;
 pub use data_dir::notes::Note;
-pub(crate) use data_dir::notes::{ENROLMENT_FILE, load_enrolment, save_enrolment};
+pub(crate) use data_dir::notes::{
+    ENROLMENT_FILE, load_enrolment, load_statuses, save_enrolment, save_statuses,
+};
 pub use data_dir::{DataDir, Destroyed, draw_member, random_bytes, random_number};
 pub(crate) use disk::presence::{Presence, Vanished};
 pub use disk::real_disk::{RealDisk, RealFile};

@@ -152,6 +152,15 @@ tests:
       - expr: count(ALERTS{alertname="EtcdHostFailing", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: EtcdHostFailing outlasts a restart, and ignores a short fault
+    interval: 15s
+    input_series:
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n1",check="backup"}', values: 1x36 stale _ 0 0 1x10}
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n1",check="hook"}', values: 0x20 1x15 0x15}
+    promql_expr_test:
+      - expr: count by (check) (ALERTS{alertname="EtcdHostFailing", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: '{check="backup"}', value: 1}]
   - name: EtcdHostSilent
     interval: 15s
     input_series:

@@ -119,6 +119,8 @@ def check_only_root_sets_a_status(fleet, worker):
         os.seteuid(0)
     for stream in (as_nobody, worker.as_guest(), fleet.members[0].as_guest()):
         assert request(stream, "PUT", "/v2/local/status", push)[0] == 403
+    # As a worker of an earlier release forwards it.
+    assert request(fleet.members[0].as_root(), "PUT", "/v2/local/status", push, {"Via": "1.1 oxetcd"})[0] == 404
     assert request(worker.as_guest(), "PUT", "/v2/fleet", make_report("w1"))[0] == 403
     for report in (make_report("n2"), make_report("n9", role="member"), make_report("a\nb")):
         assert request(fleet.members[0].as_guest(), "PUT", "/v2/fleet", report)[0] == 403
@@ -153,6 +155,43 @@ def check_records_are_shown_and_forgotten(member, other):
         member.ctl("host", "forget", name)
         wait_for(lambda name=name: (view := read_view(other)) and name not in view, f"{name} is forgotten")
         assert "there is no host" in member.ctl("host", "forget", name, status=4)
+
+
+def test_a_dead_hook_is_a_problem_also_after_a_restart(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.members[0].start().wait_until_served()
+    hooks, state = fleet.folder / "hooks.d", fleet.folder / "state"
+    for folder in (hooks, state):
+        folder.mkdir(0o755)
+    running = {}
+    for name in ("killed", "stopped"):
+        (hooks / f"{name}.yaml").write_text("key: /config/app\ncommand: [/bin/true]\n")
+        running[name] = start_ctl(member, name, "hook", "run", "--dir", hooks, "--state-dir", state, name)
+        wait_for_host(member, "n1", lambda host, name=name: (name, "up to date") in list_states(host))
+        wait_for((state / f"{name}.status").exists, f"{name} has a status file")
+    running["stopped"].terminate()
+    assert running["stopped"].wait(TIMEOUT) == 0
+    running["killed"].kill()
+    running["killed"].wait(TIMEOUT)
+
+    def check(*states):
+        def list_hooks(host):
+            return [(hook["state"], hook["level"]) for hook in host["hooks"]]
+
+        wait_for_host(member, "n1", lambda host: list_hooks(host) == [*zip(states, ("problem", "warning"), strict=True)])
+        assert 'oxetcd_hosts_failing{check="hook"} 1' in request(member.as_guest(), "GET", "/metrics")[1]
+        problems = [one["finding"] for one in json.loads(member.diagnose()) if one["level"] == "problem"]
+        assert any(problem.startswith(f"n1: hook killed: {states[0]}") for problem in problems), problems
+
+    member.ctl("host", "report", "--state-dir", state)
+    check("dead", "not running")
+    saved = member.data / "statuses"
+    wait_for(lambda: saved.exists() and '"dead"' in saved.read_text(), "the member saves the fault")
+    member.stop()
+    member.start().wait_until_served()
+    check("unknown", "unknown")
+    member.ctl("host", "report", "--state-dir", state)
+    check("dead", "not running")
 
 
 def test_an_enrolled_host_reports_only_itself(programs, processes):

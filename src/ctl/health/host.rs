@@ -61,6 +61,10 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             "a change has failed on another host: see etcdctl rollout status",
         ),
         Condition::Queued => return (Level::Good, None),
+        Condition::NotRunning if hook.is_dead() => (
+            Level::Problem,
+            "the process of a hook has died: see journalctl -u etcd-hooks, then systemctl start etcd-hooks",
+        ),
         Condition::NotRunning => (
             Level::Warning,
             "start the hooks with systemctl start etcd-hooks",

@@ -19,7 +19,7 @@ pub enum Note {
 }
 
 /// All files, and the names under which they are written.
-pub(crate) const NOTE_FILES: [&str; 8] = [
+pub(crate) const NOTE_FILES: [&str; 10] = [
     "standby",
     "standby.tmp",
     "members",
@@ -28,6 +28,8 @@ pub(crate) const NOTE_FILES: [&str; 8] = [
     "forced.tmp",
     ENROLMENT_FILE,
     ENROLMENT_FILE_NEXT,
+    STATUSES_FILE,
+    STATUSES_FILE_NEXT,
 ];
 
 /// The key and the CAs of an enrolled worker, and the name under which they are written.
@@ -47,6 +49,21 @@ pub(crate) fn load_enrolment<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, Stora
 pub(crate) fn save_enrolment<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
     let replaced = replace(disk, ENROLMENT_FILE, ENROLMENT_FILE_NEXT, bytes);
     replaced.map_err(StorageError::io(disk, "write", ENROLMENT_FILE))
+}
+
+/// The last statuses of a member's host, and the name under which they are written.
+const STATUSES_FILE: &str = "statuses";
+const STATUSES_FILE_NEXT: &str = "statuses.tmp";
+
+/// Reads the last statuses; none if there are none.
+pub(crate) fn load_statuses<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, StorageError> {
+    read_file(disk, STATUSES_FILE, BYTES_MAX).map_err(StorageError::io(disk, "read", STATUSES_FILE))
+}
+
+/// Replaces them durably.
+pub(crate) fn save_statuses<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
+    let replaced = replace(disk, STATUSES_FILE, STATUSES_FILE_NEXT, bytes);
+    replaced.map_err(StorageError::io(disk, "write", STATUSES_FILE))
 }
 
 /// The record of a takeover from etcd, and the name under which it is written. It outlasts the member.

@@ -35,9 +35,13 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for an exchange with one member. What has arrived until then is kept.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The numbers of entries in one response, without and with their reports. Both stay below the 1 MiB of a response.
+/// The number of entries in one response without reports, and the length at which one with reports ends. Both stay below
+/// the 1 MiB of a response.
 const ENTRIES_MAX: usize = 1500;
-const REPORTS_MAX: usize = 24;
+const REPORTS_BYTES_MAX: usize = 900 << 10;
+
+/// The number of names in one request, which has 64 KiB.
+const NAMES_MAX: usize = 120;
 
 /// The directory for which `guest` needs the permission to write if hosts report without a certificate. It has no keys.
 const GUEST_DIRECTORY: &str = "/_etcd/reports";
@@ -67,6 +71,7 @@ struct Peer {
 enum Query {
     /// The entries that follow this name, without their reports.
     After(String),
+    /// The entries with these sorted names and their reports, as far as they fit.
     Reports(Vec<String>),
 }
 
@@ -136,7 +141,15 @@ impl Reports {
             return Err(ReportRefusal::NotOwn);
         }
         let stored = self.lock_table().store(digest, report, Instant::now());
-        stored.map_err(|Full| ReportRefusal::Full)
+        stored.map_err(|Full| self.publish(ReportRefusal::Full))
+    }
+
+    /// Shows a refusal in the report of this member, since the refused host may not be listed at all.
+    fn publish(&self, refusal: ReportRefusal) -> ReportRefusal {
+        if let Some(own) = &self.own {
+            own.record_refusal(refusal.to_string());
+        }
+        refusal
     }
 
     fn authorize(&self, name: &str, proof: Proof) -> Result<(), ReportRefusal> {
@@ -154,7 +167,7 @@ impl Reports {
         };
         match proof {
             Proof::Enrolment(key) if !is_own(key) => Err(ReportRefusal::NotOwn),
-            Proof::None if !is_guest_allowed() => Err(ReportRefusal::Unproved),
+            Proof::None if !is_guest_allowed() => Err(self.publish(ReportRefusal::Unproved)),
             Proof::None | Proof::Certificate if store.hosts().get(name).is_some() => {
                 Err(ReportRefusal::NameTaken)
             }
@@ -271,8 +284,11 @@ impl Reports {
         loop {
             let (entries, asked) = self.ask(member, &Query::After(after)).await?;
             let last = entries.get(ENTRIES_MAX - 1).map(|last| last.name.clone());
-            for names in self.merge(entries, asked).chunks(REPORTS_MAX) {
-                let (entries, asked) = self.ask(member, &Query::Reports(names.to_vec())).await?;
+            let mut wanted = self.merge(entries, asked);
+            while !wanted.is_empty() {
+                let names = wanted.iter().take(NAMES_MAX).cloned().collect();
+                let (entries, asked) = self.ask(member, &Query::Reports(names)).await?;
+                wanted.retain(|name| entries.last().is_some_and(|last| *name > last.name));
                 self.merge(entries, asked);
             }
             let Some(last) = last else {
@@ -323,8 +339,13 @@ impl Reports {
         let entries: Vec<_> = match query {
             Query::After(name) => table.list(&name, now).take(ENTRIES_MAX).collect(),
             Query::Reports(names) => {
-                let names = names.iter().take(REPORTS_MAX);
-                names.filter_map(|name| table.read(name, now)).collect()
+                let mut bytes = 0;
+                let entries = names.iter().filter_map(|name| table.read(name, now));
+                let fits = |entry: &SharedEntry| {
+                    bytes += to_json(entry).len();
+                    bytes < REPORTS_BYTES_MAX
+                };
+                entries.take_while(fits).collect()
             }
         };
         drop(table);

@@ -124,6 +124,9 @@ pub(crate) struct Report {
     pub(crate) is_starting: bool,
     /// The first expiry of its certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
+    /// The reason for which this member has just refused the report of another host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) refusal: Option<String>,
     #[serde(flatten)]
     pub(crate) items: Items,
 }
@@ -234,7 +237,7 @@ impl Report {
     /// Applies the limits of [`Items::bound`] to the whole report, except its name.
     fn bound(&mut self) {
         let optional = self.hostname.iter_mut().chain(&mut self.address);
-        for text in optional.chain([&mut self.version]) {
+        for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
             clean(text, NAME_BYTES_MAX);
         }
         self.items.bound();

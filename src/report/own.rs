@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::local::Statuses;
+use super::table::SILENCE;
 use super::{Items, Level, Push, Report, Role, UNKNOWN, to_json};
 
 /// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
@@ -31,6 +32,8 @@ struct State {
     statuses: Statuses,
     /// The items from before the start that were not pushed since.
     earlier: Items,
+    /// The time and the reason of the last refusal of another host's report.
+    refusal: Option<(Instant, String)>,
 }
 
 /// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
@@ -51,6 +54,7 @@ impl Reporter {
                 report,
                 statuses: Statuses::default(),
                 earlier: Items::default(),
+                refusal: None,
             }),
             find_expiry: Box::new(find_expiry),
             created: Instant::now(),
@@ -70,12 +74,19 @@ impl Reporter {
         self.pushed.notify_one();
     }
 
+    /// Records that this member has refused the report of another host.
+    pub(crate) fn record_refusal(&self, reason: String) {
+        self.state().refusal = Some((Instant::now(), reason));
+    }
+
     /// Returns the current report.
     pub(crate) fn report(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
+        state.refusal.take_if(|(time, _)| time.elapsed() >= SILENCE);
         let mut report = Report {
             certificate_expiry,
+            refusal: state.refusal.clone().map(|(_, reason)| reason),
             is_starting: self.created.elapsed() < STARTING_FOR,
             items: state.statuses.collect(Instant::now()),
             ..state.report.clone()

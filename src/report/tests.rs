@@ -28,6 +28,7 @@ fn report(name: &str, items: Items) -> Report {
         started: 100,
         is_starting: false,
         certificate_expiry: None,
+        refusal: None,
         items,
     }
 }

@@ -244,6 +244,9 @@ impl Host {
             for item in self.items.lists_mut().into_iter().flatten() {
                 item.outdate(UNKNOWN, Level::Warning);
             }
+        } else if let Some(reason) = &report.refusal {
+            let text = format!("refuses the report of a host: {reason}");
+            self.add_problem(Level::Warning, Check::Report, text);
         }
         if (entry.contested).is_some_and(|time| now - time < CONTESTED_FOR) {
             let text = "two daemons report under this name";

@@ -45,6 +45,7 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         started: Timestamp::now().as_millisecond(),
         is_starting: true,
         certificate_expiry: None,
+        refusal: None,
         items: Items::default(),
     };
     let tls = tls.clone();

@@ -68,7 +68,8 @@ def test_every_member_knows_every_host(programs, processes):
     assert "n1" in json.loads(request(second.as_root(), "GET", "/v2/fleet")[1])["unreached"]
     assert wait_for_host(third, "w 2", lambda host: host["state"] == "silent")["level"] == "problem"
     wait_for_host(third, "n1", lambda host: host["state"] == "silent")
-    assert "w 2: silent for" in third.diagnose()
+    [silent] = (one for one in json.loads(third.diagnose()) if one["finding"].startswith("w 2: silent for"))
+    assert silent["advice"].startswith("it may report to ")
     assert "(silent)" in third.ctl("host", "list")
     check_records_are_shown_and_forgotten(second, third)
 
@@ -239,6 +240,7 @@ def test_with_access_control_a_report_needs_a_certificate_or_a_permission(progra
         member.ctl(*command.split())
     start_worker(fleet, "w1", member).wait_for_log("a host needs a certificate to report")
     assert read_view(member).keys() == {"n1"}
+    wait_for(lambda: "n1: refuses the report of a host: with access control" in member.diagnose(), "doctor warns")
     assert request(member.as_guest(), "GET", "/v2/fleet")[0] == 401
     member.ctl("role", "grant", "guest", "--path", "/_etcd/reports/w1", "--write")
     wait_for_host(member, "w1")

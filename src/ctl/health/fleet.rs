@@ -6,7 +6,7 @@ use crate::client::FleetError;
 use crate::client::report::read_own_report;
 use crate::ctl::session::Session;
 use crate::plural::counted;
-use crate::report::view::{Check, Host, Problem, Role, State};
+use crate::report::view::{Check, Host, Problem, Role, State, View};
 use crate::report::{self, Report};
 
 const CHECK: &str = "hosts";
@@ -14,12 +14,18 @@ const CHECK: &str = "hosts";
 /// The number of findings that are listed, the worst first; a last one counts the others.
 const FINDINGS_MAX: usize = 20;
 
-/// Names the problems of all hosts. A member of an earlier release gives no finding.
+/// Names the problems of all hosts. A cluster of an earlier release gives no finding.
 pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding> {
-    let mut hosts = match session.client.read_fleet().await {
-        Ok(view) => view.hosts,
-        Err(FleetError::Unsupported) => return Vec::new(),
-        Err(error @ (FleetError::Denied | FleetError::Unreachable(_) | FleetError::Other(_))) => {
+    let mut answers = (survey.members.iter()).filter_map(|one| one.answer.as_ref().ok());
+    let has_reports = answers.any(|one| one.metrics.all("oxetcd_hosts").next().is_some());
+    let View {
+        member,
+        unreached,
+        mut hosts,
+    } = match session.client.read_fleet().await {
+        Ok(view) => view,
+        Err(FleetError::Unsupported) if !has_reports => return Vec::new(),
+        Err(error) => {
             if matches!(error, FleetError::Denied)
                 && let Ok(own) = read_own_report(&session.client).await
                 && own.role != report::Role::Member
@@ -43,7 +49,17 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
                 || problem.check == Check::Silent && is_down(&host.name)
         };
         let problems = host.problems.iter().filter(|problem| !is_named(problem));
-        findings.extend(problems.map(|problem| to_finding(host, problem)));
+        findings.extend(problems.map(|problem| {
+            let mut found = to_finding(host, problem);
+            if problem.check == Check::Silent && !host.role.is_member() && !unreached.is_empty() {
+                let others = unreached.join(", ");
+                found.advice = format!(
+                    "it may report to {others}, whose reports {member} lacks; else {}",
+                    found.advice
+                );
+            }
+            found
+        }));
         findings.extend(host.drain.iter().map(|drain| {
             let text = format!("{}: drained: {}", host.name, drain.reason);
             let advice = format!("when it is ready: etcdctl host resume {}", host.name);

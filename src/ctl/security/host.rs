@@ -130,6 +130,12 @@ fn expect(answer: Answer) -> Result<Answer, Exit> {
         return Ok(answer);
     }
     let verdict: Verdict = serde_json::from_slice(&answer.body).unwrap_or_default();
+    if answer.status == 404 && verdict.message.is_none() {
+        return Err(Exit::refused(format!(
+            "{}: the release of this member has no records of hosts: upgrade it, or ask another member",
+            answer.member
+        )));
+    }
     Err(verdict
         .message
         .map_or_else(|| Exit::from_answer(&answer), Exit::refused))

@@ -4,7 +4,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 
 use super::local::Statuses;
 use super::table::SILENCE;
@@ -22,8 +21,6 @@ pub(crate) struct Reporter {
     /// Returns the first expiry of the certificates in use.
     find_expiry: Box<dyn Fn() -> Option<i64> + Send + Sync>,
     created: Instant,
-    /// The signal that a process has pushed its status.
-    pub(crate) pushed: Notify,
 }
 
 struct State {
@@ -34,6 +31,7 @@ struct State {
     earlier: Items,
     /// The time and the reason of the last refusal of another host's report.
     refusal: Option<(Instant, String)>,
+    on_push: Box<dyn Fn() + Send>,
 }
 
 /// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
@@ -55,10 +53,10 @@ impl Reporter {
                 statuses: Statuses::default(),
                 earlier: Items::default(),
                 refusal: None,
+                on_push: Box::new(|| {}),
             }),
             find_expiry: Box::new(find_expiry),
             created: Instant::now(),
-            pushed: Notify::new(),
         }
     }
 
@@ -70,8 +68,14 @@ impl Reporter {
 
     /// Replaces the items of one process.
     pub(crate) fn push(&self, push: Push) {
-        self.state().statuses.push(push, Instant::now());
-        self.pushed.notify_one();
+        let mut state = self.state();
+        state.statuses.push(push, Instant::now());
+        (state.on_push)();
+    }
+
+    /// Sets the function that is called after each push. It must not use this reporter.
+    pub(crate) fn set_on_push(&self, on_push: impl Fn() + Send + 'static) {
+        self.state().on_push = Box::new(on_push);
     }
 
     /// Records that this member has refused the report of another host.

@@ -9,7 +9,7 @@ use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -70,9 +70,12 @@ pub(super) fn keep_statuses(reporter: Arc<Reporter>, disk: RealDisk) -> impl Fut
         }
         Err(error) => warn!(%error, "last statuses of this host not restored"),
     }
+    let pushed = Arc::new(Notify::new());
+    let signal = pushed.clone();
+    reporter.set_on_push(move || signal.notify_one());
     async move {
         loop {
-            let _ = timeout(SAVE_INTERVAL, reporter.pushed.notified()).await;
+            let _ = timeout(SAVE_INTERVAL, pushed.notified()).await;
             let (json, disk) = (reporter.summarize(), disk.clone());
             if json != saved {
                 saved.clone_from(&json);

@@ -179,7 +179,8 @@ def test_a_dead_hook_is_a_problem_also_after_a_restart(programs, processes):
         def list_hooks(host):
             return [(hook["state"], hook["level"]) for hook in host["hooks"]]
 
-        wait_for_host(member, "n1", lambda host: list_hooks(host) == [*zip(states, ("problem", "warning"), strict=True)])
+        expected = [(states[0], "problem"), (states[1], "warning")]
+        wait_for_host(member, "n1", lambda host: list_hooks(host) == expected)
         assert 'oxetcd_hosts_failing{check="hook"} 1' in request(member.as_guest(), "GET", "/metrics")[1]
         problems = [one["finding"] for one in json.loads(member.diagnose()) if one["level"] == "problem"]
         assert any(problem.startswith(f"n1: hook killed: {states[0]}") for problem in problems), problems

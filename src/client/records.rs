@@ -65,11 +65,6 @@ impl Client {
         self.send_as_host(&Request::page("/v2/self")).await
     }
 
-    /// Fetches the drains of this host. Linearizable.
-    pub(crate) async fn fetch_own_drains(&self) -> Result<HostDrains, RecordError> {
-        self.send_as_host(&Request::page("/v2/self")).await
-    }
-
     /// Fetches the name of this host, which needs no quorum.
     pub(crate) async fn fetch_own_name(&self) -> Result<String, RecordError> {
         let name: OwnName = self.send_as_host(&Request::page("/v2/self/name")).await?;
@@ -87,7 +82,7 @@ impl Client {
             return Err(Error::NoMember(Vec::new()).into());
         }
         let ask = async |member: &Address| {
-            let response = self.send_to(member, &request).await;
+            let response = self.send_with_any_rights(member, &request).await;
             let response = response
                 .map_err(|failure| Error::NoMember(vec![(member.clone(), failure.cause)]))?;
             match parse(&response) {

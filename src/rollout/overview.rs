@@ -69,12 +69,22 @@ pub(crate) struct OwnRecords {
     pub(crate) turns: Vec<Group>,
 }
 
-/// The drains of one host. The JSON of [`OwnRecords`] has the same fields.
+/// The drains of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostDrains {
     pub(crate) host: String,
     pub(crate) revision: u64,
     pub(crate) drains: Vec<Drain>,
+}
+
+impl From<OwnRecords> for HostDrains {
+    fn from(own: OwnRecords) -> Self {
+        Self {
+            host: own.host,
+            revision: own.revision,
+            drains: own.drains,
+        }
+    }
 }
 
 /// The name of the caller's host.

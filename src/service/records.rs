@@ -59,20 +59,11 @@ impl Service {
         host: &str,
     ) -> Result<HostDrains, RecordError> {
         let store = self.read_latest().await?;
-        let OwnRecords {
-            host,
-            revision,
-            mut drains,
-            ..
-        } = store.records().own(host);
+        let mut own = HostDrains::from(store.records().own(host));
         if !may_read_drains(&store, caller) {
-            drains.iter_mut().for_each(|drain| drain.reason.clear());
+            own.drains.iter_mut().for_each(|drain| drain.reason.clear());
         }
-        Ok(HostDrains {
-            host,
-            revision,
-            drains,
-        })
+        Ok(own)
     }
 
     /// Prepares [`Service::wait_for_drains`]. It needs a quorum only if this member is behind the revision `after`.

@@ -1,4 +1,4 @@
-"""Locks and announcers on a host whose member is cut off or down, with TLS and access control."""
+"""Locks and announcers on a host whose member is cut off or down, with access control. Needs root."""
 
 from fixture.gateway import Gateway
 from fixture.members import ROOT
@@ -47,7 +47,9 @@ def test_they_fail_over_and_still_follow_the_drain(programs, start_cluster, proc
         assert job.wait(TIMEOUT) == 4 and DRAINED in processes.read_log("job")
         # The member itself never learns of the drain.
         start("late", *AS_USER, *JOB)
-        for name in ("v2", "v3", "late"):
+        listed = [f"{own.client_url},{leader.client_url}", "--no-sync"]
+        processes.start("listed", *etcdctl, *listed, *AS_USER, "announce", "/jobs/listed", "up")
+        for name in ("v2", "v3", "late", "listed"):
             wait_for_log(name, DRAINED)
         wait_for_log("early", "this host is drained: new disk")
         assert (operate("ls", "/jobs"), operate("v3", "get", "/jobs/v3")) == ("/jobs/lock\n", "")
@@ -59,3 +61,19 @@ def test_they_fail_over_and_still_follow_the_drain(programs, start_cluster, proc
         operate("host", "resume", own.name)
         wait_for_log("late", "running")
         wait_for(lambda: operate("v3", "get", "/jobs/v3"), "the key is back")
+
+
+def test_root_at_the_socket_follows_the_drain_as_a_guest_of_another_member(programs, start_cluster, processes):
+    cluster = start_cluster()
+    leader, own = cluster.leader(), cluster.follower()
+    socket = processes.folder / "own.sock"
+    own.stop()
+    own.options = ["-unix-socket", socket]
+    own.start()
+    cluster.enable_access_control()
+    etcdctl = [programs / "etcdctl", "-C"]
+    job = processes.start("job", *etcdctl, f"unix://{socket},{own.client_url}", *JOB[:2], "--ttl", "600", *JOB[2:])
+    wait_for(lambda: "running" in processes.read_log("job"), "the job runs")
+    own.kill()
+    run(*etcdctl, leader.client_url, *AS_ROOT, "host", "drain", own.name)
+    assert job.wait(TIMEOUT) == 4 and DRAINED in processes.read_log("job")

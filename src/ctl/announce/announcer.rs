@@ -220,7 +220,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         Ok(())
     }
 
-    /// Fails if the host is drained. Its last known state counts only while the cluster responds and its daemon does not.
+    /// Fails if the host is drained. Its last known state counts only while the cluster serves the key and the check still fails.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), Failure> {
         let limit = self.entry.request_timeout();
         let mut checked = self.drain.check(limit).await;

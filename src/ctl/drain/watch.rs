@@ -27,7 +27,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 /// The delay after a request that failed, and the shortest time between two checks.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// The time for the local daemon to respond, before the other members are asked too.
+/// The longest time for the local daemon to respond, before the other members are asked too.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
 /// The time after which a server without drains is asked again, since it may have been upgraded.
@@ -78,7 +78,7 @@ pub(in crate::ctl) struct DrainWatch {
 }
 
 /// The response to a check.
-pub(in crate::ctl) enum Checked {
+enum Checked {
     ByDaemon(HostDrains),
     ByOtherMember(HostDrains),
     /// Drains do not apply to this command.
@@ -145,8 +145,12 @@ impl Daemon {
         matches!((self.cluster.cluster_id(), self.client.cluster_id()), (Some(one), Some(other)) if one != other)
     }
 
-    /// Fetches the drains from the daemon or, if that fails or is slow, from another member.
-    async fn fetch(&self, name: &mut Option<String>) -> Result<Checked, RecordError> {
+    /// Fetches the drains from the daemon or, if that fails or takes longer than `hedge`, from another member.
+    async fn fetch(
+        &self,
+        name: &mut Option<String>,
+        hedge: Duration,
+    ) -> Result<Checked, RecordError> {
         let accept_final = |error: RecordError| {
             if error.is_final() {
                 Ok(Checked::Inapplicable)
@@ -155,7 +159,7 @@ impl Daemon {
             }
         };
         let mut local = pin!(async {
-            let fetched = self.client.fetch_own_drains().await;
+            let fetched = self.client.fetch_own_records().await.map(HostDrains::from);
             let fetched = fetched.map(Checked::ByDaemon).or_else(accept_final);
             fetched.inspect_err(|_| _ = self.client.reload_credentials())
         });
@@ -163,7 +167,7 @@ impl Daemon {
             let fetched = self.fetch_elsewhere(name).await;
             fetched.map(Checked::ByOtherMember).or_else(accept_final)
         });
-        match timeout(HEDGE_AFTER, &mut local).await {
+        match timeout(hedge, &mut local).await {
             Ok(Ok(checked)) => Ok(checked),
             Ok(Err(error)) => other.await.or(Err(error)),
             Err(_) => {
@@ -179,7 +183,7 @@ impl Daemon {
             None => name.insert(self.client.fetch_own_name().await?),
         };
         let (mut others, local) = (self.cluster.members(), self.client.members());
-        others.retain(|member| !local.contains(member));
+        others.retain(|member| local.first() != Some(member));
         self.cluster.fetch_drains(name, &others).await
     }
 }
@@ -233,22 +237,22 @@ impl DrainWatch {
     }
 
     /// Updates the state by a linearizable read.
-    pub(in crate::ctl) async fn check(&self, limit: Duration) -> Result<Checked, String> {
+    pub(in crate::ctl) async fn check(&self, limit: Duration) -> Result<(), String> {
         let Some(daemon) = &self.daemon else {
-            return Ok(Checked::Inapplicable);
+            return Ok(());
         };
-        let checked = timeout(limit, self.read(daemon))
-            .await
-            .unwrap_or_else(|_| Err(String::from("no response")));
-        if checked.is_err() && daemon.is_optional && self.state() == HostState::Unknown {
-            self.state.send_replace(HostState::Active);
-        }
+        let checked = self.read(daemon, limit).await.map(drop);
         checked.map_err(|why| format!("cannot tell whether this host is drained: {why}"))
     }
 
-    async fn read(&self, daemon: &Daemon) -> Result<Checked, String> {
+    async fn read(&self, daemon: &Daemon, limit: Duration) -> Result<Checked, String> {
+        let checked = timeout(limit, self.update(daemon, HEDGE_AFTER.min(limit / 3))).await;
+        checked.unwrap_or_else(|_| Err(String::from("no response")))
+    }
+
+    async fn update(&self, daemon: &Daemon, hedge: Duration) -> Result<Checked, String> {
         let mut name = self.name.lock().await;
-        let checked = match daemon.fetch(&mut name).await {
+        let checked = match daemon.fetch(&mut name, hedge).await {
             _ if daemon.is_foreign().await => Checked::Inapplicable,
             fetched => fetched.map_err(|error| error.to_string())?,
         };
@@ -267,17 +271,21 @@ impl DrainWatch {
 
     /// Keeps the state current. Never returns.
     pub(in crate::ctl) async fn follow<T>(&self) -> T {
-        let Some(Daemon { client, .. }) = &self.daemon else {
+        let Some(daemon) = &self.daemon else {
             return pending().await;
         };
         loop {
-            match self.check(CHECK_TIMEOUT).await {
+            match self.read(daemon, CHECK_TIMEOUT).await {
                 // The poll is only a trigger: a member that lags behind may respond to it.
                 Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
-                    let poll = timeout(POLL_TIMEOUT, client.wait_for_own_drains(revision));
+                    let poll = timeout(POLL_TIMEOUT, daemon.client.wait_for_own_drains(revision));
                     let _ = tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable) => sleep(UNSUPPORTED_PAUSE).await,
+                // Only here: the limit of another check may be too short to conclude that.
+                Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
+                    self.state.send_replace(HostState::Active);
+                }
                 Ok(Checked::ByOtherMember(_)) | Err(_) => sleep(RETRY_AFTER).await,
             }
         }

@@ -50,6 +50,7 @@ pub(crate) use event::run::RunError;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
+pub(crate) use reconcile::quote::is_name;
 pub(crate) use reconcile::{
     ClaimError, Previewer, StatePlan, check_templates, read_state, request_retry,
 };

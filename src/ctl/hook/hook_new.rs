@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{api_option, read_api};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
-use crate::hook::Api;
+use crate::hook::{Api, is_name};
 
 /// The text of a new file; `NAME` stands for the name of the hook.
 const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
@@ -81,10 +81,7 @@ pub(crate) fn run(
     directory: &Path,
 ) -> Result<(), Exit> {
     let name = args::text(matches, "name").unwrap_or_default();
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        || !name.bytes().all(is_allowed)
-    {
+    if !is_name(name) {
         let message =
             format!("hook new: {name:?} is not a valid name, expected letters, digits, -, _ and .");
         return Err(Exit::usage(message));

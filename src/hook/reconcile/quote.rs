@@ -35,7 +35,7 @@ pub(super) fn is_host(text: &str) -> bool {
 }
 
 /// Whether a text has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
-pub(super) fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.starts_with(|first: char| first.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)
 }

@@ -126,6 +126,11 @@ impl Backup {
         self.store.hosts().is_managed
     }
 
+    /// Returns whether a hook with `rollout` is registered in it.
+    pub(crate) fn has_rollouts(&self) -> bool {
+        !self.store.records().rollouts.is_empty()
+    }
+
     /// Its tree as a server would have shown it when the backup was made.
     pub fn tree(&self) -> Node {
         let root = self.store.get(&Key::root());

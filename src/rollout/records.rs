@@ -141,6 +141,14 @@ impl Records {
         Ok(Verdict::Accepted)
     }
 
+    /// Counts each host as changing until it reports, since a restore or a recovery loses the turns that were granted later.
+    pub(crate) fn presume_turns(&mut self) {
+        for (group, mut rollout) in self.rollouts.clone() {
+            rollout.presume_turns(self.revision);
+            self.rollouts.insert(group, rollout);
+        }
+    }
+
     /// Returns the rollouts in which a host is registered.
     pub(super) fn rollouts_of<'a>(
         &'a self,

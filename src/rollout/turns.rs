@@ -220,6 +220,14 @@ impl Rollout {
         is_meant
     }
 
+    /// Gives each host that is not released a turn, which its next step returns unless it is changing or broken.
+    pub(super) fn presume_turns(&mut self, revision: u64) {
+        for (name, mut own) in self.hosts.clone() {
+            own.reclaim_turn(revision);
+            self.hosts.insert(name, own);
+        }
+    }
+
     fn others<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a String, &'a Registration)> {
         self.hosts.iter().filter(move |(name, _)| *name != host)
     }

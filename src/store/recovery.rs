@@ -41,7 +41,8 @@ impl Store {
     }
 
     /// Skips to the index that is `now` in microseconds, which no cluster outruns and which is exact as a JSON number, and
-    /// to the revision for `now`. Returns false if the clock is behind the index, which then rises by [`SKIPPED`].
+    /// to the revision for `now`. Returns false if the clock is behind the index, which then rises by [`SKIPPED`]. The hosts of
+    /// rollouts count as changing from then on, until they report.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // A host without a real-time clock starts near 1970.
@@ -52,6 +53,7 @@ impl Store {
             self.index.saturating_add(SKIPPED)
         };
         self.history = History::new(self.history.limits(), self.index);
+        self.records.presume_turns();
         if self.has_v3() {
             let written = self.wall_clock_zero.as_nanos();
             let written = written.saturating_add(self.clock.as_nanos());

@@ -296,6 +296,12 @@ pub(in crate::ctl) fn restore_as(
              managed and the secret, check etcdctl host list --enrolled, and revoke them again",
         );
     }
+    if backup.has_rollouts() {
+        stderr::line(
+            "warning: rollouts wait until each host of this backup has reported (etcdctl host forget removes one that is gone); \
+             a host that registered later counts towards at-once only from its next report",
+        );
+    }
     let v3 = backup.v3_summary();
     let v3_text = describe_v3(v3);
     if let Some(count) = args::read_number(matches, "bump-revision") {

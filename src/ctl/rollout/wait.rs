@@ -189,10 +189,10 @@ fn explain(rollout: &ListedRollout, targets: &Targets, silent: &Silent) -> Vec<S
         )
     });
     let hosts = targets.pending(rollout).map(|host| {
-        let phase = if host.phase == Phase::Applied {
-            "has not asked for a turn"
-        } else {
-            name_phase(rollout, host.phase)
+        let phase = match (host.phase == Phase::Applied, host.has_turn) {
+            (true, true) => "has not reported since the restore",
+            (true, false) => "has not asked for a turn",
+            (false, _) => name_phase(rollout, host.phase),
         };
         let is_silent = silent.as_ref().is_ok_and(|all| all.contains(&host.name));
         let notes = [

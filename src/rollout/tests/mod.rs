@@ -204,10 +204,26 @@ fn a_broken_host_keeps_its_turn_also_when_reinstalled_and_goes_last_when_release
 }
 
 #[test]
-fn a_broken_host_counts_again_after_a_restore() {
+fn a_broken_host_that_a_backup_lacks_counts_from_its_report() {
     let mut records = Records::default();
     records.send("a", failed(view(10, "x"), Phase::Failed));
     assert_eq!(records.ask("b", 20, "y"), "busy a");
+}
+
+#[test]
+fn after_a_restore_each_known_host_counts_until_it_reports_or_is_released() {
+    let mut records = Records::default();
+    for host in ["a", "b", "gone"] {
+        records.pass(host, 5, "x");
+    }
+    records.presume_turns();
+    assert_eq!(records.ask("a", 20, "y"), "busy b");
+    records.pass("b", 20, "y");
+    assert_eq!(records.ask("a", 20, "y"), "busy gone");
+    records.order(Some("gone"), records.revision);
+    records.presume_turns();
+    records.pass("b", 20, "y");
+    assert_eq!(records.ask("a", 20, "y"), "ok");
 }
 
 #[test]

@@ -35,6 +35,8 @@ enum Bug {
     Unfenced,
     /// A host forgets its progress in a crash.
     Forgetful,
+    /// A restored cluster knows only the turns of its backup.
+    Trusting,
 }
 
 #[derive(Clone, Debug)]
@@ -95,8 +97,8 @@ struct World {
     history: Vec<(u64, Value)>,
     records: Records,
     backup: Option<Records>,
-    /// Whether a restore has lost turns, so that the limit cannot hold until the hosts have reported.
-    is_restored: bool,
+    /// Whether a restore has lost a registration or has changed who is released, so that the limit need not hold.
+    is_unbounded: bool,
     hosts: Vec<Host>,
     at_once: usize,
     /// The position in the history that the cluster knows to have broken a host.
@@ -141,7 +143,7 @@ impl World {
             history: vec![(1, 0)],
             records: Records::default(),
             backup: None,
-            is_restored: false,
+            is_unbounded: false,
             at_once: at_once as usize,
             halted: None,
             attempts: BTreeMap::new(),
@@ -172,7 +174,7 @@ impl World {
             return Ok(());
         }
         // Requests from the time of the faults may still arrive.
-        self.is_restored = false;
+        self.is_unbounded = false;
         for bad in [1010 + BREAKS, 1020 + BREAKS] {
             self.write(bad);
             self.run_for(4000)?;
@@ -302,17 +304,34 @@ impl World {
             18 if self.happens(300, "backup") => self.backup = Some(self.records.clone()),
             19 => {
                 if let Some(backup) = self.backup.take() {
-                    self.coverage.insert("restore");
-                    (self.records, self.is_restored) = (backup, true);
-                    (self.events).retain(|_, event| !matches!(event, Event::Deliver(..)));
-                    let value = self.random.pick(&self.history).1;
-                    self.write(value);
+                    self.restore(backup);
                 }
             }
             _ => {}
         }
         let delay = self.random.below(1800);
         self.schedule(delay, Event::Fault);
+    }
+
+    fn restore(&mut self, backup: Records) {
+        let list_released = |world: &Self| -> Vec<_> {
+            let records = (0..world.hosts.len()).map(|host| world.record(host));
+            records.map(|own| Some(own?.rank == Rank::Last)).collect()
+        };
+        let before = list_released(self);
+        self.records = backup;
+        self.is_unbounded |= list_released(self) != before;
+        self.coverage.insert(if self.is_unbounded {
+            "restore of other hosts"
+        } else {
+            "restore"
+        });
+        if self.bug != Some(Bug::Trusting) {
+            self.records.presume_turns();
+        }
+        (self.events).retain(|_, event| !matches!(event, Event::Deliver(..)));
+        let value = self.random.pick(&self.history).1;
+        self.write(value);
     }
 
     fn release(&mut self, host: usize) {
@@ -445,7 +464,7 @@ fn no_more_than_at_once_hosts_are_down_and_a_good_change_reaches_all() {
         }
         coverage.extend(world.coverage);
     }
-    assert!(only.is_some() || coverage.len() == 21, "{coverage:?}");
+    assert!(only.is_some() || coverage.len() == 22, "{coverage:?}");
 }
 
 fn find(bug: Bug) -> String {
@@ -464,4 +483,9 @@ fn a_late_duplicate_that_ends_a_newer_turn_is_found() {
 #[test]
 fn a_host_that_forgets_its_change_in_a_crash_is_found() {
     assert_ne!(find(Bug::Forgetful), "");
+}
+
+#[test]
+fn a_turn_that_a_restore_loses_is_found() {
+    assert_ne!(find(Bug::Trusting), "");
 }

@@ -145,7 +145,7 @@ impl World {
             self.hosts[*number].is_down && !self.hosts[*number].is_new && !is_released
         };
         let down: Vec<usize> = (0..self.hosts.len()).filter(counts).collect();
-        if down.len() > self.at_once && !self.is_restored {
+        if down.len() > self.at_once && !self.is_unbounded {
             return Err(format!("too many hosts are down: {down:?}"));
         }
         Ok(())

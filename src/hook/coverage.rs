@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::subject::Subject;
 use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::{Client, Error, Get};
+use crate::rollout::Gap;
 
 /// The keys that a listing has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,15 @@ impl Coverage {
     /// Returns whether the operator is to be warned.
     pub(super) fn is_partial(self) -> bool {
         !matches!(self, Self::Whole | Self::Prefix)
+    }
+
+    /// Returns the keys that may be left out, for a rollout.
+    pub(super) fn to_gap(self) -> Option<Gap> {
+        match self {
+            Self::Whole => None,
+            Self::Prefix | Self::Below => Some(Gap::Key),
+            Self::Own | Self::Part => Some(Gap::Below),
+        }
     }
 
     /// Returns the warning about the keys that are left out.

@@ -19,7 +19,7 @@ pub(crate) use overview::{HostDrains, ListedHost, ListedRollout, Overview, OwnNa
 pub(crate) use records::{Change, Records, Refusal};
 pub(crate) use status::Status;
 pub(crate) use step::{
-    Cause, Condition, DrainOrder, Group, HostStep, Obstacle, Order, Phase, REBOOT_LOCK, Request,
-    Response, Step, Verdict, View,
+    Cause, Condition, DrainOrder, Gap, Group, HostStep, Obstacle, Order, Phase, REBOOT_LOCK,
+    Request, Response, Step, Verdict, View,
 };
 pub(crate) use turns::{Halt, Rank, Registration, Rollout};

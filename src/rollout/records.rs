@@ -77,6 +77,10 @@ pub(crate) enum Refusal {
          etcdctl host forget removes those of a host"
     )]
     TooMany,
+    #[error(
+        "the hook's user may not read all keys of {0}, so it could miss a halt: grant it {1}, and restart the hook"
+    )]
+    Unreadable(String, String),
     #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
     Unknown,
 }

@@ -36,6 +36,19 @@ pub(crate) struct View {
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,
+    /// The keys that the host may not read. A member checks and removes this, so the log does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) gap: Option<Gap>,
+}
+
+/// The keys that a listing would lack if they existed. Its digest would then differ from that of other hosts, as for a later state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Gap {
+    /// The hook's own v3 key.
+    Key,
+    /// Some or all of the keys below it.
+    Below,
 }
 
 impl View {
@@ -139,10 +152,13 @@ impl Step {
         }
     }
 
-    /// Lowers the index of the view to `index`. A halt at an index in the future would cover all states until then.
-    pub(crate) fn limit_index(&mut self, index: u64) {
-        if let Self::Applied { view } | Self::Ask { view, .. } | Self::Failed { view, .. } = self {
-            view.index = view.index.min(index);
+    /// Returns the same as [`Step::view`], for changing it.
+    pub(crate) fn view_mut(&mut self) -> Option<&mut View> {
+        match self {
+            Self::Applied { view } | Self::Ask { view, .. } | Self::Failed { view, .. } => {
+                Some(view)
+            }
+            Self::Leave => None,
         }
     }
 }
@@ -230,6 +246,8 @@ pub(crate) enum Obstacle {
     Busy { host: String },
     /// This host goes first.
     Precedence { host: String },
+    /// The hook is recursive on this host, and not on the one that asks, which sees other keys.
+    Recursive { host: String },
     /// The host that asks is drained for a reboot.
     Rebooting,
 }
@@ -240,6 +258,10 @@ impl fmt::Display for Obstacle {
             Self::Halted { host, reason } => write!(f, "the change failed on {host} ({reason})"),
             Self::Busy { host } => write!(f, "{host} has the turn"),
             Self::Precedence { host } => write!(f, "{host} goes first"),
+            Self::Recursive { host } => write!(
+                f,
+                "{host} follows more keys; give all hosts the same `recursive`"
+            ),
             Self::Rebooting => f.write_str("this host is about to reboot"),
         }
     }

@@ -122,7 +122,8 @@ impl Rollout {
             rank: Rank::Normal,
         });
         (own.at_once, own.recursive) = (request.at_once, request.recursive);
-        if let Some(halt) = &mut self.halt {
+        let wider = self.find_wider(host, request.recursive, view);
+        if let (Some(halt), None) = (&mut self.halt, &wider) {
             halt.note(view);
         }
         let mut obstacle = None;
@@ -144,9 +145,8 @@ impl Rollout {
                     Condition::New => {}
                 }
                 let needs_turn = own.turn.is_none() && condition != Condition::New;
-                obstacle = self
-                    .find_halt(host, view)
-                    .filter(|_| !is_retry || needs_turn);
+                obstacle =
+                    (self.find_halt(host, view).or(wider)).filter(|_| !is_retry || needs_turn);
                 if obstacle.is_none() && needs_turn {
                     obstacle = (is_rebooting.then_some(Obstacle::Rebooting))
                         .or_else(|| self.find_holder(host, own.at_once))
@@ -240,6 +240,16 @@ impl Rollout {
         })
     }
 
+    /// Returns a host with a recursive hook, if this view is not recursive and no such host has seen its state.
+    fn find_wider(&self, host: &str, recursive: bool, view: &View) -> Option<Obstacle> {
+        let wider = || self.others(host).filter(|(_, one)| one.recursive);
+        if recursive || wider().any(|(_, one)| one.view.state == view.state) {
+            return None;
+        }
+        let host = wider().next()?.0.clone();
+        Some(Obstacle::Recursive { host })
+    }
+
     /// Returns a holder, if all turns are taken.
     fn find_holder(&self, host: &str, at_once: u32) -> Option<Obstacle> {
         let turns = (self.others(host)).fold(at_once, |least, (_, one)| least.min(one.at_once));
@@ -283,7 +293,12 @@ impl Rollout {
                 }
             }
             Some(_) | None => {
-                self.hosts.values().for_each(|one| new.note(&one.view));
+                let has_recursive = self.hosts.values().any(|one| one.recursive);
+                let widest = self
+                    .hosts
+                    .values()
+                    .filter(|one| one.recursive == has_recursive);
+                widest.for_each(|one| new.note(&one.view));
                 self.halt = Some(new);
             }
         }

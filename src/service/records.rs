@@ -9,8 +9,8 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::rollout::{
-    Cause, Change, DrainOrder, Group, HostDrains, HostStep, Overview, OwnRecords, REBOOT_LOCK,
-    Refusal, Response, Verdict,
+    Cause, Change, DrainOrder, Gap, Group, HostDrains, HostStep, Overview, OwnRecords, REBOOT_LOCK,
+    Refusal, Response, Step, Verdict,
 };
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
@@ -114,10 +114,17 @@ impl Service {
         if !may_follow(&store, caller, &group) {
             return Err(RecordError::Denied);
         }
-        request.step.limit_index(match group.api {
-            Api::V2 => store.index(),
-            Api::V3 => store.keyspace().revision().unsigned_abs(),
-        });
+        let is_failure = matches!(request.step, Step::Failed { .. });
+        if let Some(view) = request.step.view_mut() {
+            // A halt at an index in the future would cover all states until then.
+            view.index = view.index.min(match group.api {
+                Api::V2 => store.index(),
+                Api::V3 => store.keyspace().revision().unsigned_abs(),
+            });
+            if let Some(gap) = view.gap.take().filter(|_| !is_failure) {
+                check_gap(&store, &group, gap)?;
+            }
+        }
         let change = Change::Step {
             group,
             host,
@@ -207,6 +214,25 @@ impl Service {
 
 fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
+}
+
+/// Fails if a key may exist that a host cannot read. Its view would pass for a later state, and end a halt.
+fn check_gap(store: &Store, group: &Group, gap: Gap) -> Result<(), Refusal> {
+    let (key, keyspace) = (&group.key, store.keyspace());
+    let below = format!("{}/", key.trim_end_matches('/'));
+    let has_keys = match (group.api, gap) {
+        (Api::V2, _) => Path::parse(key).is_ok_and(|key| store.is_directory(&key)),
+        (Api::V3, Gap::Key) => keyspace.has_keys(&KeyRange::single(key.clone().into())),
+        (Api::V3, Gap::Below) => keyspace.has_keys(&KeyRange::prefix(below.as_bytes())),
+    };
+    if !has_keys {
+        return Ok(());
+    }
+    let grant = match group.api {
+        Api::V2 => format!("{below}*"),
+        Api::V3 => format!("the prefix {key}"),
+    };
+    Err(Refusal::Unreadable(group.label(), grant))
 }
 
 /// Returns whether the caller may read the key of a rollout, or the keys below it.

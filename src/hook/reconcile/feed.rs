@@ -95,7 +95,6 @@ impl Feed {
         tree.is_partial = true;
         let follower = Follower {
             tree: Arc::new(tree),
-            coverage: Coverage::Whole,
             client,
             subject,
             state: sender,
@@ -140,8 +139,6 @@ struct Follower {
     /// The watched member; none during an outage.
     member: Option<Address>,
     tree: Arc<Tree>,
-    /// The part of the keys that the last listing had.
-    coverage: Coverage,
     /// Whether `tree` is known to hold no partial transaction.
     is_consistent: bool,
     /// The index of the store at which `waiting` is served, and the deadline for reaching it.
@@ -239,7 +236,7 @@ impl Follower {
         let tree = Tree::from_range(&self.subject, range, &mut self.warnings);
         self.replace_tree(tree, listed).await?;
         // The watch may still cover less than the listing.
-        self.coverage = coverage;
+        Arc::make_mut(&mut self.tree).coverage = coverage;
         self.serve();
         Ok(())
     }
@@ -254,7 +251,8 @@ impl Follower {
             tree.keep(&self.tree, &unreadable, &mut self.warnings);
             tree.is_partial = coverage.is_partial() && self.tree.is_partial;
         }
-        (self.tree, self.coverage) = (Arc::new(tree), coverage);
+        tree.coverage = coverage;
+        self.tree = Arc::new(tree);
         Ok(())
     }
 
@@ -279,7 +277,7 @@ impl Follower {
                 outage: None,
                 was_reached: true,
                 warnings: self.warnings.clone(),
-                coverage: self.coverage,
+                coverage: self.tree.coverage,
                 is_empty: self.tree.is_empty(),
                 omitted: self.tree.count_omitted(),
             };

@@ -127,6 +127,7 @@ impl Guard {
             index: prepared.index,
             state: prepared.state.clone(),
             content: self.attempt.plan.digest_try(&prepared.digest),
+            gap: prepared.gap,
         };
         let has_passed =
             self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);

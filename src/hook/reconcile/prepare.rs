@@ -12,6 +12,7 @@ use super::render::{RenderError, Renderer, check_syntax};
 use super::tree::Tree;
 use crate::hook::schema::directory::{HookError, read_safe_text};
 use crate::hook::schema::template::TemplateText;
+use crate::rollout::Gap;
 
 /// Permits for the hooks that render at the same time, which bound their memory.
 static RENDERING: Semaphore = Semaphore::const_new(4);
@@ -29,6 +30,8 @@ pub(super) struct Prepared {
     pub(super) is_missing: bool,
     /// Whether the listing may lack keys that the user may not read.
     pub(super) is_partial: bool,
+    /// The keys whose changes the hook would miss.
+    pub(super) gap: Option<Gap>,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The digest of what is to be done: of the files, or of the error.
@@ -59,6 +62,7 @@ pub(super) async fn prepare(
     claimed: Result<(), ClaimError>,
 ) -> Prepared {
     let (index, is_missing, is_partial) = (tree.index, tree.is_missing(), tree.is_partial);
+    let gap = tree.coverage.to_gap();
     let _permit = RENDERING.acquire().await;
     // Rendering a large tree must not hold up the other hooks.
     let rendering = tokio::task::spawn_blocking(move || {
@@ -89,6 +93,7 @@ pub(super) async fn prepare(
         is_missing,
         state: state.unwrap_or_default(),
         is_partial,
+        gap,
         files: files.map_err(Arc::new),
         digest,
         signature,

@@ -10,6 +10,7 @@ use imbl::OrdMap;
 
 use super::digest::digest;
 use crate::client::{Event, Node};
+use crate::hook::coverage::Coverage;
 use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{self, Range, Warnings, to_index, to_path};
 use crate::proto::{self, EventType};
@@ -31,6 +32,8 @@ pub(in crate::hook) struct Tree {
     omitted: OrdMap<Bytes, Bytes>,
     /// Whether it may lack keys that the user may not read.
     pub(super) is_partial: bool,
+    /// The part of the keys that its watch follows.
+    pub(super) coverage: Coverage,
     digest: OnceLock<String>,
 }
 
@@ -70,6 +73,7 @@ impl Tree {
             nodes: OrdMap::new(),
             omitted: OrdMap::new(),
             is_partial: false,
+            coverage: Coverage::Whole,
             digest: OnceLock::new(),
         }
     }

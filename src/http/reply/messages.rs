@@ -131,7 +131,7 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
         E::Denied => return denied_message(&Denied::Credentials),
         E::Refused(R::Unsupported) => StatusCode::NOT_IMPLEMENTED,
         E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep) => StatusCode::BAD_REQUEST,
-        E::Refused(R::TooMany | R::Unknown) => StatusCode::CONFLICT,
+        E::Refused(R::TooMany | R::Unreadable(..) | R::Unknown) => StatusCode::CONFLICT,
     };
     message(status, error)
 }

@@ -22,6 +22,7 @@ pub(super) fn view(index: u64, state: &str) -> View {
         index,
         state: state.to_owned(),
         content: state.to_owned(),
+        gap: None,
     }
 }
 
@@ -48,7 +49,7 @@ fn change(host: &str, seen: u64, step: Step) -> Change {
         seen,
         // The host `wide` alone would allow more.
         at_once: if host == "wide" { 5 } else { 1 },
-        recursive: true,
+        recursive: host != "flat",
         step,
     };
     let (group, host) = (group(), host.to_owned());
@@ -71,6 +72,7 @@ impl Records {
             Verdict::Wait(Obstacle::Halted { host, .. }) => format!("halted {host}"),
             Verdict::Wait(Obstacle::Busy { host }) => format!("busy {host}"),
             Verdict::Wait(Obstacle::Precedence { host }) => format!("after {host}"),
+            Verdict::Wait(Obstacle::Recursive { host }) => format!("unlike {host}"),
             Verdict::Wait(Obstacle::Rebooting) => "rebooting".to_owned(),
         }
     }
@@ -145,6 +147,18 @@ fn a_halt_covers_its_state_at_any_index_and_older_views_until_the_keys_change() 
         records.send("new", ask(view(30, "bad"), Condition::New)),
         "ok"
     );
+}
+
+#[test]
+fn a_hook_that_is_not_recursive_neither_ends_nor_misses_the_halt_of_one_that_is() {
+    let mut records = Records::default();
+    records.pass("flat", 11, "part");
+    records.fail("a", 10, "bad", Phase::Rejected);
+    records.pass("flat", 12, "part");
+    assert_eq!(records.ask("flat", 13, "part"), "unlike a");
+    assert_eq!(records.ask("b", 14, "bad"), "halted a");
+    records.pass("a", 20, "no keys below");
+    assert_eq!(records.ask("flat", 20, "no keys below"), "ok");
 }
 
 #[test]

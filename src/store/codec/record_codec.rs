@@ -294,6 +294,7 @@ fn view(reader: &mut Reader<'_>) -> Result<View, Malformed> {
         index: reader.number()?,
         state: text(reader)?,
         content: text(reader)?,
+        gap: None,
     })
 }
 

@@ -197,6 +197,11 @@ impl Keyspace {
         self.compacted
     }
 
+    /// Returns whether a range has a key.
+    pub(crate) fn has_keys(&self, range: &KeyRange) -> bool {
+        self.versions.current(range).next().is_some()
+    }
+
     /// Returns whether the memory of the versions before `revision` is freed.
     pub(crate) fn is_swept_to(&self, revision: Revision) -> bool {
         self.swept >= revision

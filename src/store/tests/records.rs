@@ -18,6 +18,7 @@ fn all_changes() -> Vec<Change> {
         index,
         state: format!("state {index}"),
         content: "files".to_owned(),
+        gap: None,
     };
     let step = |seen, host: &str, step| Change::Step {
         group: group(),

@@ -55,9 +55,9 @@ impl Targets {
         rollout.hosts.iter().filter(|host| {
             self.get(&rollout.group, host.recursive)
                 .is_some_and(|(index, state)| {
-                    // It may have passed with this state before, and have failed with it since.
+                    // It may have passed with this state before, and have failed with it since. With a turn, `Applied` is from a backup.
                     let is_same = host.state == *state;
-                    let has_passed = is_same && host.phase == Phase::Applied;
+                    let has_passed = is_same && host.phase == Phase::Applied && !host.has_turn;
                     let is_past = !is_same && host.applied_index >= Some(*index);
                     !has_passed && !is_past
                 })

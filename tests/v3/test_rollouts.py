@@ -1,9 +1,10 @@
-"""Hooks with `rollout` on two members and a read-only worker, with managed TLS. Needs root."""
+"""Hooks with `rollout` on two members and a read-only worker, with managed TLS; and across a restore. Needs root."""
 
 import json
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-from fixture.fleet import Fleet
+from fixture.fleet import Fleet, Host
 from fixture.hooks import HookHost
 from fixture.processes import wait_for
 
@@ -104,6 +105,26 @@ def check_removed_hooks_leave(rollout):
     wait_for(lambda: rollout.list_registered() == [member.name], "two hosts leave")
 
 
+def check_a_host_that_cannot_read_all_keys_takes_no_part(rollout, members):
+    member, _, worker = rollout.hosts
+    if rollout.api == "v2":
+        member.ctl("set", "/part/secret", "1")
+        grant, part, whole, advice = ["--path"], "/part", "/part/*", "grant it /part/*"
+    else:
+        member.ctl("v3", "put", "/part", "1")
+        grant, part, whole, advice = ["--prefix", "--key"], "/part/", "/part", "grant it the prefix /part"
+    member.ctl("role", "grant", "reader", "--read", *grant, part)
+    worker.kill()
+    worker.configure(key="/part", templates=[{"dest": str(worker.file), "inline": "part"}], rollout={"at-once": 1})
+    worker.start().wait_for("failing", "three", advice)
+    member.ctl("role", "grant", "reader", "--read", *grant, whole)
+    for one in members:
+        # Its linearizable read waits until it knows the permission.
+        one.wait_until_served()
+    worker.kill()
+    worker.start().wait_until_settled("part")
+
+
 def check_no_host_begins_without_a_quorum(host, other_member):
     other_member.process.kill()
     other_member.process.wait()
@@ -131,4 +152,59 @@ def test_hosts_take_turns(programs, processes):
     # A process ends with the thread that has started it.
     with ThreadPoolExecutor() as pool:
         list(pool.map(run_scenario, rollouts))
+        for rollout in rollouts:
+            check_a_host_that_cannot_read_all_keys_takes_no_part(rollout, fleet.members)
         check_no_host_begins_without_a_quorum(rollouts[0].admin, fleet.members[1])
+
+
+def restore(member, backup):
+    member.stop()
+    shutil.rmtree(member.data)
+    member.fleet.ctl("snapshot", "restore", backup, "--data-dir", member.data, "--name", member.label)
+    member.start().wait_until_served()
+
+
+def check_a_turn_outlives_a_restore(rollout, member, backup):
+    holds = [host.flag("hold-lost") for host in rollout.hosts]
+    rollout.admin.put("lost")
+    first, [other] = rollout.find_first("lost")
+    restore(member, backup)
+    rollout.admin.put("second")
+    assert f"{first.name}: has not reported since the restore" in rollout.ctl("wait", "--timeout", "0.1", status=5)
+    wait_for(lambda: f"{other.name}: waiting" in rollout.ctl("wait", "--timeout", "0.1", status=5), "it has asked")
+    for hold in holds:
+        hold.unlink()
+    rollout.wait_until_applied("second")
+
+
+def check_a_restore_revives_no_halted_state(rollout, member, backup):
+    rollout.admin.put("bad")
+    first, [other] = rollout.find_first("bad")
+    first.wait_for("rolled back", "second")
+    # With this delay, the hosts could ask for a turn before they have rendered the restored keys.
+    for host in rollout.hosts:
+        host.kill()
+        host.configure(rollout={"at-once": 1}, wait={"min": 3}).start()
+    first.wait_for("rolled back", "second")
+    other.wait_for("halted", "second")
+    restore(member, backup)
+    rollout.wait_until_applied("first")
+    for host in rollout.hosts:
+        host.wait_until_settled("first")
+    assert (first.count("begins", "bad"), other.count("begins", "bad")) == (1, 0)
+
+
+def test_a_restore(programs, processes):
+    fleet = Fleet(programs, processes, 1, logging=())
+    member = fleet.members[0].start().wait_until_served()
+    worker = Host(fleet, "w1").start("-proxy", "on", "-peers", fleet.peers).wait_until_served()
+    rollout, backup = Rollout(fleet, [member, worker], "v2"), fleet.folder / "backup"
+    rollout.admin.put("first")
+    for host in rollout.hosts:
+        host.configure(rollout={"at-once": 1}).start()
+    wait_for(lambda: len(rollout.list_registered()) == 2, "all hosts register")
+    rollout.wait_until_applied("first")
+    member.ctl("snapshot", "save", backup)
+    check_a_turn_outlives_a_restore(rollout, member, backup)
+    check_a_restore_revives_no_halted_state(rollout, member, backup)
+    rollout.check_turns()

@@ -61,6 +61,8 @@ pub(super) struct FeedState {
     pub(super) version: u64,
     /// The index up to which changes are known.
     pub(super) index: u64,
+    /// The index at which the present watch began.
+    pub(super) start: u64,
     /// The reason why the keys cannot be followed at present.
     pub(super) outage: Option<String>,
     /// Whether a member has responded at any time.
@@ -100,6 +102,7 @@ impl Feed {
             state: sender,
             queue,
             member: None,
+            start: 0,
             is_consistent: false,
             barrier: None,
             waiting: Vec::new(),
@@ -138,6 +141,8 @@ struct Follower {
     queue: mpsc::Receiver<Request>,
     /// The watched member; none during an outage.
     member: Option<Address>,
+    /// The index of the listing with which the watch began.
+    start: u64,
     tree: Arc<Tree>,
     /// Whether `tree` is known to hold no partial transaction.
     is_consistent: bool,
@@ -187,7 +192,7 @@ impl Follower {
                     Update::Established { index, since, .. } if index.saturating_add(1) < since => return Ok(()),
                     Update::Established { member, index, .. } => {
                         if is_v2 { self.list(index).await? } else { self.list_v3().await? }
-                        self.member = Some(member);
+                        (self.member, self.start) = (Some(member), self.tree.index);
                         self.publish();
                     }
                     Update::Changes(Changes::V2(change)) => self.apply(&change.event),
@@ -274,6 +279,7 @@ impl Follower {
             *state = FeedState {
                 version: state.version + 1,
                 index: self.tree.index,
+                start: self.start,
                 outage: None,
                 was_reached: true,
                 warnings: self.warnings.clone(),

@@ -25,6 +25,9 @@ use crate::rollout::{
 /// The longest wait for a response that delays a rollback.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pause before a request for a turn is considered again, while the keys are read anew.
+const STALE_PAUSE: Duration = Duration::from_millis(500);
+
 /// The task of a guarded hook.
 pub(super) struct Guard {
     machine: Machine,
@@ -89,7 +92,12 @@ impl Guard {
                 self.machine.undo_interrupted();
             }
             self.keep_good_files().await;
-            let action = self.machine.next(Instant::now());
+            let mut action = self.machine.next(Instant::now());
+            if matches!(&action, Action::Send(request) if matches!(request.step, Step::Ask { .. }))
+                && self.is_stale(&feed.borrow())
+            {
+                action = Action::Wait(Some(Instant::now() + STALE_PAUSE));
+            }
             if !matches!(action, Action::Save(_)) {
                 self.show(matches!(action, Action::Send(_) | Action::Wait(_)));
             }
@@ -115,6 +123,11 @@ impl Guard {
                 }
             }
         }
+    }
+
+    /// Returns whether the rendering is from before an outage. A restore may have removed its state, and the halt of that state.
+    fn is_stale(&self, feed: &FeedState) -> bool {
+        feed.outage.is_some() || (self.prepared.as_ref()).is_some_and(|one| one.index < feed.start)
     }
 
     /// Tells the machine what is on the disk, and which state is wanted.

@@ -1,4 +1,5 @@
-//! A standby's endpoints: without data, it redirects clients to the leader, and forwards v3 calls as a proxy does.
+//! A standby's endpoints: without data, it redirects clients to the leader, and forwards as a proxy does what a
+//! redirect cannot serve.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,7 +9,7 @@ use hyper::{HeaderMap, Request};
 use tokio::sync::watch;
 
 use super::auth::denied::Denied;
-use super::auth::token;
+use super::auth::{own_host, token};
 use super::ops::health::{self, Check};
 use super::ops::monitoring::{self, MonitoringRoute};
 use super::proxy::ProxyApi;
@@ -26,7 +27,7 @@ pub struct StandbyPages {
     cluster: ClusterId,
     leader: watch::Receiver<Option<Member>>,
     policy: ConnectionPolicy,
-    /// Forwards the v3 calls, once it is set: gRPC has no redirects.
+    /// Forwards v3 calls and the requests of [`StandbyPages::forwards`], once it is set.
     pub(crate) proxy: OnceLock<Arc<ProxyApi>>,
 }
 
@@ -107,19 +108,36 @@ impl StandbyPages {
                 Some(endpoint) => self.monitor(endpoint, request).await,
                 None => reply::not_found(),
             },
-            // The leader would not know which host a redirected client is on.
-            Port::Client if RecordRoute::parse(&path).is_some_and(RecordRoute::is_own) => {
-                match self.proxy.get() {
-                    Some(proxy) => proxy.respond(true, source, request).await,
-                    None => reply::denied_message(&Denied::Hostless),
-                }
-            }
+            Port::Client if self.forwards(source, &path) => self.forward(source, request).await,
             Port::Client => self.redirect(request),
             Port::Peer(peer) => match PeerPage::parse(&path) {
                 Some(PeerPage::MemberList) => peer.member_list(),
                 Some(_) | None => reply::not_found(),
             },
         }
+    }
+
+    /// Returns whether a redirect would fail: the leader would not know the caller's host, or with managed TLS, a caller at
+    /// the socket has no certificate.
+    fn forwards(&self, source: &Source, path: &str) -> bool {
+        let is_managed = (self.proxy.get()).is_some_and(|proxy| proxy.upstream.is_enrolled());
+        RecordRoute::parse(path).is_some_and(RecordRoute::is_own)
+            || is_managed && matches!(source, Source::Unix { .. })
+    }
+
+    async fn forward(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {
+        let Some(proxy) = self.proxy.get() else {
+            return reply::denied_message(&Denied::Hostless);
+        };
+        let reply = proxy.respond(true, source, request).await;
+        // Members refuse its name from its admission on. At a 421, announcers and locks would disregard its drain.
+        if reply.status() == 421 && own_host::is_local(source, request.headers()) {
+            return reply::not_forwarded(format!(
+                "{} is the name of a member or an enrolled host: this standby is joining the cluster, or needs another -name",
+                self.name
+            ));
+        }
+        reply
     }
 
     /// Redirects a request to the leader.

@@ -1,4 +1,4 @@
-//! The forwarding of v3 calls at a standby, with the parts of a proxy.
+//! The forwarding at a standby, with the parts of a proxy.
 
 use std::sync::Arc;
 
@@ -14,20 +14,24 @@ use crate::http::proxy::ProxyApi;
 use crate::net::roles::can_be_client;
 use crate::net::tls::{Acceptor, Connector, Error, Trust};
 
-/// Makes a standby forward v3 calls, until its connections are told to end.
+/// Makes a standby forward, until its connections are told to end.
 pub(super) fn start(
     config: &MemberConfig,
     tls: &Tls,
     standby: &StandbyPages,
     leader: watch::Receiver<Option<Member>>,
 ) {
-    // It cannot tell who is enrolled, so it only redirects.
-    if tls.managed.is_some() {
-        return;
-    }
-    let connector = match open_connector(config) {
-        Ok(connector) => connector,
-        Err(error) => return warn!(reason = %error, "standby cannot forward v3 calls"),
+    let (connector, reloads) = if let Some(managed) = &tls.managed {
+        // It cannot tell who is enrolled, so the gate lets only the callers at its socket get this far.
+        let mut connector = managed.tls.connector.clone();
+        connector.is_required = true;
+        (connector, None)
+    } else {
+        let port = tls.client.as_ref().or(tls.peer.as_ref());
+        match open_connector(config) {
+            Ok(connector) => (connector, port.map(Acceptor::reloads)),
+            Err(error) => return warn!(reason = %error, "standby cannot forward v3 calls"),
+        }
     };
     let tracker = Tracker::of_standby(config, standby.cluster(), leader, connector.clone());
     standby.proxy.get_or_init(|| {
@@ -42,11 +46,6 @@ pub(super) fn start(
         })
     });
     let mut stop = standby.policy().stop.clone();
-    let reloads = tls
-        .client
-        .as_ref()
-        .or(tls.peer.as_ref())
-        .map(Acceptor::reloads);
     tokio::spawn(async move {
         tokio::select! {
             _ = stop.wait_for(|&stop| stop) => {}

@@ -189,17 +189,13 @@ impl Service {
         Ok((name.to_owned(), enrolment.clone()))
     }
 
-    /// Waits until the connections of a host must end.
-    pub(crate) async fn wait_for_withdrawal(&self, host: &HostIdentity) {
+    /// Waits until the connections of a host must end. `is_admitted` is asked after each change of the hosts or the secrets.
+    pub(crate) async fn wait_for_withdrawal(&self, is_admitted: impl Fn(&Self) -> bool) {
         let Ok(registrar) = self.registrar() else {
             return;
         };
         let mut epoch = registrar.epoch.subscribe();
-        while self
-            .find_host(host.key)
-            .is_ok_and(|(_, now)| now.identity == *host)
-            && epoch.changed().await.is_ok()
-        {}
+        while is_admitted(self) && epoch.changed().await.is_ok() {}
     }
 
     /// Wakes [`Service::wait_for_withdrawal`] after each withdrawal and each change of the secrets. Ends at once without managed TLS.

@@ -1,4 +1,4 @@
-//! Enrolled hosts as callers.
+//! Enrolled hosts and standbys as callers.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::caller::is_via_proxy;
 use crate::access::Principal;
 use crate::access::hosts::HostIdentity;
 
-/// The header with which a worker marks the requests of root at its socket. It removes it from all requests that it gets.
+/// The header with which a worker or standby marks the requests of root at its socket. It removes it from all requests that it gets.
 pub(crate) const AS_HOST: (HeaderName, HeaderValue) = (
     HeaderName::from_static("x-oxetcd-as-host"),
     HeaderValue::from_static("true"),
@@ -23,12 +23,21 @@ pub(crate) struct EnrolledHost {
     pub(super) is_worker: bool,
 }
 
-/// Returns the caller of a request that has no credentials: the host of its connection, unless a worker only forwards it.
+/// The extension of each request of a standby, which has shown a member's certificate and so holds the secret.
+#[derive(Clone)]
+pub(crate) struct CertifiedStandby;
+
+/// Returns the caller of a request that has no credentials: the host of its connection, unless that only forwards it.
+/// Root on a standby is root, as it is once that host is a member.
 pub(in crate::http) fn identify_host(
     extensions: &Extensions,
     headers: &HeaderMap,
 ) -> Option<Principal> {
+    let is_marked = headers.contains_key(AS_HOST.0);
+    if extensions.get::<CertifiedStandby>().is_some() {
+        return is_marked.then_some(Principal::Root);
+    }
     let host = extensions.get::<EnrolledHost>()?;
-    let is_own = !is_via_proxy(headers) || host.is_worker && headers.contains_key(AS_HOST.0);
+    let is_own = !is_via_proxy(headers) || host.is_worker && is_marked;
     is_own.then(|| Principal::Host(host.identity.clone()))
 }

@@ -4,18 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Method, Request, Version};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
-use super::enrolled::EnrolledHost;
-use crate::access::hosts::{HostIdentity, HostRefusal, KeyId};
+use super::enrolled::{CertifiedStandby, EnrolledHost};
+use crate::access::hosts::{HostRefusal, KeyId};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Endpoint, ListenerOptions, Port, Source, v2};
 use crate::membership::enrolment::ENROLMENT_PATH;
 use crate::net::managed::{MemberTls, identify_key};
+use crate::service::Service;
 use crate::service::hosts::HostError;
 
 /// The longest wait for an enrolment that another member has just committed.
@@ -25,19 +27,30 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
 const STRANGER_BODY_BYTES_MAX: usize = 4096;
 
-/// Restricts the endpoint and the options of a connection with this certificate. Returns the host, if it is an enrolled one.
+/// Restricts the endpoint and the options of a connection with this certificate. For an enrolled host or a standby,
+/// returns the wait for the end of its admission.
 ///
 /// Only a member's certificate at the peer port is passed on to handlers: the names in any other are the client's own choice.
 pub(in crate::http) async fn admit(
-    tls: &MemberTls,
+    tls: &Arc<MemberTls>,
     certificate: Option<&CertificateDer<'_>>,
     is_peer_port: bool,
     (endpoint, options): (&mut Endpoint, &mut ListenerOptions),
-) -> Option<(Arc<ApiState>, Arc<HostIdentity>)> {
-    if is_peer_port && certificate.is_some_and(|own| tls.is_member(own)) {
+) -> Option<BoxFuture<'static, ()>> {
+    let of_member = certificate.filter(|own| tls.is_member(own));
+    if is_peer_port && of_member.is_some() {
         return None;
     }
     options.ignores_common_names = true;
+    if let (Endpoint::Member(_, api), Some(own)) = (&*endpoint, of_member)
+        && api.service.has_access_control()
+    {
+        options.standby = Some(CertifiedStandby);
+        let (tls, own) = (tls.clone(), own.clone().into_owned());
+        return Some(wait_for_withdrawal(api, move |service| {
+            service.has_access_control() && tls.is_member(&own)
+        }));
+    }
     let key = certificate.and_then(identify_key);
     if let (Endpoint::Member(_, api), Some(key)) = (&*endpoint, key) {
         if api.service.find_host(key).is_err() {
@@ -49,7 +62,9 @@ pub(in crate::http) async fn admit(
                 identity: identity.clone(),
                 is_worker: enrolment.token.is_some(),
             });
-            return Some((api.clone(), identity));
+            return Some(wait_for_withdrawal(api, move |service| {
+                (service.find_host(key)).is_ok_and(|(_, now)| now.identity == *identity)
+            }));
         }
     }
     let refusal = match &*endpoint {
@@ -64,6 +79,14 @@ pub(in crate::http) async fn admit(
     };
     *endpoint = restrict(endpoint.clone(), key);
     None
+}
+
+fn wait_for_withdrawal(
+    api: &ApiState,
+    is_admitted: impl Fn(&Service) -> bool + Send + Sync + 'static,
+) -> BoxFuture<'static, ()> {
+    let service = api.service.clone();
+    Box::pin(async move { service.wait_for_withdrawal(is_admitted).await })
 }
 
 /// Returns an endpoint that has only enrolment, and one request for each connection of HTTP/1.

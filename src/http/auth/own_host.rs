@@ -47,6 +47,7 @@ pub(in crate::http) fn identify<B>(
     }
 }
 
-fn is_local(source: &Source, headers: &HeaderMap) -> bool {
+/// Returns whether a caller is a program on this host.
+pub(in crate::http) fn is_local(source: &Source, headers: &HeaderMap) -> bool {
     source.is_local() && is_from_here(headers)
 }

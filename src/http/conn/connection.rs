@@ -45,10 +45,12 @@ impl Connection {
         }
     }
 
-    /// Adds the enrolled host of this connection to a request.
+    /// Adds the enrolled host or the standby of this connection to a request.
     pub(super) fn attach_host(&self, request: &mut Request<Incoming>) {
         if let Some(host) = &self.options.host {
             request.extensions_mut().insert(host.clone());
+        } else if let Some(standby) = &self.options.standby {
+            request.extensions_mut().insert(standby.clone());
         }
     }
 

@@ -7,7 +7,7 @@ use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
 
 use crate::http::auth::denied::Denied;
-use crate::http::auth::enrolled::EnrolledHost;
+use crate::http::auth::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
 use crate::http::{Endpoint, route, v3};
@@ -35,6 +35,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) reporter: Option<Arc<Reporter>>,
     /// The enrolled host at the other end; the gate sets it in the options of one connection.
     pub(crate) host: Option<EnrolledHost>,
+    /// The standby at the other end, which the gate sets likewise.
+    pub(crate) standby: Option<CertifiedStandby>,
     /// The refusal of its gRPC calls, if the gate of a member's client port has found no such host.
     pub(crate) refusal: Option<Arc<Denied>>,
 }

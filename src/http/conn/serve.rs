@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::{FutureExt, Stream, StreamExt};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -167,25 +167,20 @@ async fn open_stream(
     };
     match opened {
         Ok(Opened::Http(stream)) => {
-            let mut host = None;
+            let mut withdrawal = None;
             if let Some(tls) = protocols.tls.as_ref().and_then(|tls| tls.managed.as_ref()) {
                 let is_peer_port = protocols.links.is_some();
                 let restricted = (&mut endpoint, &mut options);
-                host = gate::admit(tls, stream.certificate(), is_peer_port, restricted).await;
+                withdrawal = gate::admit(tls, stream.certificate(), is_peer_port, restricted).await;
             }
             let serving = serve_http(stream, source, endpoint, client, options);
-            if ticket.is_none() && host.is_none() {
+            if ticket.is_none() && withdrawal.is_none() {
                 return Some(serving);
             }
             return Some(Box::pin(async move {
-                let withdrawn = async {
-                    let (api, host) = host?;
-                    api.service.wait_for_withdrawal(&host).await;
-                    Some(())
-                };
                 tokio::select! {
                     () = closed(ticket.as_ref()) => {}
-                    Some(()) = withdrawn => {}
+                    Some(()) = OptionFuture::from(withdrawal) => {}
                     () = serving => {}
                 }
             }));

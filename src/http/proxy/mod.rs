@@ -33,7 +33,7 @@ pub(crate) struct ProxyApi {
     pub(crate) is_read_only: bool,
     /// Maximum length of a v3 request on keys, in bytes.
     pub(crate) request_bytes: usize,
-    /// Whether it forwards the v3 calls of a standby, whose clients reach the members themselves.
+    /// Whether it forwards for a standby, whose clients reach the members themselves.
     pub(crate) is_standby: bool,
     pub(crate) policy: ConnectionPolicy,
     pub(crate) upstream: Arc<Upstream>,
@@ -82,7 +82,7 @@ impl ProxyApi {
             }
             _ if !forwards => reply::not_found(),
             // Clients that synchronize their endpoints must keep using the proxy.
-            Some(route::Route::Machines) if reads => {
+            Some(route::Route::Machines) if reads && !self.is_standby => {
                 reply::text(self.own_url(source, request.uri(), request.headers()))
             }
             _ if self.is_read_only && !reads && !is_own => reply::read_only(),
@@ -105,7 +105,7 @@ impl ProxyApi {
         })
     }
 
-    /// Returns whether a request gets the role of this host: it is enrolled, and the caller is its root.
+    /// Returns whether a request gets the rights of this host: it has managed TLS, and the caller is its root.
     fn acts_as_host(&self, source: &Source, headers: &HeaderMap) -> bool {
         self.upstream.is_enrolled() && *source == (Source::Unix { uid: 0 }) && is_from_here(headers)
     }

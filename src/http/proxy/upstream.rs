@@ -80,7 +80,7 @@ impl Upstream {
         }
     }
 
-    /// Returns whether the proxy connects with the key of an enrolled host.
+    /// Returns whether the proxy connects with managed TLS: with the key of an enrolled host, or as a standby.
     pub(crate) fn is_enrolled(&self) -> bool {
         self.tls.is_required
     }

@@ -4,15 +4,17 @@ Each host has a mount namespace with its own ids, /run and /var/lib, and a `syst
 tests/system has the real reboots.
 """
 
+import contextlib
 import fcntl
 import json
 import signal
 import uuid
+from http.client import HTTPException
 
 import pytest
-from fixture.fleet import Fleet, Host, request, write_private
-from fixture.processes import TIMEOUT, Processes, wait_for
-from test_records import take_step
+from fixture.fleet import Fleet, Host, connect, request, send, write_private
+from fixture.processes import TIMEOUT, Processes, run, wait_for
+from test_records import APP, call, take_step
 
 LOCK = "/coreos.com/updateengine/rebootlock/semaphore"
 ROLES = """
@@ -21,6 +23,7 @@ reader: {read: [/config/*, /coreos.com/*]}
 """
 SYSTEMCTL = """#!/bin/sh
 echo "$*" >>/var/lib/systemctl
+[ "$*" != "show --value --property=SoftRebootsCount" ] || { read -r count </var/lib/soft-reboots; echo "$count"; }
 [ ! -e "/var/lib/fails-$1" ] || { echo "Access denied" >&2; exit 1; }
 """
 ENTER = """
@@ -50,6 +53,7 @@ class Machine:
 
     def boot(self):
         (self.root / "boot-id").write_text(f"{uuid.uuid4()}\n")
+        (self.root / "lib/soft-reboots").write_text("0\n")
 
     def command(self, *arguments):
         return [self.host.fleet.programs / "etcdctl", "-C", self.endpoints, *arguments]
@@ -202,8 +206,11 @@ def test_the_lock_is_held_from_the_drain_until_the_services_are_back(machines, f
 
     waiting = w2.start("reboot")
     waiting.says("waiting for the reboot lock, held by w1")
-    assert w1.start("reboot", "--finish").wait(TIMEOUT) == 0
+    early = w1.start("reboot", "--finish")
+    early.says("waiting for this host to boot")
     assert read_lock(n1)["holders"] == [w1.id], "released before the boot"
+    early.terminate()
+    early.wait(TIMEOUT)
     (folder / "up").unlink()
     wait_for(lambda: "check failed" in n1.host.ctl("host", "show", "w1"), "the check fails")
     w1.boot()
@@ -288,6 +295,46 @@ def test_an_interrupted_reboot_is_undone(machines, number):
     assert (w1.list_drains(), read_lock(n1)["holders"], w1.count_reboots()) == ([], [], 0)
 
 
+def test_a_soft_reboot_counts_and_a_lost_announcer_needs_a_release(machines):
+    n1, _, _, w1, _ = machines
+    by_hand = announce(w1, "/services/by-hand")
+    # It is awaited although a drain keeps it out at the time.
+    n1.host.ctl("host", "drain", "w1")
+    w1.wait_for_report("services", "/services/by-hand", "drained")
+    assert w1.start("reboot").wait(TIMEOUT) == 0
+    n1.host.ctl("host", "resume", "w1")
+    by_hand.terminate()
+    by_hand.wait(TIMEOUT)
+    (w1.root / "lib/soft-reboots").write_text("1\n")
+    finishing = w1.start("reboot", "--finish")
+    finishing.says("/services/by-hand; start or repair the service and its announcer, or run etcdctl reboot --release")
+    assert (w1.list_drains(), read_lock(n1)["holders"]) == ([], [w1.id])
+    assert "etcd-reboot-finish says what it waits for" in n1.host.ctl("reboot", "--status")
+    releasing = w1.start("reboot", "--release")
+    assert (releasing.wait(TIMEOUT), finishing.wait(TIMEOUT), read_lock(n1)["holders"]) == (0, 0, [])
+
+
+def test_a_released_reboot_leaves_nothing_behind(machines):
+    n1, _, _, w1, w2 = machines
+
+    def abort():
+        with w1.block_packages():
+            again = w1.start("reboot")
+            again.says("waiting for the package manager")
+            again.send_signal(signal.SIGINT)
+            assert again.wait(TIMEOUT) == 130
+        return again.log()
+
+    assert w1.start("reboot").wait(TIMEOUT) == 0
+    assert "the reboot lock stays with this host" in abort()
+    assert read_lock(n1)["holders"] == [w1.id]
+    # The role of a worker does not end the drain of another.
+    releasing = w2.start("reboot", "--release", "w1")
+    assert releasing.wait(TIMEOUT) == 0 and "cannot end the drain of w1" in releasing.log()
+    assert "called the reboot off" in abort()
+    assert w1.list_drains() == [] and not (w1.root / "lib/etcd-reboot/pending").exists()
+
+
 def test_a_reboot_that_cannot_be_done_says_why_and_holds_nothing(machines, fleet, processes):
     n1 = machines[0]
 
@@ -355,3 +402,87 @@ def test_a_reboot_waits_for_the_turn_of_its_host(machines):
     assert take_step(w1.host, "ask", 2) == {"wait": {"kind": "rebooting"}}
     w1.finish()
     assert take_step(w1.host, "leave", 2) == "accepted"
+
+
+def test_a_standby_is_a_host_like_the_others(machines, fleet, processes):
+    n1 = machines[0]
+
+    def configure(**settings):
+        assert request(n1.host.as_root(), "PUT", "/v2/admin/config", settings)[0] == 200
+
+    configure(syncInterval=1)
+    s1 = Machine(Host(fleet, "s1"), processes)
+    fleet.start_member(s1.host, *fleet.options).wait_until_served()
+    wait_for(lambda: find_role(n1, "s1") == "standby", "s1 is listed")
+    check_only_root_at_the_socket_of_a_standby_has_rights(s1.host)
+    assert s1.start("reboot").wait(TIMEOUT) == 0
+    assert (s1.list_drains(), read_lock(n1)["holders"]) == (["reboot"], [s1.id])
+    s1.finish()
+    assert take_step(s1.host, "ask", 1) == "accepted"
+    announcer = announce(s1, "/services/s1", "--api", "v3")
+    announcer.says("announcing")
+    n1.host.ctl("host", "drain", "s1", "--reason", "spare")
+    announcer.says("this host is drained: spare")
+
+    def keeps_its_records_as(is_standby):
+        """Check each response on the way. A 421 would make announcers and locks disregard the drain."""
+        with contextlib.suppress(OSError, HTTPException):
+            has_arrived = call(s1.host.as_root(), "GET", "/health")[1].get("standby", False) == is_standby
+            status, own = call(s1.host.as_root(), "GET", "/v2/self")
+            assert status == 503 or (own.get("host"), own.get("turns"), len(own.get("drains", ()))) == ("s1", [APP], 1)
+            return has_arrived and status == 200
+
+    configure(activeSize=4)
+    wait_for(lambda: keeps_its_records_as(False), "s1 is a member")
+    configure(syncInterval=3600)
+    s1.host.wait_until_served()
+    n1.host.ctl("member", "remove", "s1")
+    wait_for(lambda: keeps_its_records_as(True), "s1 is a standby again")
+    wait_for(lambda: find_role(n1, "s1") == "standby", "s1 is listed again")
+    assert "announcing" not in announcer.log().partition("drained: spare")[2]
+    n1.host.ctl("host", "resume", "s1")
+    wait_for(lambda: n1.host.ctl("v3", "get", "/services/s1"), "the key is back")
+    announcer.terminate()
+    announcer.wait(TIMEOUT)
+    assert take_step(s1.host, "leave", 1) == "accepted"
+    configure(activeSize=3)
+    check_a_dropped_secret_locks_a_standby_out(fleet, s1.host)
+
+
+def find_role(machine, name):
+    hosts = call(machine.host.as_root(), "GET", "/v2/fleet")[1]["hosts"]
+    return next((host["role"] for host in hosts if host["name"] == name and host["state"] == "reporting"), None)
+
+
+def check_only_root_at_the_socket_of_a_standby_has_rights(standby):
+    marks = {"X-Oxetcd-As-Host": "true", "X-Oxetcd-Host": "w1"}
+    assert request(standby.as_root(), "GET", "/v2/auth/users")[0] == 200
+    assert call(standby.as_root(), "GET", "/v2/self", None, marks)[1]["host"] == "s1"
+    assert request(standby.as_root(), "GET", "/v2/keys/", None, {**marks, "X-Forwarded-For": "192.0.2.1"})[0] == 401
+    for files in None, standby.fleet.make_stranger("stranger"):
+        for path in "/v2/keys/", "/v2/self":
+            assert request(connect(standby.port, files), "GET", path, None, marks)[0] == 307
+            assert request(connect(standby.fleet.members[0].port, files), "GET", path, None, marks)[0] == 403
+    # From the folder, since those above it are closed to that user.
+    curl = ["curl", "-s", "--unix-socket", standby.socket.name, "-H", "X-Oxetcd-As-Host: true", "http://localhost/v2/keys/"]
+    standby.socket.parent.chmod(0o711)
+    assert "Insufficient credentials" in run("env", "-C", standby.socket.parent, "setpriv", "--reuid=65534", *curl)
+
+
+def check_a_dropped_secret_locks_a_standby_out(fleet, standby):
+    def give_members(secrets):
+        write_private(fleet.secret_file, secrets)
+        for member in fleet.members:
+            member.process.send_signal(signal.SIGHUP)
+
+    second = fleet.ctl("secret", "new")
+    give_members(fleet.secret + second)
+    standby.stop()
+    file = write_private(fleet.folder / "second-secret", second)
+    standby.start("-tls", "managed", "-peer-secret-file", file, *fleet.options).wait_until_served()
+    with standby.as_root() as stream, send(stream, "GET", "/v2/keys/config/none?wait=true") as watch:
+        give_members(fleet.secret)
+        with contextlib.suppress(HTTPException):
+            assert watch.read().strip() == b""
+    wait_for(lambda: standby.try_read()[0] == 503, "the standby is refused")
+    standby.stop()

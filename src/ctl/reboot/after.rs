@@ -13,7 +13,7 @@ use crate::rollout::Cause;
 /// Ends the drain and releases the lock of the pending reboot, as soon as that is safe.
 pub(super) async fn finish(global: &GlobalOptions) -> Result<(), Exit> {
     let (session, mut progress) = (Session::new(global), Progress::default());
-    let boot = system::read_boot_id()?;
+    let boot = system::read_boot_id().await?;
     loop {
         // The record is unlocked between the rounds, so that a host that does not recover can reboot again.
         let Some(record) = Record::try_open()? else {
@@ -24,12 +24,10 @@ pub(super) async fn finish(global: &GlobalOptions) -> Result<(), Exit> {
             progress.show("no reboot is pending");
             return Ok(());
         };
-        if pending.boot == boot && (pending.is_committed || system::is_stopping().await) {
-            progress.show("the reboot lock stays with this host until it is back");
-            return Ok(());
-        }
         let result = if pending.boot == boot {
-            limit(give_back(&session, &pending)).await.map(|()| None)
+            let undone = limit(undo(&session, &pending, &boot)).await;
+            let reason = "this host to boot; if it is to stay up, run etcdctl reboot --release";
+            undone.map(|is_undone| (!is_undone).then(|| reason.to_owned()))
         } else {
             limit(advance(&session, &pending)).await
         };
@@ -75,6 +73,21 @@ async fn advance(session: &Session, pending: &Pending) -> Result<Option<String>,
         Recovery::WaitFor(reason) => Ok(Some(reason)),
         Recovery::Release => lock.release(client, &own).await.map(|()| None),
     }
+}
+
+/// Gives the lock back, unless it is held for a host that may be going down or has yet to recover. Returns whether it did.
+pub(super) async fn undo(
+    session: &Session,
+    pending: &Pending,
+    boot: &str,
+) -> Result<bool, Failure> {
+    if !pending.is_revocable(boot) || system::is_stopping().await {
+        let lock = Lock::read(&session.client).await?;
+        if lock.claim(&identify(pending)).is_held() {
+            return Ok(false);
+        }
+    }
+    give_back(session, pending).await.map(|()| true)
 }
 
 /// Ends the drain and releases the lock of a reboot that did not take place.

@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::after::give_back;
-use super::daemon::{Daemon, has_drain};
+use super::after::{give_back, undo};
+use super::daemon::{Daemon, has_drain, is_incomplete};
 use super::lock::Lock;
 use super::pending::{Pending, Record};
 use super::plan::{Before, Holder, Step, Voter};
-use super::{Failure, Progress, STEP_TIMEOUT, limit, list_keys, system, without_conflict};
+use super::{Failure, Progress, limit, list_keys, system, without_conflict};
 use crate::config::hostname;
 use crate::ctl::cluster::members;
 use crate::ctl::health::cluster_health::find_failure;
@@ -24,6 +25,9 @@ use crate::rollout::Cause;
 
 /// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
+
+/// The states of a service whose key may exist.
+const MAY_BE_ANNOUNCED: [&str; 2] = [ANNOUNCED, CUT_OFF];
 
 /// One run of `etcdctl reboot`.
 struct Reboot {
@@ -43,7 +47,7 @@ struct Reboot {
 
 /// Takes the lock, drains this host and reboots it; after an error or a signal, undoes that.
 pub(super) async fn reboot(global: &GlobalOptions, is_forced: bool) -> Result<(), Exit> {
-    let mut reboot = Reboot::new(global, is_forced)?;
+    let mut reboot = Reboot::new(global, is_forced).await?;
     let mut signals = Signals::fatal()?;
     let prepared = tokio::select! {
         biased;
@@ -77,12 +81,12 @@ fn explain_signal(signal: Signal) -> Exit {
 }
 
 impl Reboot {
-    fn new(global: &GlobalOptions, is_forced: bool) -> Result<Self, Exit> {
+    async fn new(global: &GlobalOptions, is_forced: bool) -> Result<Self, Exit> {
         let id = system::read_machine_id()?;
         Ok(Self {
             session: Session::new(global),
             is_forced,
-            boot: system::read_boot_id()?,
+            boot: system::read_boot_id().await?,
             own: Holder {
                 name: Some(hostname().unwrap_or_else(|| id.clone())),
                 id,
@@ -151,13 +155,14 @@ impl Reboot {
             )
             .await?
         };
-        let (records, items) = match &self.daemon {
-            Some(daemon) => (
-                daemon.fetch_records().await?,
-                daemon.read_report().await?.items,
-            ),
-            None => (None, Items::default()),
-        };
+        let (mut records, mut items, mut statuses) = (None, Items::default(), None);
+        if let Some(daemon) = &self.daemon {
+            records = daemon.fetch_records().await?;
+            let report = daemon.read_report().await?;
+            statuses = is_incomplete(&report, Timestamp::now())
+                .then(|| String::from("the statuses of the services, since etcd has just started"));
+            items = report.items;
+        }
         let turn = records.as_ref().and_then(|records| records.turns.first());
         let turn = turn.map(|turn| {
             format!(
@@ -170,10 +175,10 @@ impl Reboot {
         if !is_drained {
             self.drained_at = None;
         } else if self.drained_at.get_or_insert_with(Instant::now).elapsed() < DRAIN_TIMEOUT {
-            remaining = list_keys(&items.services, &[ANNOUNCED]);
+            remaining = list_keys(&items.services, &MAY_BE_ANNOUNCED);
             remaining.extend(list_keys(&items.locks, &[HOLDING]));
         }
-        let work = turn.or_else(system::find_package_change);
+        let work = turn.or_else(system::find_package_change).or(statuses);
         let facts = Before {
             claim,
             voters: &voters,
@@ -193,20 +198,24 @@ impl Reboot {
                         "found no socket of an etcd on this host: it is not drained, and its services are not awaited",
                     );
                 }
-                let services = self.pending.take().map(|pending| pending.services);
-                self.save(|pending| pending.services = services.unwrap_or_default())?;
+                // The lock of an earlier reboot was released, and its services are no longer awaited.
+                self.pending
+                    .take_if(|pending| !pending.is_revocable(&self.boot));
+                self.save(|_| {})?;
                 system::arrange_finish().await?;
                 let taken = lock.take(client, &self.own).await;
                 if matches!(taken, Err(Failure::Fatal(_))) {
                     // There is nothing to undo, and no right to do so.
-                    self.pending = None;
-                    self.record.iter().try_for_each(Record::remove)?;
+                    self.forget()?;
                 }
                 taken?;
                 self.progress.show("took the reboot lock");
             }
             Step::GiveBack(reason) => {
-                self.give_back().await?;
+                if let Some(pending) = &self.pending {
+                    give_back(&self.session, pending).await?;
+                }
+                self.forget()?;
                 self.progress.wait_for(&reason).await;
             }
             Step::Drain => {
@@ -229,12 +238,16 @@ impl Reboot {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(&self.session).is_some()
     }
 
-    /// Adds the announced services to those that must come back.
+    /// Adds the announced services to those that must come back, and the healthy ones that a drain keeps out: that may be the
+    /// drain of an attempt that has just given the lock back.
     fn note_services(&mut self, items: &Items) -> Result<(), Exit> {
+        let mut healthy = items.services.clone();
+        healthy.retain(|service| service.detail.is_empty());
         self.save(|pending| {
             pending
                 .services
-                .extend(list_keys(&items.services, &[ANNOUNCED, CUT_OFF]));
+                .extend(list_keys(&items.services, &MAY_BE_ANNOUNCED));
+            pending.services.extend(list_keys(&healthy, &["drained"]));
             pending.services.sort();
             pending.services.dedup();
         })
@@ -276,14 +289,10 @@ impl Reboot {
         result
     }
 
-    /// Ends the drain, releases the lock and removes the record.
-    async fn give_back(&mut self) -> Result<(), Failure> {
-        if let (Some(record), Some(pending)) = (&self.record, &self.pending) {
-            give_back(&self.session, pending).await?;
-            record.remove()?;
-        }
+    /// Removes the record.
+    fn forget(&mut self) -> Result<(), Exit> {
         self.pending = None;
-        Ok(())
+        self.record.iter().try_for_each(Record::remove)
     }
 
     /// Undoes the steps, unless the host goes down anyway or has yet to recover from an earlier reboot.
@@ -291,22 +300,22 @@ impl Reboot {
         let (Some(record), Some(pending)) = (&self.record, &self.pending) else {
             return;
         };
-        if !self.is_revocable() || system::is_stopping().await {
-            return self
-                .progress
-                .show("the reboot lock stays with this host until it is back");
-        }
-        let undoing = without_conflict(async || give_back(&self.session, pending).await);
-        let failure = match timeout(STEP_TIMEOUT, undoing).await {
-            Ok(undone) => undone.and_then(|()| record.remove()).err(),
-            Err(_) => Some(Exit::refused("no response")),
-        };
-        self.progress.show(&failure.map_or_else(
-            || String::from("called the reboot off"),
-            |exit| format!(
-                "cannot release the reboot lock now, and leaves that to etcd-reboot-finish.service: {}",
-                exit.reason()
+        let undoing = async || limit(undo(&self.session, pending, &self.boot)).await;
+        let status = match without_conflict(undoing).await {
+            Ok(true) => record.remove().map(|()| "called the reboot off"),
+            Ok(false) => Ok(
+                "the reboot lock stays with this host until it is back from its reboot; see systemctl status etcd-reboot-finish",
             ),
+            Err(exit) => Err(exit),
+        };
+        self.progress.show(&status.map_or_else(
+            |exit| {
+                format!(
+                    "cannot clean up now, and leaves that to etcd-reboot-finish.service: {}",
+                    exit.reason()
+                )
+            },
+            String::from,
         ));
     }
 }

@@ -14,10 +14,11 @@ mod system;
 
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgGroup, ArgMatches, Command};
 use tokio::time::{sleep, timeout};
 
-use super::{Exit, GlobalOptions, args, global, session};
+use super::{Exit, GlobalOptions, args, session};
 use crate::client::{self, Client, RecordError};
 use crate::ctl::terminal::output::escape_controls;
 use crate::host::{stderr, systemd};
@@ -116,9 +117,12 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         return session::block_on(global.total_timeout, after::finish(global));
     }
     let flags = ["peers", "config", "username", "cert-file"];
-    if let Some(flag) = flags.iter().find(|flag| global::is_given(matches, flag)) {
+    let is_set = |flag: &&str| {
+        (matches.value_source(flag)).is_some_and(|source| source != ValueSource::DefaultValue)
+    };
+    if let Some(flag) = flags.into_iter().find(is_set) {
         stderr::line(format_args!(
-            "warning: after the boot, the lock is released without --{flag}: through the local etcd, or as \
+            "warning: after the boot, the lock is released without --{flag} or its variable: through the local etcd, or as \
              /etc/etcd/client.conf says"
         ));
     }
@@ -134,8 +138,9 @@ struct Progress {
 impl Progress {
     fn show(&mut self, status: &str) {
         if status != self.last {
-            stderr::line(escape_controls(status));
-            systemd::ready(&escape_controls(status));
+            let line = escape_controls(status).replace('\n', "; ");
+            stderr::line(&line);
+            systemd::ready(&line);
             status.clone_into(&mut self.last);
         }
     }

@@ -5,9 +5,12 @@ use serde_json::json;
 use super::lock::Lock;
 use super::plan::Holder;
 use super::without_conflict;
+use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
+use crate::ctl::terminal::output::escape_controls;
 use crate::ctl::terminal::table;
+use crate::host::stderr;
 use crate::rollout::Cause;
 
 pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
@@ -28,6 +31,7 @@ pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
             ["HOST", "MACHINE ID"],
             &Vec::from_iter(holders.iter().map(row)),
         );
+        text += "\nOn a holder, systemctl status etcd-reboot-finish says what it waits for. etcdctl reboot --release HOST frees its slot.\n";
     }
     let holders = holders
         .iter()
@@ -58,20 +62,24 @@ pub(super) async fn release(session: &Session, host: &str) -> Result<(), Exit> {
     })
     .await?;
     let name = released.as_ref().map_or(host, Holder::label);
-    let is_drained = match client.fetch_rollouts().await {
-        Ok(overview) => overview
-            .drains
-            .iter()
-            .any(|drain| drain.host == name && drain.cause == Cause::Reboot),
-        Err(error) if error.is_unsupported() => false,
+    if released.is_none() {
+        let drains = match client.fetch_rollouts().await {
+            Err(error) if error.is_unsupported() => Vec::new(),
+            fetched => fetched?.drains,
+        };
+        if !(drains.iter()).any(|drain| drain.host == name && drain.cause == Cause::Reboot) {
+            return Err(Exit::refused(format!(
+                "{host:?} does not hold the reboot lock; see etcdctl reboot --status"
+            )));
+        }
+    }
+    // Only root sees the drains, so another caller cannot tell whether there is one.
+    match client.set_drain(Some(name), Cause::Reboot, None).await {
+        Ok(()) | Err(RecordError::Unsupported(_)) => {}
+        Err(RecordError::Refused(why)) => stderr::line(escape_controls(&format!(
+            "warning: cannot end the drain of {name} ({why}): that host does so once it runs, or root on a member repeats this"
+        ))),
         Err(error) => return Err(error.into()),
-    };
-    if is_drained {
-        client.set_drain(Some(name), Cause::Reboot, None).await?;
-    } else if released.is_none() {
-        return Err(Exit::refused(format!(
-            "{host:?} does not hold the reboot lock; see etcdctl reboot --status"
-        )));
     }
     print_status(session).await
 }

@@ -171,7 +171,10 @@ impl After<'_> {
         if missing.is_empty() || self.has_operator_drain {
             return Recovery::Release;
         }
-        Recovery::WaitFor(format!("the announcement of {}", missing.join(", ")))
+        Recovery::WaitFor(format!(
+            "the announcement of {}; start or repair the service and its announcer, or run etcdctl reboot --release",
+            missing.join(", ")
+        ))
     }
 }
 
@@ -380,7 +383,12 @@ mod tests {
             failure: None,
             ..resumed
         };
-        assert_eq!(healthy.decide(), wait("the announcement of /b"));
+        let advice =
+            "start or repair the service and its announcer, or run etcdctl reboot --release";
+        assert_eq!(
+            healthy.decide(),
+            wait(&format!("the announcement of /b; {advice}"))
+        );
         assert_eq!(
             After {
                 announced: &keys,

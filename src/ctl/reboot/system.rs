@@ -20,8 +20,14 @@ pub(super) fn read_machine_id() -> Result<String, Exit> {
     read_id("/etc/machine-id")
 }
 
-pub(super) fn read_boot_id() -> Result<String, Exit> {
-    read_id("/proc/sys/kernel/random/boot_id")
+/// Reads an id that changes with each boot. A soft reboot keeps the kernel's; systemd counts those from version 256 on.
+pub(super) async fn read_boot_id() -> Result<String, Exit> {
+    let kernel = read_id("/proc/sys/kernel/random/boot_id")?;
+    let count = require(&["show", "--value", "--property=SoftRebootsCount"]).await?;
+    Ok(match count.trim() {
+        "" | "0" => kernel,
+        count => format!("{kernel}+{count}"),
+    })
 }
 
 fn read_id(path: &str) -> Result<String, Exit> {
@@ -52,17 +58,14 @@ pub(super) fn find_package_change() -> Option<String> {
 
 /// Starts the unit that releases the lock, now and at each boot.
 pub(super) async fn arrange_finish() -> Result<(), Exit> {
-    require(&[
-        "enable",
-        "--now",
-        "--no-block",
-        "etcd-reboot-finish.service",
-    ])
-    .await
+    let unit = "etcd-reboot-finish.service";
+    require(&["enable", "--now", "--no-block", unit])
+        .await
+        .map(drop)
 }
 
 pub(super) async fn reboot() -> Result<(), Exit> {
-    require(&["reboot"]).await
+    require(&["reboot"]).await.map(drop)
 }
 
 /// Returns whether the host is shutting down.
@@ -71,9 +74,12 @@ pub(super) async fn is_stopping() -> bool {
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"stopping")
 }
 
-async fn require(arguments: &[&str]) -> Result<(), Exit> {
+/// Runs systemctl, and returns its output if it succeeds.
+async fn require(arguments: &[&str]) -> Result<String, Exit> {
     let reason = match systemctl(arguments).await {
-        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) if output.status.success() => {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
         Ok(output) => format!(
             "{}: {}",
             output.status,

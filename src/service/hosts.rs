@@ -45,8 +45,8 @@ pub(super) struct Registrar {
     tls: Arc<MemberTls>,
     administration: Administration,
     activity: Mutex<Activity>,
-    /// The number of withdrawals, the CAs, and whether access control is on: at a change, connections check their keys again.
-    epoch: watch::Sender<(u64, Vec<P256Key>, bool)>,
+    /// The counts of withdrawals and of replaced secrets, and whether access control is on: at a change, connections are checked again.
+    epoch: watch::Sender<(u64, u64, bool)>,
 }
 
 /// The recent requests of hosts.
@@ -204,7 +204,7 @@ impl Service {
             let hosts = self.hosts();
             let epoch = (
                 hosts.withdrawals,
-                registrar.tls.cas(),
+                registrar.tls.count_replacements(),
                 self.has_access_control(),
             );
             if *registrar.epoch.borrow() != epoch {

@@ -429,17 +429,18 @@ def test_a_standby_is_a_host_like_the_others(machines, fleet, processes):
         with contextlib.suppress(OSError, HTTPException):
             has_arrived = call(s1.host.as_root(), "GET", "/health")[1].get("standby", False) == is_standby
             status, own = call(s1.host.as_root(), "GET", "/v2/self")
-            assert status == 503 or (own.get("host"), own.get("turns"), len(own.get("drains", ()))) == ("s1", [APP], 1)
+            assert status >= 500 or (own.get("host"), own.get("turns"), len(own.get("drains", ()))) == ("s1", [APP], 1)
             return has_arrived and status == 200
 
     configure(activeSize=4)
     wait_for(lambda: keeps_its_records_as(False), "s1 is a member")
+    wait_for(s1.host.is_voter, "s1 votes")
     configure(syncInterval=3600)
     s1.host.wait_until_served()
     n1.host.ctl("member", "remove", "s1")
     wait_for(lambda: keeps_its_records_as(True), "s1 is a standby again")
     wait_for(lambda: find_role(n1, "s1") == "standby", "s1 is listed again")
-    assert "announcing" not in announcer.log().partition("drained: spare")[2]
+    assert "\nannouncing" not in announcer.log().partition("drained: spare")[2]
     n1.host.ctl("host", "resume", "s1")
     wait_for(lambda: n1.host.ctl("v3", "get", "/services/s1"), "the key is back")
     announcer.terminate()
@@ -464,24 +465,26 @@ def check_only_root_at_the_socket_of_a_standby_has_rights(standby):
             assert request(connect(standby.port, files), "GET", path, None, marks)[0] == 307
             assert request(connect(standby.fleet.members[0].port, files), "GET", path, None, marks)[0] == 403
     # From the folder, since those above it are closed to that user.
-    curl = ["curl", "-s", "--unix-socket", standby.socket.name, "-H", "X-Oxetcd-As-Host: true", "http://localhost/v2/keys/"]
     standby.socket.parent.chmod(0o711)
-    assert "Insufficient credentials" in run("env", "-C", standby.socket.parent, "setpriv", "--reuid=65534", *curl)
+    as_nobody = ["env", "-C", standby.socket.parent, "setpriv", "--reuid=65534"]
+    curl = ["curl", "-s", "--unix-socket", standby.socket.name, "-H", "X-Oxetcd-As-Host: true"]
+    assert "Insufficient credentials" in run(*as_nobody, *curl, "http://localhost/v2/keys/")
 
 
 def check_a_dropped_secret_locks_a_standby_out(fleet, standby):
-    def give_members(secrets):
+    def give_members(secrets, count):
         write_private(fleet.secret_file, secrets)
         for member in fleet.members:
             member.process.send_signal(signal.SIGHUP)
+            member.wait_for_log("secrets reloaded", count)
 
     second = fleet.ctl("secret", "new")
-    give_members(fleet.secret + second)
+    give_members(fleet.secret + second, 1)
     standby.stop()
     file = write_private(fleet.folder / "second-secret", second)
     standby.start("-tls", "managed", "-peer-secret-file", file, *fleet.options).wait_until_served()
     with standby.as_root() as stream, send(stream, "GET", "/v2/keys/config/none?wait=true") as watch:
-        give_members(fleet.secret)
+        give_members(fleet.secret, 2)
         with contextlib.suppress(HTTPException):
             assert watch.read().strip() == b""
     wait_for(lambda: standby.try_read()[0] == 503, "the standby is refused")

@@ -4,6 +4,7 @@
 //! be public, and would let the holder of the old secret pass under the new CA for ever.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio_rustls::rustls::crypto::CryptoProvider;
@@ -24,6 +25,7 @@ pub(crate) struct MemberTls {
     /// The host names and addresses in its certificates.
     hosts: Vec<String>,
     current: RwLock<Arc<Keys>>,
+    replacements: AtomicU64,
     /// The connector for the peer ports of other members.
     pub(crate) connector: Connector,
 }
@@ -49,6 +51,7 @@ impl MemberTls {
         let connector = Connector::default();
         Ok(Arc::new(Self {
             current: RwLock::new(Keys::derive(secrets, &hosts, &connector)?),
+            replacements: AtomicU64::default(),
             hosts,
             connector,
         }))
@@ -58,7 +61,13 @@ impl MemberTls {
     pub(crate) fn replace(&self, secrets: Vec<Secret>) -> Result<(), Error> {
         let keys = Keys::derive(secrets, &self.hosts, &self.connector)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        self.replacements.fetch_add(1, Ordering::Release);
         Ok(())
+    }
+
+    /// Returns how often the secrets were replaced. Comparing them would miss one that was added and dropped meanwhile.
+    pub(crate) fn count_replacements(&self) -> u64 {
+        self.replacements.load(Ordering::Acquire)
     }
 
     /// Returns the keys of the CAs, the current one first.

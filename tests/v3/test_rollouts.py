@@ -170,8 +170,13 @@ def check_a_turn_outlives_a_restore(rollout, member, backup):
     first, [other] = rollout.find_first("lost")
     restore(member, backup)
     rollout.admin.put("second")
-    assert f"{first.name}: has not reported since the restore" in rollout.ctl("wait", "--timeout", "0.1", status=5)
-    wait_for(lambda: f"{other.name}: waiting" in rollout.ctl("wait", "--timeout", "0.1", status=5), "it has asked")
+
+    def explain():
+        # A worker is silent until it has found the restored cluster.
+        return rollout.ctl("wait", "--timeout", "0.1", status=5).replace("silent, ", "")
+
+    assert f"{first.name}: has not reported since the restore" in explain()
+    wait_for(lambda: f"{other.name}: waiting" in explain(), "the other host has asked")
     for hold in holds:
         hold.unlink()
     rollout.wait_until_applied("second")

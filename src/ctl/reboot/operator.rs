@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
+use super::daemon::Daemon;
 use super::lock::Lock;
 use super::plan::Holder;
-use super::without_conflict;
+use super::{system, without_conflict};
 use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
@@ -73,13 +74,29 @@ pub(super) async fn release(session: &Session, host: &str) -> Result<(), Exit> {
             )));
         }
     }
-    // Only root sees the drains, so another caller cannot tell whether there is one.
-    match client.set_drain(Some(name), Cause::Reboot, None).await {
-        Ok(()) | Err(RecordError::Unsupported(_)) => {}
-        Err(RecordError::Refused(why)) => stderr::line(escape_controls(&format!(
-            "warning: cannot end the drain of {name} ({why}): that host does so once it runs, or root on a member repeats this"
-        ))),
-        Err(error) => return Err(error.into()),
+    // A holder without a name is locksmith, which does not drain.
+    if released.as_ref().is_none_or(|holder| holder.name.is_some()) {
+        let is_own = system::read_machine_id()
+            .is_ok_and(|id| released.as_ref().is_some_and(|holder| holder.id == id));
+        end_drain(session, name, is_own).await?;
     }
     print_status(session).await
+}
+
+/// Ends the drain of a reboot, if there is one; only root could see that. Others may end that of their own host.
+async fn end_drain(session: &Session, name: &str, is_own: bool) -> Result<(), Exit> {
+    let why = match (session.client.set_drain(Some(name), Cause::Reboot, None)).await {
+        Ok(()) | Err(RecordError::Unsupported(_)) => return Ok(()),
+        Err(RecordError::Refused(why)) => why,
+        Err(error) => return Err(error.into()),
+    };
+    if let Some(daemon) = Daemon::find(session).filter(|_| is_own)
+        && daemon.set_drain(false).await.is_ok()
+    {
+        return Ok(());
+    }
+    stderr::line(escape_controls(&format!(
+        "warning: cannot end the drain of {name} ({why}): that host does so once it runs, or root on a member repeats this"
+    )));
+    Ok(())
 }

@@ -87,7 +87,7 @@ pub(crate) enum HostRefusal {
     #[error("there is no host {0}")]
     UnknownHost(String),
     #[error(
-        "this key is not enrolled: a worker needs a join token, and another client a certificate from etcdctl host add"
+        "this key is not enrolled: a worker needs a join token, a standby the current secret, and another client a certificate from etcdctl host add"
     )]
     UnknownKey,
     #[error("the role {0} does not exist: create it with etcdctl role add")]

@@ -144,7 +144,7 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     } else if has_joined {
         stderr::line(format_args!(
             "if etcd still runs on that host, it becomes a standby and joins again when the cluster has room; to remove the \
-             host for good, stop its etcd"
+             host for good, stop its etcd; if it is not to be trusted, also replace the secret"
         ));
     }
     Ok(())

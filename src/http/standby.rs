@@ -120,7 +120,7 @@ impl StandbyPages {
     /// Returns whether a redirect would fail: the leader would not know the caller's host, or with managed TLS, a caller at
     /// the socket has no certificate.
     fn forwards(&self, source: &Source, path: &str) -> bool {
-        let is_managed = (self.proxy.get()).is_some_and(|proxy| proxy.upstream.is_enrolled());
+        let is_managed = (self.proxy.get()).is_some_and(|proxy| proxy.upstream.is_managed());
         RecordRoute::parse(path).is_some_and(RecordRoute::is_own)
             || is_managed && matches!(source, Source::Unix { .. })
     }

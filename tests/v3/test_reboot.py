@@ -333,6 +333,10 @@ def test_a_released_reboot_leaves_nothing_behind(machines):
     assert releasing.wait(TIMEOUT) == 0 and "cannot end the drain of w1" in releasing.log()
     assert "called the reboot off" in abort()
     assert w1.list_drains() == [] and not (w1.root / "lib/etcd-reboot/pending").exists()
+    # It ends its own.
+    assert (w1.start("reboot").wait(TIMEOUT), w1.list_drains()) == (0, ["reboot"])
+    assert (w1.start("reboot", "--release").wait(TIMEOUT), w1.list_drains()) == (0, [])
+    w1.finish()
 
 
 def test_a_reboot_that_cannot_be_done_says_why_and_holds_nothing(machines, fleet, processes):
@@ -381,6 +385,23 @@ def test_a_worker_with_the_name_of_a_member_still_locks_and_announces(programs, 
     status, body = request(worker.as_guest(), "GET", "/v2/self")
     assert status == 421 and "give this worker another -name" in body
     check_jobs_and_announcers_work(processes, "twin", programs / "etcdctl", "-C", f"127.0.0.1:{worker.port}")
+
+
+def test_a_standby_that_cannot_forward_still_locks_announces_and_is_drained(programs, processes):
+    plain = Fleet(programs, processes, 4)
+    tls = processes.folder / "tls"
+    plain.ctl("tls", "init", tls, "--hosts", ",".join(f"{host.label}=127.0.0.1" for host in plain.members))
+    *members, standby = plain.members
+    # Without -ca-file the standby cannot verify the members. Its clients can, and follow its redirects.
+    for host in plain.members:
+        files = ("-cert-file", tls / host.label / "etcd.cert", "-key-file", tls / host.label / "etcd.key")
+        join = ("-cluster-active-size", "3") if host is members[0] else ("-peers", f"127.0.0.1:{members[0].peer_port}")
+        host.start(*files, *join)
+        wait_for(lambda host=host: host.try_read()[0] == (307 if host is standby else 404), f"{host.label} serves")
+    etcdctl = [programs / "etcdctl", "--ca-file", tls / "ca.crt", "-C", f"unix://{standby.socket}"]
+    check_jobs_and_announcers_work(processes, "standby", *etcdctl)
+    members[0].ctl("host", "drain", standby.label, "--force")
+    wait_for(lambda: "this host is drained" in processes.read_log("standby-announce"), "it follows the drain")
 
 
 def test_the_default_endpoints_still_reach_an_etcd_with_only_port_2379(programs, upstream, processes):

@@ -151,40 +151,48 @@ impl Daemon {
         name: &mut Option<String>,
         hedge: Duration,
     ) -> Result<Checked, RecordError> {
-        let accept_final = |error: RecordError| {
-            if error.is_final() {
-                Ok(Checked::Inapplicable)
-            } else {
-                Err(error)
-            }
-        };
         let mut local = pin!(async {
-            let fetched = self.client.fetch_own_records().await.map(HostDrains::from);
-            let fetched = fetched.map(Checked::ByDaemon).or_else(accept_final);
-            fetched.inspect_err(|_| _ = self.client.reload_credentials())
+            let fetched = self.client.fetch_own_records().await;
+            let fetched = fetched.map(|own| Checked::ByDaemon(own.into()));
+            (fetched.or_else(accept_final)).inspect_err(|_| _ = self.client.reload_credentials())
         });
-        let other = pin!(async {
-            let fetched = self.fetch_elsewhere(name).await;
-            fetched.map(Checked::ByOtherMember).or_else(accept_final)
-        });
+        let mut members = self.cluster.members();
         match timeout(hedge, &mut local).await {
             Ok(Ok(checked)) => Ok(checked),
-            Ok(Err(error)) => other.await.or(Err(error)),
+            // The daemon is asked too: a standby that cannot forward still redirects.
+            Ok(Err(error)) => self.fetch_by_name(name, &members).await.or(Err(error)),
             Err(_) => {
+                let busy = self.client.members();
+                members.retain(|member| busy.first() != Some(member));
+                let other = pin!(self.fetch_by_name(name, &members));
                 let both = [Either::Left(local), Either::Right(other)];
                 Ok(select_ok(both).await?.0)
             }
         }
     }
 
-    async fn fetch_elsewhere(&self, name: &mut Option<String>) -> Result<HostDrains, RecordError> {
-        let name = match name {
-            Some(name) => name,
-            None => name.insert(self.client.fetch_own_name().await?),
+    async fn fetch_by_name(
+        &self,
+        name: &mut Option<String>,
+        members: &[Address],
+    ) -> Result<Checked, RecordError> {
+        let fetching = async {
+            let name = match name {
+                Some(name) => name,
+                None => name.insert(self.client.fetch_own_name().await?),
+            };
+            self.cluster.fetch_drains(name, members).await
         };
-        let (mut others, local) = (self.cluster.members(), self.client.members());
-        others.retain(|member| local.first() != Some(member));
-        self.cluster.fetch_drains(name, &others).await
+        let fetched = fetching.await.map(Checked::ByOtherMember);
+        fetched.or_else(accept_final)
+    }
+}
+
+fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
+    if error.is_final() {
+        Ok(Checked::Inapplicable)
+    } else {
+        Err(error)
     }
 }
 

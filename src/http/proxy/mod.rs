@@ -21,6 +21,7 @@ use super::ops::monitoring::{self, MonitoringRoute};
 use super::reply::{self, Reply};
 use super::route;
 use super::v2::params::Rejection;
+use super::v2::records::{self, RecordRoute};
 use super::{ConnectionPolicy, Source};
 use forward::{forward, is_read, rewrite};
 pub(crate) use upstream::{Route, Upstream};
@@ -85,6 +86,12 @@ impl ProxyApi {
             Some(route::Route::Machines) if reads && !self.is_standby => {
                 reply::text(self.own_url(source, request.uri(), request.headers()))
             }
+            // Its locks and announcers need that most while it reaches no member.
+            Some(route::Route::Records(RecordRoute::OwnName))
+                if reads && own_host::is_local(source, request.headers()) =>
+            {
+                records::reply_name(self.name.clone())
+            }
             _ if self.is_read_only && !reads && !is_own => reply::read_only(),
             _ => {
                 let content = body::whole(request, &self.policy.limits).await?;
@@ -107,7 +114,7 @@ impl ProxyApi {
 
     /// Returns whether a request gets the rights of this host: it has managed TLS, and the caller is its root.
     fn acts_as_host(&self, source: &Source, headers: &HeaderMap) -> bool {
-        self.upstream.is_enrolled() && *source == (Source::Unix { uid: 0 }) && is_from_here(headers)
+        self.upstream.is_managed() && *source == (Source::Unix { uid: 0 }) && is_from_here(headers)
     }
 
     /// Returns the URL by which the client reached this proxy.

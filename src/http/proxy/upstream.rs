@@ -81,7 +81,7 @@ impl Upstream {
     }
 
     /// Returns whether the proxy connects with managed TLS: with the key of an enrolled host, or as a standby.
-    pub(crate) fn is_enrolled(&self) -> bool {
+    pub(crate) fn is_managed(&self) -> bool {
         self.tls.is_required
     }
 

@@ -144,10 +144,7 @@ async fn respond(
     let response = match route {
         RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
         RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
-        RecordRoute::OwnName => {
-            let host = own_host(request)?;
-            return Ok(reply::json(encode(&OwnName { host })));
-        }
+        RecordRoute::OwnName => return Ok(reply_name(own_host(request)?)),
         RecordRoute::OwnStep => {
             let step = parse(request).await?;
             let host = own_host(request)?;
@@ -190,6 +187,11 @@ async fn respond(
         }
     };
     Ok(reply::json(encode(&response)))
+}
+
+/// Responds with the name of the caller's host.
+pub(in crate::http) fn reply_name(host: String) -> Reply {
+    reply::json(encode(&OwnName { host }))
 }
 
 /// Responds with the records of a host. With `wait=true` the head is sent at once, as that of a watch is.

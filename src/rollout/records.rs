@@ -3,6 +3,7 @@
 use imbl::OrdMap;
 
 use super::{Cause, Group, Request, Rollout, Step, Verdict};
+use crate::api::Api;
 
 /// The largest number of registrations, and of drains.
 pub(super) const RECORDS_MAX: usize = 20_000;
@@ -78,7 +79,7 @@ pub(crate) enum Refusal {
     )]
     TooMany,
     #[error(
-        "the hook's user may not read all keys of {0}, so it could miss a halt: grant it {1}, and restart the hook"
+        "no single permission of the hook's user covers all keys of {0}, so it could miss a halt: grant it {1}, and restart the hook"
     )]
     Unreadable(String, String),
     #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
@@ -145,10 +146,14 @@ impl Records {
         Ok(Verdict::Accepted)
     }
 
-    /// Counts each host as changing until it reports, since a restore or a recovery loses the turns that were granted later.
-    pub(crate) fn presume_turns(&mut self) {
+    /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
+    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         for (group, mut rollout) in self.rollouts.clone() {
-            rollout.presume_turns(self.revision);
+            let index = match group.api {
+                Api::V2 => v2_index,
+                Api::V3 => v3_revision,
+            };
+            rollout.recover(index, self.revision);
             self.rollouts.insert(group, rollout);
         }
     }

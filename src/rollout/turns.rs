@@ -216,12 +216,20 @@ impl Rollout {
         let is_meant = since.is_some_and(|since| since <= seen);
         if is_meant {
             (own.turn, own.rank, own.revision) = (None, Rank::Last, revision);
+            // Only a backup has this phase with a turn, and the host may have other files by now.
+            if own.phase == Phase::Applied {
+                own.phase = Phase::Waiting;
+            }
         }
         is_meant
     }
 
-    /// Gives each host that is not released a turn, which its next step returns unless it is changing or broken.
-    pub(super) fn presume_turns(&mut self, revision: u64) {
+    /// Gives each host that is not released a turn, which its next step returns unless it is changing or broken. Moves the halt
+    /// to just before `index`, so that no lost state passes for a later one and ends it.
+    pub(super) fn recover(&mut self, index: u64, revision: u64) {
+        if let Some(halt) = self.halt.as_mut().filter(|halt| halt.ended.is_none()) {
+            halt.view.index = index.saturating_sub(1);
+        }
         for (name, mut own) in self.hosts.clone() {
             own.reclaim_turn(revision);
             self.hosts.insert(name, own);

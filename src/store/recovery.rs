@@ -53,7 +53,6 @@ impl Store {
             self.index.saturating_add(SKIPPED)
         };
         self.history = History::new(self.history.limits(), self.index);
-        self.records.presume_turns();
         if self.has_v3() {
             let written = self.wall_clock_zero.as_nanos();
             let written = written.saturating_add(self.clock.as_nanos());
@@ -61,6 +60,8 @@ impl Store {
             let revision = Revision::try_from(revision).unwrap_or(Revision::MAX);
             self.v3.skip_to(revision);
         }
+        self.records
+            .recover(self.index, self.keyspace().revision().unsigned_abs());
         has_clock
     }
 

@@ -230,14 +230,29 @@ fn after_a_restore_each_known_host_counts_until_it_reports_or_is_released() {
     for host in ["a", "b", "gone"] {
         records.pass(host, 5, "x");
     }
-    records.presume_turns();
+    records.recover(10, 10);
     assert_eq!(records.ask("a", 20, "y"), "busy b");
     records.pass("b", 20, "y");
     assert_eq!(records.ask("a", 20, "y"), "busy gone");
     records.order(Some("gone"), records.revision);
-    records.presume_turns();
+    assert_eq!(
+        records.rollouts[&group()].hosts["gone"].phase,
+        Phase::Waiting
+    );
+    records.recover(10, 10);
     records.pass("b", 20, "y");
     assert_eq!(records.ask("a", 20, "y"), "ok");
+}
+
+#[test]
+fn a_state_that_a_restore_has_lost_ends_no_halt() {
+    let mut records = Records::default();
+    records.send("a", failed(view(10, "bad"), Phase::RolledBack));
+    records.recover(1000, 1);
+    records.pass("a", 20, "lost");
+    assert_eq!(records.ask("a", 1000, "bad"), "halted a");
+    // The backup may have keys that no host had read.
+    assert_eq!(records.ask("a", 1000, "new"), "ok");
 }
 
 #[test]

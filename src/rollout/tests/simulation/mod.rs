@@ -326,12 +326,14 @@ impl World {
         } else {
             "restore"
         });
-        if self.bug != Some(Bug::Trusting) {
-            self.records.presume_turns();
-        }
         (self.events).retain(|_, event| !matches!(event, Event::Deliver(..)));
         let value = self.random.pick(&self.history).1;
         self.write(value);
+        if let Some(&(index, _)) = self.history.last()
+            && self.bug != Some(Bug::Trusting)
+        {
+            self.records.recover(index, index);
+        }
     }
 
     fn release(&mut self, host: usize) {

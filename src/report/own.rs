@@ -102,23 +102,6 @@ impl Reporter {
         report
     }
 
-    /// Encodes the items for [`Self::restore`]. The result changes only when an item or a fault comes or goes.
-    pub(crate) fn summarize(&self) -> Vec<u8> {
-        let mut items = self.report().items;
-        (items.locks, items.omitted) = (Vec::new(), 0);
-        let known = items.lists_mut().into_iter().flatten();
-        for item in known.filter(|item| item.state != UNKNOWN) {
-            (item.detail, item.index) = (String::new(), None);
-            if item.level == Level::Ok {
-                "ok".clone_into(&mut item.state);
-            }
-        }
-        to_json(&Summary {
-            format: FORMAT,
-            items,
-        })
-    }
-
     /// Reports the items of an earlier run as unknown while they may still be pushed. Ignores another format.
     pub(crate) fn restore(&self, json: &[u8]) {
         if let Ok(Summary {
@@ -133,4 +116,20 @@ impl Reporter {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Encodes the items for [`Reporter::restore`]. The result changes only when an item or a fault comes or goes.
+pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
+    (items.locks, items.omitted) = (Vec::new(), 0);
+    let known = items.lists_mut().into_iter().flatten();
+    for item in known.filter(|item| item.state != UNKNOWN) {
+        (item.detail, item.index) = (String::new(), None);
+        if item.level == Level::Ok {
+            "ok".clone_into(&mut item.state);
+        }
+    }
+    to_json(&Summary {
+        format: FORMAT,
+        items,
+    })
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::local::Statuses;
-use super::own::Reporter;
+use super::own::{Reporter, summarize};
 use super::table::{Full, HOSTS_MAX, RETENTION, SILENCE, Table};
 use super::view::{self, Check, Drain, Host, State};
 use super::*;
@@ -134,7 +134,7 @@ fn a_member_restores_its_statuses_until_they_are_pushed() {
             ..hooks(state, Level::Ok)
         };
         push(&first, items);
-        assert_eq!(first.summarize(), SAVED.as_bytes());
+        assert_eq!(summarize(first.report().items), SAVED.as_bytes());
     }
 
     let (second, third) = (start(), start());
@@ -143,7 +143,7 @@ fn a_member_restores_its_statuses_until_they_are_pushed() {
         assert_eq!(second.report().items, Items::default());
     }
     second.restore(SAVED.as_bytes());
-    third.restore(&second.summarize());
+    third.restore(&summarize(second.report().items));
     let overdue = Item::new("daily", UNKNOWN, Level::Problem).with_detail("last reported: overdue");
     let items = third.report().items;
     assert_eq!(items.backups, std::slice::from_ref(&overdue));

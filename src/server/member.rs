@@ -153,7 +153,7 @@ impl Member {
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
         tasks.spawn(reports.follow());
         if let Some(reporter) = reporter {
-            tasks.spawn(keep_statuses(reporter, disk.clone()));
+            tasks.spawn(keep_statuses(reporter, disk.clone(), handle.clone()));
         }
         let path = directory.path().to_path_buf();
         tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));

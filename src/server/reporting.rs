@@ -17,11 +17,12 @@ use tracing::{info, warn};
 use super::Tls;
 use crate::cluster::{Address, Member, peer_address};
 use crate::config::{MemberConfig, hostname};
+use crate::consensus::Handle;
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::Upstream;
 use crate::membership::enrolment::Verdict;
 use crate::net::tls::{Acceptor, Connector};
-use crate::report::own::Reporter;
+use crate::report::own::{Reporter, summarize};
 use crate::report::{
     self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
 };
@@ -59,9 +60,14 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
     }))
 }
 
-/// Restores the statuses of a member's last run at once. Returns the task that saves them whenever they change.
-pub(super) fn keep_statuses(reporter: Arc<Reporter>, disk: RealDisk) -> impl Future<Output = ()> {
-    let mut saved = reporter.summarize();
+/// Restores the statuses of a member's last run at once. Returns the task that saves them whenever they change, from cluster
+/// version 4 on: until then the member may go back to a release that refuses a directory with that file and no member.
+pub(super) fn keep_statuses(
+    reporter: Arc<Reporter>,
+    disk: RealDisk,
+    handle: Handle,
+) -> impl Future<Output = ()> {
+    let mut saved = summarize(Items::default());
     match load_statuses(&disk) {
         Ok(None) => {}
         Ok(Some(json)) => {
@@ -76,8 +82,8 @@ pub(super) fn keep_statuses(reporter: Arc<Reporter>, disk: RealDisk) -> impl Fut
     async move {
         loop {
             let _ = timeout(SAVE_INTERVAL, pushed.notified()).await;
-            let (json, disk) = (reporter.summarize(), disk.clone());
-            if json != saved {
+            let (json, disk) = (summarize(reporter.report().items), disk.clone());
+            if json != saved && handle.applied().store.check_records().is_ok() {
                 saved.clone_from(&json);
                 if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {
                     warn!(%error, "statuses of this host not saved for the next start");

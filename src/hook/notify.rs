@@ -131,19 +131,26 @@ impl Notify {
             return;
         };
         let hooks = self.hooks.borrow();
-        if let Some(publisher) = &self.publisher {
-            publisher.set(status::to_items(&hooks));
-        }
+        let mut items = status::to_items(&hooks);
         for name in self.changed.take() {
             let path = directory.join(format!("{name}{EXTENSION}"));
-            let written = match hooks.get(&name) {
-                Some(status) => write(&path, status),
-                None => std::fs::remove_file(&path),
+            let owner = status::read(&path).and_then(|status| status.process);
+            let is_written = if owner.is_some_and(|(id, _)| id != std::process::id()) {
+                // Another process runs this hook, and reports on it.
+                items.hooks.retain(|item| item.name != name);
+                false
+            } else if let Some(status) = hooks.get(&name) {
+                write(&path, status).is_ok()
+            } else {
+                std::fs::remove_file(&path).is_ok()
             };
             // A status is of no consequence to the hooks; the next report tries again.
-            if written.is_err() && hooks.contains_key(&name) {
+            if !is_written && hooks.contains_key(&name) {
                 self.changed.borrow_mut().insert(name);
             }
+        }
+        if let Some(publisher) = &self.publisher {
+            publisher.set(items);
         }
     }
 

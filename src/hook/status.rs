@@ -141,10 +141,14 @@ impl HookStatus {
                 ..
             } => Condition::RolledBack,
             Self {
-                halted: Some(_), ..
+                halted: Some(_),
+                is_cut_off: false,
+                ..
             } => Condition::Halted,
             Self {
-                queued: Some(_), ..
+                queued: Some(_),
+                is_cut_off: false,
+                ..
             } => Condition::Queued,
             Self {
                 running_since: Some(_),
@@ -335,15 +339,20 @@ pub(crate) fn read_all(directory: &Path) -> std::io::Result<Statuses> {
         let Some(name) = file.to_str().and_then(|file| file.strip_suffix(EXTENSION)) else {
             continue;
         };
-        let text = std::fs::read_to_string(entry.path()).unwrap_or_default();
-        if let Ok(mut status) = serde_json::from_str::<HookStatus>(&text) {
-            status.process = status
-                .process
-                .filter(|(id, started)| started_at(*id) == Some(*started));
+        if let Some(status) = read(&entry.path()) {
             hooks.insert(String::from(name), status);
         }
     }
     Ok(hooks)
+}
+
+/// Reads a status file. It has no process if that has ended.
+pub(super) fn read(path: &Path) -> Option<HookStatus> {
+    let mut status: HookStatus = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    status
+        .process
+        .take_if(|(id, started)| started_at(*id) != Some(*started));
+    Some(status)
 }
 
 /// When a process was started, in the kernel's unit; none if it does not exist.

@@ -428,6 +428,11 @@ impl Machine {
         }
     }
 
+    /// Stops relying on the last report, since the cluster refuses this host. That ends the status `UpToDate`; an outage does not.
+    pub(crate) fn doubt_report(&mut self) {
+        self.reported = None;
+    }
+
     /// Takes the result of [`Action::Send`].
     pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
         let Some(step) = self.sent.take() else {

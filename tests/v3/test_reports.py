@@ -170,6 +170,10 @@ def test_a_dead_hook_is_a_problem_also_after_a_restart(programs, processes):
         running[name] = start_ctl(member, name, "hook", "run", "--dir", hooks, "--state-dir", state, name)
         wait_for_host(member, "n1", lambda host, name=name: (name, "up to date") in list_states(host))
         wait_for((state / f"{name}.status").exists, f"{name} has a status file")
+    # A second process cannot run that hook, and leaves its status alone.
+    status = (state / "stopped.status").read_text()
+    assert "in use by another process" in member.ctl("hook", "run", "--dir", hooks, "--state-dir", state, "stopped", status=1)
+    assert json.loads((state / "stopped.status").read_text())["process"] == json.loads(status)["process"]
     running["stopped"].terminate()
     assert running["stopped"].wait(TIMEOUT) == 0
     running["killed"].kill()

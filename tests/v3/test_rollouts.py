@@ -192,6 +192,8 @@ def check_a_restore_revives_no_halted_state(rollout, member, backup):
         host.configure(rollout={"at-once": 1}, wait={"min": 3}).start()
     first.wait_for("rolled back", "second")
     other.wait_for("halted", "second")
+    member.stop()
+    other.wait_for("waiting for the cluster", "second")
     restore(member, backup)
     rollout.wait_until_applied("first")
     for host in rollout.hosts:

@@ -14,6 +14,7 @@ use super::output::Signature;
 use super::prepare::Prepared;
 use super::registration::{REQUEST_TIMEOUT, Registration};
 use super::trial::Comparison;
+use crate::client::RecordError;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::sleep_until;
@@ -208,7 +209,12 @@ impl Guard {
         let response = match &self.registration {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
-                    Ok(response) => response.map_err(|error| error.to_string()),
+                    Ok(response) => response.map_err(|error| {
+                        if matches!(error, RecordError::Refused(_)) {
+                            self.machine.doubt_report();
+                        }
+                        error.to_string()
+                    }),
                     Err(_) => Err(String::from(
                         "the cluster does not respond; it may have no quorum",
                     )),

@@ -125,11 +125,16 @@ def check_a_host_that_cannot_read_all_keys_takes_no_part(rollout, members):
     worker.start().wait_until_settled("part")
 
 
+def wait_for_outage(host):
+    """The status depends on which fails first: a request for a turn, or the watch."""
+    wait_for(lambda: host.read_status().get("status") in ("failing", "waiting for the cluster"), "the hook fails")
+
+
 def check_no_host_begins_without_a_quorum(host, other_member):
     other_member.process.kill()
     other_member.process.wait()
     host.file.write_text("edited")
-    wait_for(lambda: host.read_status().get("status") in ("failing", "waiting for the cluster"), "the hook fails")
+    wait_for_outage(host)
     assert (host.read(), host.count("begins", "three")) == ("edited", 2)
 
 
@@ -193,7 +198,7 @@ def check_a_restore_revives_no_halted_state(rollout, member, backup):
     first.wait_for("rolled back", "second")
     other.wait_for("halted", "second")
     member.stop()
-    other.wait_for("waiting for the cluster", "second")
+    wait_for_outage(other)
     restore(member, backup)
     rollout.wait_until_applied("first")
     for host in rollout.hosts:

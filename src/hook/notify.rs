@@ -134,8 +134,7 @@ impl Notify {
         let mut items = status::to_items(&hooks);
         for name in self.changed.take() {
             let path = directory.join(format!("{name}{EXTENSION}"));
-            let owner = status::read(&path).and_then(|status| status.process);
-            let is_written = if owner.is_some_and(|(id, _)| id != std::process::id()) {
+            let is_written = if status::read(&path).is_some_and(|status| status.is_foreign()) {
                 // Another process runs this hook, and reports on it.
                 items.hooks.retain(|item| item.name != name);
                 false

@@ -266,7 +266,7 @@ impl Service {
                             &format!("{error}; starting again in {seconds} s"),
                         );
                         notify.update(&of_task, |status| {
-                            status.fail(String::from("cannot start"), status::now())
+                            status.fail(String::from(status::CANNOT_START), status::now())
                         });
                         notify.mark_started(&of_task);
                         let mut stage = stage.clone();

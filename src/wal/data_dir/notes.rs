@@ -117,3 +117,18 @@ impl Note {
             .map_err(StorageError::io(disk, "remove", name))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::NOTE_FILES;
+
+    #[test]
+    fn a_purge_removes_each_file() {
+        let script = include_str!("../../../packaging/debian/postrm");
+        let line = script.lines().find(|line| line.contains("in lock member"));
+        let names = Vec::from_iter(line.expect("the list of files").split([' ', ';']));
+        for file in NOTE_FILES {
+            assert!(names.contains(&file.trim_end_matches(".tmp")), "{file}");
+        }
+    }
+}

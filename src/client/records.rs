@@ -44,7 +44,7 @@ impl RecordError {
     }
 
     /// Returns whether the cluster cannot tell which host the caller is on.
-    pub(crate) fn is_hostless(&self) -> bool {
+    fn is_hostless(&self) -> bool {
         matches!(self, Self::Hostless(_))
     }
 

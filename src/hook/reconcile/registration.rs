@@ -127,7 +127,7 @@ pub(in crate::hook) async fn leave_obsolete(
         };
         let (name, key) = (Some(group.hook.as_str()), group.label());
         let cause = match timeout(REQUEST_TIMEOUT, client.leave_rollout(&group)).await {
-            Ok(Err(error)) if !error.is_unsupported() && !error.is_hostless() => error.to_string(),
+            Ok(Err(error)) if !error.is_final() => error.to_string(),
             Err(_) => String::from("no response"),
             Ok(_) => {
                 // If the note stays, the request is repeated, which is harmless.

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::Tls;
-use crate::cluster::{Address, Member, peer_address};
+use crate::cluster::{Address, ClusterVersion, Member, peer_address};
 use crate::config::{MemberConfig, hostname};
 use crate::consensus::Handle;
 use crate::host::log_limit::RepeatFilter;
@@ -83,7 +83,7 @@ pub(super) fn keep_statuses(
         loop {
             let _ = timeout(SAVE_INTERVAL, pushed.notified()).await;
             let (json, disk) = (summarize(reporter.report().items), disk.clone());
-            if json != saved && handle.applied().store.check_records().is_ok() {
+            if json != saved && handle.applied().store.version() >= ClusterVersion::V4 {
                 saved.clone_from(&json);
                 if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {
                     warn!(%error, "statuses of this host not saved for the next start");

@@ -33,6 +33,7 @@ pub(crate) const WANTED: &str = "wanted";
 /// The states of services and locks that `etcdctl reboot` acts on.
 pub(crate) const ANNOUNCED: &str = "announced";
 pub(crate) const CUT_OFF: &str = "waiting for the cluster";
+pub(crate) const DRAINED: &str = "drained";
 pub(crate) const HOLDING: &str = "holding";
 
 /// The states of an item whose process was stopped, and of a hook whose process has ended otherwise.

@@ -16,7 +16,7 @@ use crate::ctl::Exit;
 use crate::ctl::drain::{DrainWatch, HostState};
 use crate::ctl::session::Session;
 use crate::host::{stderr, systemd};
-use crate::report::{ANNOUNCED, CUT_OFF, Item, Items, Level};
+use crate::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, Items, Level};
 
 /// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -102,7 +102,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                                 Health::Failing(reason) => reason.to_string(),
                                 Health::Passing | Health::Unknown => String::new(),
                             };
-                            self.publish("drained", Level::Ok, &detail);
+                            self.publish(DRAINED, Level::Ok, &detail);
                         }
                         State::Running(Health::Passing) => self.publish(ANNOUNCED, Level::Ok, ""),
                         State::Running(Health::Failing(reason)) => {

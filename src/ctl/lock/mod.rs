@@ -23,7 +23,7 @@ use crate::announce::settings::SECONDS;
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::host::{stderr, systemd};
-use crate::report::{HOLDING, Item, Items, Level};
+use crate::report::{DRAINED, HOLDING, Item, Items, Level};
 pub(super) use holder::DRAIN_GRACE;
 use holder::Holder;
 use queue::QueueNode;
@@ -140,7 +140,7 @@ impl Job<'_> {
                 let status = format!("not requesting {key}: {reason}");
                 stderr::line(format_args!("etcdctl: {status}"));
                 report(&status);
-                publish(self.publisher, key, "drained", Level::Ok);
+                publish(self.publisher, key, DRAINED, Level::Ok);
             }
             tokio::select! {
                 signal = signals.next() => return Ok(CODE_SIGNALLED + signal as i32),

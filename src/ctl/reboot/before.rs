@@ -20,7 +20,7 @@ use crate::ctl::health::survey::{Answered, Survey};
 use crate::ctl::lock::{CODE_SIGNALLED, DRAIN_GRACE, Signals, is_service};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions};
-use crate::report::{ANNOUNCED, CUT_OFF, HOLDING, Items, Role};
+use crate::report::{ANNOUNCED, CUT_OFF, DRAINED, HOLDING, Items, Role};
 use crate::rollout::Cause;
 
 /// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
@@ -247,7 +247,7 @@ impl Reboot {
             pending
                 .services
                 .extend(list_keys(&items.services, &MAY_BE_ANNOUNCED));
-            pending.services.extend(list_keys(&healthy, &["drained"]));
+            pending.services.extend(list_keys(&healthy, &[DRAINED]));
             pending.services.sort();
             pending.services.dedup();
         })

@@ -5,11 +5,12 @@ import json
 import resource
 import signal
 import socket
+import time
 
 from fixture.gateway import get_revision
 from fixture.members import Member
 from fixture.memory import read_memory, read_peak, run_measured
-from fixture.processes import TIMEOUT, pause, run, wait_for
+from fixture.processes import TIMEOUT, hold_thread, pause, run, wait_for
 
 MB = 1_000_000
 WATCHERS = 10_000
@@ -111,7 +112,10 @@ def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
         pause(member.process)
         for watcher in watchers:
             watcher.sendall(b"GET /v2/keys/w?wait=true&recursive=true HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-        member.process.send_signal(signal.SIGCONT)
+        # The worst case: the driver, which starts each watch, gets no CPU at first.
+        with hold_thread(member.process, "peers"):
+            member.process.send_signal(signal.SIGCONT)
+            time.sleep(0.5)
         assert all(watcher.recv(1024).startswith(b"HTTP/1.1 200") for watcher in watchers)
         each = (read_memory(member) - before) / WATCHERS
     print(f"bytes for each watcher: {each:.0f}")

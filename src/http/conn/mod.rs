@@ -3,7 +3,7 @@
 pub(super) mod accept;
 pub(super) mod activity;
 pub(super) mod balance;
-mod burst;
+pub(super) mod burst;
 mod connection;
 mod frames;
 mod hpack;

@@ -11,6 +11,7 @@ use futures_util::stream;
 use super::nodes::{self, Document};
 use crate::access::Principal;
 use crate::http::ApiState;
+use crate::http::conn::burst;
 use crate::http::http1::body::{Body, Chunks};
 use crate::http::reply::{self, Reply};
 use crate::service::{Watch, WatchRequest, WatchStart};
@@ -32,6 +33,7 @@ pub(crate) async fn handle(
 ) -> Reply {
     // HEAD only shows whether the watch can start, and a stream starts without searching the whole history.
     request.stream |= head_only;
+    let _starting = burst::note_watch_start();
     let (position, start) = match api.service.watch(caller, request).await {
         Ok(started) => started,
         Err(error) => return reply::service_error(&error, api.index()),

@@ -35,7 +35,7 @@ def count_keys(member):
 
 def test_backups_and_starts_do_not_hold_the_data_twice(start_cluster, programs, upstream35, folder):
     cluster = start_cluster(size=1)
-    member, count = cluster.members[0], 60
+    member, count = cluster.members[0], 120
     # Half is in a snapshot, and half in the log.
     put_megabytes(upstream35 / "etcdctl", member, map(str, range(count // 2)))
     member.gateway.call("maintenance/defragment")

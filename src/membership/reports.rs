@@ -335,21 +335,21 @@ impl Reports {
     pub(super) fn respond(&self, json: &[u8]) -> Result<Bytes, Refusal> {
         let query = serde_json::from_slice(json)
             .map_err(|error| Refusal::Invalid(format!("not a request for reports: {error}")))?;
-        let (table, now) = (self.lock_current_table(), Instant::now());
-        let entries: Vec<_> = match query {
-            Query::After(name) => table.list(&name, now).take(ENTRIES_MAX).collect(),
+        let table = self.lock_current_table();
+        let json = match query {
+            Query::After(name) => {
+                let entries = Vec::from_iter(table.list(&name, Instant::now()).take(ENTRIES_MAX));
+                drop(table);
+                to_json(&entries)
+            }
             Query::Reports(names) => {
-                let mut bytes = 0;
-                let entries = names.iter().filter_map(|name| table.read(name, now));
-                let fits = |entry: &SharedEntry| {
-                    bytes += to_json(entry).len();
-                    bytes < REPORTS_BYTES_MAX
-                };
-                entries.take_while(fits).collect()
+                // Locked for one entry at a time, so that no heartbeat waits for the encoding.
+                drop(table);
+                let read = |name: &String| self.lock_table().read(name, Instant::now());
+                encode_fitting(names.iter().filter_map(read))
             }
         };
-        drop(table);
-        Ok(to_json(&entries).into())
+        Ok(json.into())
     }
 
     /// Locks the table, and puts the current report of this host into it.
@@ -379,6 +379,32 @@ enum ExchangeError {
     Outdated,
 }
 
+/// Encodes the first entries as a JSON array, as far as they stay below [`REPORTS_BYTES_MAX`].
+fn encode_fitting(entries: impl Iterator<Item = impl Serialize>) -> Vec<u8> {
+    let mut bytes = 0;
+    let encoded = entries.map(|entry| to_json(&entry)).take_while(|json| {
+        bytes += json.len();
+        bytes < REPORTS_BYTES_MAX
+    });
+    [b"[", &Vec::from_iter(encoded).join(&b',')[..], b"]"].concat()
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_ends_before_the_entry_that_reaches_the_limit() {
+        // The quotes of each entry count, and the commas do not.
+        let fill = |room: usize| "x".repeat(REPORTS_BYTES_MAX - 2 - room);
+        for (room, count) in [(0, 0), (1, 1), (3, 1), (4, 2), (7, 3)] {
+            let entries = [fill(room), "a".to_owned(), "b".to_owned()];
+            let is_same = encode_fitting(entries.iter()) == to_json(&&entries[..count]);
+            assert!(is_same, "room for {room} bytes");
+        }
+    }
 }

@@ -377,7 +377,7 @@ impl Client {
     async fn send_to(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
         self.replace_expired_certificate();
         self.check_same_rights(member).await?;
-        self.send_with_any_rights(member, request).await
+        self.send_unchecked(member, request).await
     }
 
     /// Does the same as [`Client::send_to`], also if the caller has fewer rights at that member than at the socket.
@@ -386,6 +386,12 @@ impl Client {
         member: &Address,
         request: &Request,
     ) -> Result<Answer, Failure> {
+        self.replace_expired_certificate();
+        self.send_unchecked(member, request).await
+    }
+
+    /// Sends a request with the present certificate, and without a check of the caller's rights.
+    async fn send_unchecked(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
         let is_learned = self.is_learned(member);
         if is_learned && request.method != Method::GET {
             let probed = self.transport.probe(member, "/v2/machines").await;

@@ -6,7 +6,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Client, Delete, Error, Get, Put, Request, Step};
+use super::{
+    Client, Connector, Credentials, Delete, Error, Get, Put, Request, Step, TlsFiles, Trust,
+};
 use crate::cluster::Address;
 
 const EVENT: &str =
@@ -323,4 +325,31 @@ async fn a_write_without_an_answer_is_repeated_only_where_it_is_applied_once() {
         assert_eq!(written.is_ok(), is_repeated, "{written:?}");
         assert_eq!(seen(&notes).len(), if is_repeated { 4 } else { 2 });
     }
+}
+
+/// A lock with a long TTL sends no other request that would load the renewed certificate.
+#[tokio::test]
+async fn the_request_for_drains_replaces_an_expired_certificate() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (ca, key) = (folder.path().join("cert"), folder.path().join("key"));
+    let pair = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    std::fs::write(&ca, params.self_signed(&pair).expect("signed").pem()).expect("written");
+    std::fs::write(&key, pair.serialize_pem()).expect("written");
+    let own = TlsFiles {
+        cert: ca.clone(),
+        key,
+        ca: None,
+    };
+    let expired = Connector::open(Trust::Only(ca), Some(own)).expect("good files");
+    let (address, _) = member(vec![Act::Close]).await;
+    let client = Client::new(vec![address]).with_tls(expired);
+    client.set_credential_source(Box::new(|| {
+        let (user, tls) = (None, Connector::default());
+        Some(Credentials { user, tls })
+    }));
+    let reloads = client.reloads();
+    let _ = client.fetch_drains("host", &client.members()).await;
+    assert!(reloads.has_changed().expect("the client exists"));
 }

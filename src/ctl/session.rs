@@ -15,8 +15,8 @@ use crate::cluster::Address;
 use crate::host::stderr;
 use crate::net::tls::Connector;
 
-/// The text of each response with status 401.
-const REFUSED: &str = "Insufficient credentials";
+/// The text of each response with status 401, by which [`Session::explain_refusal`] recognizes one.
+pub(super) const REFUSED: &str = "Insufficient credentials";
 
 /// A session with the cluster.
 pub(crate) struct Session {

@@ -119,14 +119,22 @@ fn save(context: &Context, path: &Path) -> Outcome {
 /// Names the way to a backup if the login may have failed for lack of a quorum.
 fn suggest_local(context: &Context, mut failure: Failure) -> Failure {
     const HINT: &str = "\na login needs a quorum; without one, 'ETCDCTL_API=2 etcdctl snapshot save --local' saves what one member has";
-    let signs = ["leader", "timed out", DEADLINE_EXCEEDED];
-    if context.global.credentials.is_some()
-        && signs.iter().any(|sign| failure.reason.contains(sign))
-    {
+    if context.global.credentials.is_some() && may_lack_quorum(&failure.reason) {
         failure.reason += HINT;
         failure.own.message += HINT;
     }
     failure
+}
+
+/// Returns whether an error has one of etcd's texts for a missing quorum. It may also have a path or a host name.
+fn may_lack_quorum(reason: &str) -> bool {
+    let signs = [
+        "etcdserver: no leader",
+        "etcdserver: leader changed",
+        "etcdserver: request timed out",
+        DEADLINE_EXCEEDED,
+    ];
+    signs.iter().any(|sign| reason.contains(sign))
 }
 
 fn invalid<E: Display>(path: &Path) -> impl Fn(E) -> Exit {
@@ -272,4 +280,19 @@ fn is_same_url(first: &str, second: &str) -> bool {
     let both = parse(first).zip(parse(second));
     first == second
         || both.is_some_and(|(one, other)| one.tls == other.tls && is_same_place(&one, &other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_lack_quorum;
+    use crate::service::Refused;
+
+    #[test]
+    fn only_the_refusals_of_a_member_point_to_the_quorum() {
+        for refused in [Refused::NoLeader, Refused::Unanswered] {
+            assert!(may_lack_quorum(tonic::Status::from(refused).message()));
+        }
+        assert!(!may_lack_quorum("cannot write /backups/leader.db"));
+        assert!(!may_lack_quorum("TLS handshake timed out"));
+    }
 }

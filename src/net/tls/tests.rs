@@ -8,6 +8,7 @@ use super::files::add_ca_certificates;
 use super::*;
 use crate::config::TlsFiles;
 use crate::net::authority::Authority;
+use crate::net::explain::{EXPIRED, REJECTED_AS_EXPIRED, io_error};
 
 fn folder() -> TempDir {
     tempfile::tempdir().expect("a folder")
@@ -155,6 +156,33 @@ async fn a_connection_ends_when_its_authority_is_no_longer_trusted() {
     assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
 }
 
+/// Replaces a certificate by one that has expired.
+fn expire(files: &TlsFiles) {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("valid");
+    params.not_before = rcgen::date_time_ymd(2019, 1, 1);
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let expired = params.self_signed(&key).expect("signed");
+    std::fs::write(&files.cert, expired.pem()).expect("written");
+    std::fs::write(&files.key, key.serialize_pem()).expect("written");
+}
+
+/// `doctor` recognizes an expiry by these words.
+#[tokio::test]
+async fn both_sides_name_an_expiry() {
+    let folder = folder();
+    let authority = Authority::new(folder.path());
+    let port = Acceptor::open(files(&authority, "server", true)).expect("good files");
+    let own = files(&authority, "client", false);
+    expire(&own);
+    let client = Connector::open(Trust::Only(authority.certificate()), Some(own));
+    let (called, served) = exchange(&client.expect("good files"), &port, "localhost").await;
+    for (result, words) in [(called, REJECTED_AS_EXPIRED), (served, EXPIRED)] {
+        let error = io_error(result.expect_err("expired")).to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
 #[test]
 fn an_expired_certificate_is_not_reloaded() {
     let folder = folder();
@@ -162,13 +190,7 @@ fn an_expired_certificate_is_not_reloaded() {
     let served = files(&authority, "server", false);
     let port = Acceptor::open(served.clone()).expect("good files");
     assert_eq!(port.expiry_warning(), None);
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("valid");
-    params.not_before = rcgen::date_time_ymd(2019, 1, 1);
-    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    let expired = params.self_signed(&key).expect("signed");
-    std::fs::write(&served.cert, expired.pem()).expect("written");
-    std::fs::write(&served.key, key.serialize_pem()).expect("written");
+    expire(&served);
     let error = port.reload().expect_err("expired").to_string();
     assert!(
         error.ends_with("expired on 2020-01-01T00:00:00Z"),

@@ -4,10 +4,12 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unreadable};
-use super::replay::{Replay, sets_password};
+use super::message::V3Request;
+use super::replay::{Replay, Undecodable, sets_password};
 use super::tree::Tree;
 use super::v2::{CLIENT_KEYS, Member, describe_clash, is_v3_request};
 use crate::etcd3::log::{Log, Position};
@@ -180,11 +182,12 @@ impl Directory {
                 v2_entries.push(entry);
                 continue;
             }
-            if sets_password(entry.data.clone()) {
+            let request = V3Request::decode(entry.data).map_err(Undecodable::from);
+            if request.as_ref().is_ok_and(sets_password) {
                 password_term = term;
             }
             if index > applied {
-                let applied = replay.apply(entry.data);
+                let applied = request.and_then(|request| replay.apply(request));
                 applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
             }
         }

@@ -1,7 +1,5 @@
 //! The v3 state of etcd in a store: its database, and the requests of its log, applied as etcd applies them at a restart.
 
-use bytes::Bytes;
-use prost::Message as _;
 use tracing::warn;
 
 use super::access;
@@ -33,12 +31,9 @@ pub(super) enum Undecodable {
 }
 
 /// Returns whether a request asks to set a password.
-pub(super) fn sets_password(request: Bytes) -> bool {
-    let change = V3Request::decode(request)
-        .ok()
-        .and_then(|request| request.access);
+pub(super) fn sets_password(request: &V3Request) -> bool {
     matches!(
-        change,
+        request.access,
         Some(AccessChange::AddUser(_) | AccessChange::ChangePassword(_))
     )
 }
@@ -89,8 +84,7 @@ impl Replay {
     /// # Errors
     ///
     /// [`Undecodable`].
-    pub(super) fn apply(&mut self, request: Bytes) -> Result<(), Undecodable> {
-        let request = V3Request::decode(request)?;
+    pub(super) fn apply(&mut self, request: V3Request) -> Result<(), Undecodable> {
         let sender = request.sender.unwrap_or_default();
         if let Some(change) = request.access
             && access::is_administrator(&self.origin.access, &sender)

@@ -4,8 +4,10 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
+use prost::Message as _;
 
 use super::files::{list_files, open_log};
+use super::message::V3Request;
 use super::tree::Tree;
 use super::v2::is_v3_request;
 use super::{Directory, Replay};
@@ -60,7 +62,7 @@ proptest! {
             entry.data = data.into();
             if is_v3_request(&entry) {
                 // It may not be a request any more.
-                let _ = replay.apply(entry.data);
+                let _ = V3Request::decode(entry.data).map(|request| replay.apply(request));
             } else {
                 v2_entries.push(entry);
             }

@@ -132,16 +132,22 @@ impl Notify {
         };
         let hooks = self.hooks.borrow();
         let mut items = status::to_items(&hooks);
-        for name in self.changed.take() {
-            let path = directory.join(format!("{name}{EXTENSION}"));
-            let is_written = if status::read(&path).is_some_and(|status| status.is_foreign()) {
-                // Another process runs this hook, and reports on it.
+        let to_path = |name: &str| directory.join(format!("{name}{EXTENSION}"));
+        // The holder of a hook's lock takes the status over at any time. Without one, the first process keeps it.
+        let is_foreign = |name: &str| {
+            !hooks.get(name).is_some_and(|own| own.has_lock)
+                && status::read(&to_path(name)).is_some_and(|status| status.is_foreign())
+        };
+        let mut changed = self.changed.take();
+        changed.extend(hooks.keys().filter(|name| is_foreign(name)).cloned());
+        for name in changed {
+            let is_written = if is_foreign(&name) {
                 items.hooks.retain(|item| item.name != name);
                 false
             } else if let Some(status) = hooks.get(&name) {
-                write(&path, status).is_ok()
+                write(&to_path(&name), status).is_ok()
             } else {
-                std::fs::remove_file(&path).is_ok()
+                std::fs::remove_file(to_path(&name)).is_ok()
             };
             // A status is of no consequence to the hooks; the next report tries again.
             if !is_written && hooks.contains_key(&name) {

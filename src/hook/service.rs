@@ -258,6 +258,7 @@ impl Service {
                         .await
                     }
                 };
+                notify.update(&of_task, |status| status.has_lock = false);
                 match ended {
                     Err(error) if !is_single => {
                         let seconds = RETRY_AFTER.as_secs();
@@ -266,7 +267,7 @@ impl Service {
                             &format!("{error}; starting again in {seconds} s"),
                         );
                         notify.update(&of_task, |status| {
-                            status.fail(String::from(status::CANNOT_START), status::now())
+                            status.fail(String::from("cannot start"), status::now())
                         });
                         notify.mark_started(&of_task);
                         let mut stage = stage.clone();

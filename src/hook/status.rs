@@ -9,9 +9,6 @@ use crate::plural::counted;
 use crate::report::{DEAD, Item, Items, Level, NOT_RUNNING};
 use serde::{Deserialize, Serialize};
 
-/// The cause of the failure of a hook that could not start, for example because another process runs it.
-pub(super) const CANNOT_START: &str = "cannot start";
-
 /// The extension of a status file.
 pub(super) const EXTENSION: &str = ".status";
 
@@ -65,6 +62,9 @@ pub(crate) struct HookStatus {
     /// Whether that process has not been stopped, so that its end is a fault. Earlier releases did not record it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) should_run: bool,
+    /// Whether this process holds the lock of the hook's state file, and so owns the status file.
+    #[serde(skip)]
+    pub(crate) has_lock: bool,
 }
 
 /// Consecutive failed attempts.
@@ -174,10 +174,9 @@ impl HookStatus {
         self.should_run && self.process.is_none()
     }
 
-    /// Returns whether a process other than this one has started the hook, and still runs.
+    /// Returns whether a process other than this one has written it, and still runs.
     pub(super) fn is_foreign(&self) -> bool {
         self.process.is_some_and(|(id, _)| id != std::process::id())
-            && (self.failing.as_ref()).is_none_or(|failing| failing.cause != CANNOT_START)
     }
 
     /// Records that the keys cannot be reached or read. Returns whether they could until now.
@@ -390,20 +389,6 @@ mod tests {
         };
         change(&mut hook);
         hook
-    }
-
-    #[test]
-    fn only_another_process_that_runs_a_hook_owns_its_status() {
-        let other = Some((std::process::id() + 1, 1));
-        let is_foreign = |process, cause: &str| {
-            let mut status = hook(|hook| hook.process = process);
-            status.fail(cause.to_owned(), 90);
-            status.is_foreign()
-        };
-        assert!(is_foreign(other, "exit 1") && !is_foreign(other, CANNOT_START));
-        assert!(
-            !is_foreign(None, "exit 1") && !is_foreign(Some((std::process::id(), 1)), "exit 1")
-        );
     }
 
     #[test]

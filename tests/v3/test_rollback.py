@@ -132,3 +132,26 @@ def test_the_first_state_is_retried_and_a_plain_hook_keeps_its_format(host):
     # The hook gets a rollback while it is failing: its backup is the last good file.
     host.kill()
     wait_until_undone(host.configure().start(), 2)
+
+
+def test_the_process_that_runs_a_hook_owns_its_status(host):
+    # The first process cannot read its file, and the second stops at a failure. Both stay alive.
+    host.put("bad")
+    refused = host.folder / "refused.d"
+    refused.mkdir(0o755)
+    (refused / "app.yaml").write_text("no-such-setting: 1")
+    (refused / "other.yaml").write_text("key: /other\ncommand: [/bin/true]")
+    arguments = ["hook", "run", "--all", "--dir", refused, "--state-dir", host.state]
+    host.process = host.processes.start("refused", *host.etcdctl, *arguments)
+    host.wait_for("failing", None, "invalid file")
+    host.configure(on_failure="stop").start().wait_for("stopped", "bad")
+    host.put("one")
+    running = host.start().process
+    host.wait_for("up to date", "one")
+    # One that cannot start it leaves the status alone.
+    waiting = host.start().process
+    wait_for(lambda: "in use by another process" in host.read_log(), "the hook cannot start")
+    waiting.terminate()
+    assert waiting.wait(TIMEOUT) == 0
+    host.process = running
+    assert host.read_status()["status"] == "up to date"

@@ -88,6 +88,7 @@ pub(in crate::hook) async fn run(
 ) -> Result<u8, RunError> {
     let (file, mut record) =
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
+    notify.update(&plan.name, |status| status.has_lock = true);
     record.adapt(&plan).map_err(RunError::State)?;
     let registration = plan.at_once.map(|_| {
         Registration::note(

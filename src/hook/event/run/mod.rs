@@ -103,6 +103,8 @@ pub(crate) async fn run(
     let (state, ledger) = match &plan.state {
         Some(path) => {
             let (state, loaded) = State::open(path, &plan.subject).map_err(RunError::State)?;
+            let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
+            notify.update(name, |status| status.has_lock = true);
             (Some(state), restore(&plan, loaded, print)?)
         }
         None => (None, None),

@@ -218,8 +218,8 @@ async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Cov
 /// A watch of the range of a hook.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
-    /// The watch, and the error that ends it if its range is no longer the widest.
-    Running(Watch, BoxFuture<'static, Error>),
+    /// The watch, its keys, and the error that ends it if its range is no longer the widest.
+    Running(Watch, Coverage, BoxFuture<'static, Error>),
     Failed(Error),
 }
 
@@ -242,7 +242,7 @@ impl RangeWatch {
             };
             let watch = start(Arc::clone(&client), request);
             let outdated = wait_for_other_rights(client, subject, coverage);
-            Ok(Self::Running(watch, Box::pin(outdated)))
+            Ok(Self::Running(watch, coverage, Box::pin(outdated)))
         }))
     }
 
@@ -251,7 +251,7 @@ impl RangeWatch {
         loop {
             *self = match self {
                 Self::Starting(starting) => starting.await.unwrap_or_else(Self::Failed),
-                Self::Running(watch, outdated) => tokio::select! {
+                Self::Running(watch, _, outdated) => tokio::select! {
                     event = watch.next() => return event,
                     error = outdated => Self::Failed(error),
                 },

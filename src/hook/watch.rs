@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::coverage::Coverage;
 use super::read_error::ReadError;
 use super::subject::{Api, Subject};
 use super::v3::{RangeWatch, to_index};
@@ -60,6 +61,11 @@ impl Watch {
                 prev_kv,
             )),
         }
+    }
+
+    /// Returns whether it follows other keys than a listing has. A v3 watch keeps its range when the user gains a permission.
+    pub(super) fn differs_from(&self, listed: Coverage) -> bool {
+        matches!(self, Self::V3(RangeWatch::Running(_, watched, _)) if *watched != listed)
     }
 
     /// Returns the next item. Cancel safe.

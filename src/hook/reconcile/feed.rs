@@ -180,7 +180,7 @@ impl Follower {
         }
     }
 
-    /// Follows one watch from the current index. Returns `Ok` if the store is another one.
+    /// Follows one watch from the current index. Returns `Ok` if the store is another one, or the watch needs another range.
     async fn follow(&mut self) -> Result<(), ReadError> {
         let mut watch = Watch::from_now(&self.client, &self.subject);
         let is_v2 = self.subject.api == Api::V2;
@@ -192,6 +192,9 @@ impl Follower {
                     Update::Established { index, since, .. } if index.saturating_add(1) < since => return Ok(()),
                     Update::Established { member, index, .. } => {
                         if is_v2 { self.list(index).await? } else { self.list_v3().await? }
+                        if watch.differs_from(self.tree.coverage) {
+                            return Ok(());
+                        }
                         (self.member, self.start) = (Some(member), self.tree.index);
                         self.publish();
                     }

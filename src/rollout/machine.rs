@@ -339,7 +339,7 @@ impl Machine {
         let repeat_at = match (&self.reported, &step) {
             // A key that is written again with the same value costs no entry in the log at once.
             (Some((Step::Applied { view: old }, at)), Step::Applied { view }) => {
-                old.is_like(view).then_some(*at)
+                (old.state == view.state && old.is_like(view)).then_some(*at)
             }
             (reported, _) => {
                 (reported.as_ref()).and_then(|(old, at)| (*old == step).then_some(*at))
@@ -362,7 +362,7 @@ impl Machine {
             view: target.view.clone(),
             condition,
             is_retry: unfinished
-                .is_some_and(|one| !one.can_roll_back && one.view.state == target.view.state),
+                .is_some_and(|one| !one.can_roll_back && one.view.has_values_of(&target.view)),
             is_overdue: matches!(self.obstacle,
                 Some((Obstacle::Precedence { .. }, since)) if now >= since + PRECEDENCE_MAX),
         }

@@ -32,7 +32,7 @@ impl Group {
 pub(crate) struct View {
     /// The index of the listing. Hosts see the same state at different indices.
     pub(crate) index: u64,
-    /// The digest of the keys and values.
+    /// The digests of the values and of the whole listing; see [`View::to_state`].
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,
@@ -49,12 +49,25 @@ pub(crate) enum Gap {
     Key,
     /// Some or all of the keys below it.
     Below,
+    /// The listing has keys that the host cannot follow, and would keep them if they were deleted.
+    Stale,
 }
 
 impl View {
+    /// Returns a state from the digest of the keys that have values, and that of the listing with its directories.
+    pub(crate) fn to_state(values: &str, listing: &str) -> String {
+        format!("{values:.32}+{listing:.31}")
+    }
+
+    /// Returns whether the views differ in empty directories at most. A hidden v2 key creates directories without an event, so
+    /// hosts disagree about them.
+    pub(super) fn has_values_of(&self, other: &Self) -> bool {
+        self.state.split('+').next() == other.state.split('+').next()
+    }
+
     /// Returns whether applying either view has the same effect.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.state == other.state && self.content == other.content
+        self.has_values_of(other) && self.content == other.content
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct Halt {
     pub(crate) reason: String,
     /// Whether no file was replaced, so that its host may try again.
     pub(crate) is_harmless: bool,
-    /// The lowest later index at which a host has seen another state. The halt is kept for hosts that lag.
+    /// The lowest later index at which a host has seen other values. The halt is kept for hosts that lag.
     pub(crate) ended: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Registration {
     }
 
     fn has_failed_with(&self, view: &View) -> bool {
-        self.phase.is_failure() && self.view.state == view.state
+        self.phase.is_failure() && self.view.has_values_of(view)
     }
 
     /// Counts a host that is in fact changing or broken, also if a restore has lost its turn.
@@ -73,21 +73,21 @@ impl Registration {
 }
 
 impl Halt {
-    /// Returns whether a view is of the failed state, or older. Older states may have failed too.
+    /// Returns whether a view has the failed values, or is older. Older states may have failed too.
     fn covers(&self, view: &View) -> bool {
         view.index <= self.view.index
-            || view.state == self.view.state && self.ended.is_none_or(|end| view.index < end)
+            || view.has_values_of(&self.view) && self.ended.is_none_or(|end| view.index < end)
     }
 
-    /// Returns whether its own host may try the state again: it has changed nothing, or its templates have changed.
+    /// Returns whether its own host may try the state again: it has changed nothing, or renders other files.
     fn exempts(&self, host: &str, view: &View) -> bool {
         self.host == host
-            && view.state == self.view.state
+            && view.has_values_of(&self.view)
             && (self.is_harmless || view.content != self.view.content)
     }
 
     fn note(&mut self, view: &View) {
-        if view.index > self.view.index && view.state != self.view.state {
+        if view.index > self.view.index && !view.has_values_of(&self.view) {
             self.ended = Some(self.ended.map_or(view.index, |end| end.min(view.index)));
         }
     }
@@ -295,8 +295,12 @@ impl Rollout {
     fn begin_halt(&mut self, mut new: Halt) {
         match &mut self.halt {
             Some(old) if old.covers(&new.view) => {
-                if old.host == new.host && old.view.state == new.view.state {
-                    (old.view.content, old.reason) = (new.view.content, new.reason);
+                if old.host == new.host && old.view.has_values_of(&new.view) {
+                    if old.view.state != new.view.state {
+                        old.view.index = old.view.index.max(new.view.index);
+                    }
+                    (old.view.state, old.view.content) = (new.view.state, new.view.content);
+                    old.reason = new.reason;
                     old.is_harmless = new.is_harmless;
                 }
             }
@@ -315,11 +319,17 @@ impl Rollout {
     /// Ends the halt if its host has passed with that state after all. It passes to another host that has failed with it.
     fn withdraw_halt(&mut self, host: &str, view: &View) {
         let is_refuted = |halt: &mut Halt| {
-            halt.host == host && halt.view.state == view.state && halt.ended.is_none()
+            halt.host == host && halt.view.has_values_of(view) && halt.ended.is_none()
         };
         let Some(mut halt) = self.halt.take_if(is_refuted) else {
             return;
         };
+        if halt.view.state != view.state {
+            // The directories were at fault, and a host that lags may still have them.
+            halt.ended = (view.index > halt.view.index).then(|| halt.view.index + 1);
+            self.halt = Some(halt);
+            return;
+        }
         let other = self.others(host).find(|(_, one)| one.has_failed_with(view));
         self.halt = other.map(|(name, one)| {
             (halt.host, halt.reason) = (name.clone(), one.reason.clone());

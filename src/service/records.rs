@@ -216,16 +216,17 @@ fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a key may exist that a host cannot read. Its view would pass for a later state, and end a halt.
+/// Fails if a host's keys may differ from those of the store for lack of a permission. Its view would pass for a later state, and end a halt.
 fn check_gap(store: &Store, group: &Group, gap: Gap) -> Result<(), Refusal> {
     let (key, keyspace) = (&group.key, store.keyspace());
     let below = format!("{}/", key.trim_end_matches('/'));
-    let has_keys = match (group.api, gap) {
+    let may_differ = match (group.api, gap) {
+        (_, Gap::Stale) => true,
         (Api::V2, _) => Path::parse(key).is_ok_and(|key| store.is_directory(&key)),
         (Api::V3, Gap::Key) => keyspace.has_keys(&KeyRange::single(key.clone().into())),
         (Api::V3, Gap::Below) => keyspace.has_keys(&KeyRange::prefix(below.as_bytes())),
     };
-    if !has_keys {
+    if !may_differ {
         return Ok(());
     }
     let grant = match group.api {

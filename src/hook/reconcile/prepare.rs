@@ -24,7 +24,7 @@ pub(super) struct Prepared {
     pub(super) index: u64,
     /// The digest of the listing; empty for a hook with templates.
     pub(super) tree: String,
-    /// The digest of the listing; empty for a hook without `rollout`.
+    /// The state of the listing; empty for a hook without `rollout`.
     pub(super) state: String,
     /// Whether the key of the hook does not exist.
     pub(super) is_missing: bool,
@@ -62,7 +62,7 @@ pub(super) async fn prepare(
     claimed: Result<(), ClaimError>,
 ) -> Prepared {
     let (index, is_missing, is_partial) = (tree.index, tree.is_missing(), tree.is_partial);
-    let gap = tree.coverage.to_gap();
+    let gap = tree.find_gap();
     let _permit = RENDERING.acquire().await;
     // Rendering a large tree must not hold up the other hooks.
     let rendering = tokio::task::spawn_blocking(move || {
@@ -72,7 +72,7 @@ pub(super) async fn prepare(
         } else {
             tree.digest()
         };
-        let state = plan.at_once.map(|_| tree.digest().to_owned());
+        let state = plan.at_once.map(|_| tree.to_state());
         let files = claimed
             .map_err(PrepareError::from)
             .and_then(|()| render_all(&plan, &tree));

@@ -6,7 +6,7 @@ use crate::hook::read_error::ReadError;
 use crate::hook::subject::{Api, Subject};
 use crate::hook::{listing, v3};
 
-/// Reads the keys, and returns the index of the store and their digest. Linearizable.
+/// Reads the keys, and returns the index of the store and their state. Linearizable.
 pub(crate) async fn read_state(
     client: &Client,
     subject: &Subject,
@@ -18,5 +18,5 @@ pub(crate) async fn read_state(
         let range = v3::read(client, subject, 0).await?;
         Tree::from_range(subject, range, &mut v3::Warnings::default())
     };
-    Ok((tree.index, tree.digest().to_owned()))
+    Ok((tree.index, tree.to_state()))
 }

@@ -14,6 +14,7 @@ use crate::hook::coverage::Coverage;
 use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{self, Range, Warnings, to_index, to_path};
 use crate::proto::{self, EventType};
+use crate::rollout::{Gap, View};
 use crate::user_file::excerpt;
 
 /// The keys at one index. A clone shares their structure.
@@ -34,6 +35,8 @@ pub(in crate::hook) struct Tree {
     pub(super) is_partial: bool,
     /// The part of the keys that its watch follows.
     pub(super) coverage: Coverage,
+    /// Whether it has keys from an earlier listing, which the user may no longer read.
+    has_kept_keys: bool,
     digest: OnceLock<String>,
 }
 
@@ -74,6 +77,7 @@ impl Tree {
             omitted: OrdMap::new(),
             is_partial: false,
             coverage: Coverage::Whole,
+            has_kept_keys: false,
             digest: OnceLock::new(),
         }
     }
@@ -160,6 +164,7 @@ impl Tree {
         keys: &BTreeSet<String>,
         warnings: &mut Warnings,
     ) {
+        self.has_kept_keys = !keys.is_empty();
         for node in keys.iter().filter_map(|key| earlier.find(&clean(key))) {
             if self.api == Api::V2 {
                 self.store(TreeNode::clone(node));
@@ -308,21 +313,43 @@ impl Tree {
 
     /// Returns the digest of all keys and values, as state files record it.
     pub(super) fn digest(&self) -> &str {
-        self.digest.get_or_init(|| {
-            let mut nodes: Vec<_> = self.nodes.values().collect();
-            nodes.sort_by(|one, other| one.key.cmp(&other.key));
-            let omitted = self.omitted.iter();
-            let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
-            let parts = nodes.into_iter().flat_map(|node| {
-                let kind = if node.has_value() { "file" } else { "dir" };
-                [
-                    kind.as_bytes(),
-                    node.key.as_bytes(),
-                    node.bytes().unwrap_or_default(),
-                ]
-            });
-            digest(parts.chain(omitted))
-        })
+        self.digest.get_or_init(|| self.digest_nodes(|_| true))
+    }
+
+    /// Returns the state by which a rollout identifies it.
+    pub(super) fn to_state(&self) -> String {
+        View::to_state(&self.digest_nodes(TreeNode::has_value), self.digest())
+    }
+
+    /// Returns how it may differ from the store for lack of a permission.
+    pub(super) fn find_gap(&self) -> Option<Gap> {
+        // The removal of a directory that may be read only in part has no event.
+        let is_unfollowed = self.coverage == Coverage::Part
+            && self.find(&self.root).is_some_and(|root| root.is_dir);
+        if self.has_kept_keys || is_unfollowed {
+            return Some(Gap::Stale);
+        }
+        self.coverage.to_gap()
+    }
+
+    fn digest_nodes(&self, is_included: impl Fn(&TreeNode) -> bool) -> String {
+        let mut nodes: Vec<_> = self
+            .nodes
+            .values()
+            .filter(|node| is_included(node))
+            .collect();
+        nodes.sort_by(|one, other| one.key.cmp(&other.key));
+        let omitted = self.omitted.iter();
+        let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
+        let parts = nodes.into_iter().flat_map(|node| {
+            let kind = if node.has_value() { "file" } else { "dir" };
+            [
+                kind.as_bytes(),
+                node.key.as_bytes(),
+                node.bytes().unwrap_or_default(),
+            ]
+        });
+        digest(parts.chain(omitted))
     }
 }
 

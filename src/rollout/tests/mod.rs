@@ -150,6 +150,20 @@ fn a_halt_covers_its_state_at_any_index_and_older_views_until_the_keys_change() 
 }
 
 #[test]
+fn other_directories_end_a_halt_only_by_passing_on_the_failed_host() {
+    let mut records = Records::default();
+    let [one, two, three] = ["1", "2", "3"].map(|listing| View::to_state("values", listing));
+    records.pass("c", 12, &three);
+    records.fail("a", 10, &one, Phase::RolledBack);
+    assert_eq!(records.ask("b", 11, &two), "halted a");
+    records.fail("a", 11, &two, Phase::RolledBack);
+    assert_eq!(records.ask("b", 12, &three), "halted a");
+    records.pass("a", 15, &three);
+    assert_eq!(records.ask("b", 11, &two), "halted a", "b lags");
+    assert_eq!(records.ask("b", 12, &three), "ok");
+}
+
+#[test]
 fn a_hook_that_is_not_recursive_neither_ends_nor_misses_the_halt_of_one_that_is() {
     let mut records = Records::default();
     records.pass("flat", 11, "part");

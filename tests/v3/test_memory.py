@@ -5,7 +5,6 @@ import json
 import resource
 import signal
 import socket
-import time
 
 from fixture.gateway import get_revision
 from fixture.members import Member
@@ -115,7 +114,8 @@ def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
         # The worst case: the driver, which starts each watch, gets no CPU at first.
         with hold_thread(member.process, "peers"):
             member.process.send_signal(signal.SIGCONT)
-            time.sleep(0.5)
+            # Other requests do not wait behind the watches.
+            assert run("curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", f"{member.client_url}/livez") == "503"
         assert all(watcher.recv(1024).startswith(b"HTTP/1.1 200") for watcher in watchers)
         each = (read_memory(member) - before) / WATCHERS
     print(f"bytes for each watcher: {each:.0f}")

@@ -331,7 +331,7 @@ pub(super) async fn serve_protocols<S>(
                 None
             }
         };
-        let entered = burst::enter().await;
+        let entered = burst::enter(socket.expects_watch()).await;
         // Boxed, so that an idle connection holds no memory for either.
         let requests = serve_requests(socket, &service, &activity, events, &mut interrupts);
         let Some((left, events)) = Box::pin(requests).await else {

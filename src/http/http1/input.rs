@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use memchr::{memchr, memmem};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::chunks::Chunks;
@@ -124,6 +125,12 @@ impl Input {
     /// Returns whether the client began with the preface of HTTP/2.
     pub(crate) fn has_http2_preface(&self) -> bool {
         self.waiting.starts_with(PREFACE)
+    }
+
+    /// Returns whether the request line, as far as it has arrived, looks like that of a v2 watch. Only a hint for pacing.
+    pub(crate) fn expects_watch(&self) -> bool {
+        let end = memchr(b'\n', &self.waiting).unwrap_or(self.waiting.len());
+        memmem::find(&self.waiting[..end], b"wait=true").is_some()
     }
 
     /// Returns the bytes that hyper has not read.

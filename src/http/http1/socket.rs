@@ -59,6 +59,11 @@ impl<S> Socket<S> {
         self.input.has_http2_preface()
     }
 
+    /// Returns whether the request that has begun looks like a v2 watch.
+    pub(crate) fn expects_watch(&self) -> bool {
+        self.input.expects_watch()
+    }
+
     /// Returns the stream, and the bytes that were read from it and not used.
     pub(crate) fn into_parts(self) -> (S, Bytes) {
         (self.stream, self.input.into_waiting())

@@ -55,6 +55,7 @@ pub(crate) enum Gap {
 
 impl View {
     /// Returns a state from the digest of the keys that have values, and that of the listing with its directories.
+    /// Both are shortened, to fit the 64 bytes that a record allows.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }

@@ -44,7 +44,7 @@ pub(crate) struct Halt {
     pub(crate) reason: String,
     /// Whether no file was replaced, so that its host may try again.
     pub(crate) is_harmless: bool,
-    /// The lowest later index at which a host has seen other values. The halt is kept for hosts that lag.
+    /// The lowest later index at which a host has seen other values, or its own host has passed. The halt is kept for hosts that lag.
     pub(crate) ended: Option<u64>,
 }
 
@@ -326,7 +326,7 @@ impl Rollout {
         };
         if halt.view.state != view.state {
             // The directories were at fault, and a host that lags may still have them.
-            halt.ended = (view.index > halt.view.index).then(|| halt.view.index + 1);
+            halt.ended = (view.index > halt.view.index).then_some(view.index);
             self.halt = Some(halt);
             return;
         }

@@ -67,6 +67,7 @@ def check_only_a_value_ends_a_halt(member, hosts):
     admin.ctl("rmdir", "/config/app/empty")
     check_the_halt_lasts(other, admin)
     first.wait_for("rolled back", "first")
+    # With other directories than at the failure, the wait ends at its timeout.
     assert f"failed on {first.name}" in admin.ctl("rollout", "wait", "/config/app", "--timeout", "0.1", status=5)
     assert first.count("begins", "bad") == 1
 

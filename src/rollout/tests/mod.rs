@@ -159,8 +159,10 @@ fn other_directories_end_a_halt_only_by_passing_on_the_failed_host() {
     records.fail("a", 11, &two, Phase::RolledBack);
     assert_eq!(records.ask("b", 12, &three), "halted a");
     records.pass("a", 15, &three);
-    assert_eq!(records.ask("b", 11, &two), "halted a", "b lags");
-    assert_eq!(records.ask("b", 12, &three), "ok");
+    for index in [11, 13] {
+        assert_eq!(records.ask("b", index, &two), "halted a", "b lags");
+    }
+    assert_eq!(records.ask("b", 15, &three), "ok");
 }
 
 #[test]

@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use memchr::{memchr, memmem};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::chunks::Chunks;
@@ -129,8 +128,12 @@ impl Input {
 
     /// Returns whether the request line, as far as it has arrived, looks like that of a v2 watch. Only a hint for pacing.
     pub(crate) fn expects_watch(&self) -> bool {
-        let end = memchr(b'\n', &self.waiting).unwrap_or(self.waiting.len());
-        memmem::find(&self.waiting[..end], b"wait=true").is_some()
+        let Some(rest) = self.waiting.strip_prefix(b"GET /v2/keys") else {
+            return false;
+        };
+        let target = rest.split(|&byte| byte == b' ').next().unwrap_or_default();
+        let mut fields = target.split(|byte| matches!(byte, b'?' | b'&'));
+        fields.any(|field| field.eq_ignore_ascii_case(b"wait=true"))
     }
 
     /// Returns the bytes that hyper has not read.

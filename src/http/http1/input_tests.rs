@@ -12,6 +12,7 @@ use tokio::io::{
 };
 use tokio::sync::watch;
 
+use super::Input;
 use crate::http::conn::serve::serve_connection;
 use crate::http::http1::body;
 use crate::http::{
@@ -337,4 +338,19 @@ async fn a_client_that_reads_late_gets_the_whole_response() {
     let mut text = vec![0; value.len()];
     let read = tokio::time::timeout(TIMEOUT, client.read_exact(&mut text));
     read.await.expect("a response").expect("the whole response");
+}
+
+#[test]
+fn only_the_request_line_of_a_v2_watch_looks_like_one() {
+    for (request, expected) in [
+        ("GET /v2/keys/a?wait=true HTTP/1.1\r\n\r\n", true),
+        ("GET /v2/keys?recursive=true&wait=True", true),
+        ("GET /v2/keys/await=true?nowait=true HTTP/1.1\r\n", false),
+        ("GET /v2/keys/a HTTP/1.1\r\nReferer: /?wait=true&", false),
+        ("GET /v2/self?wait=true HTTP/1.1\r\n\r\n", false),
+    ] {
+        let mut input = Input::new();
+        input.waiting.extend_from_slice(request.as_bytes());
+        assert_eq!(input.expects_watch(), expected, "{request}");
+    }
 }

@@ -23,7 +23,8 @@ async function main() {
   await ask("del", top, { recursive: true });
   const set = await ask("set", `${top}/a`, "one two&three=4");
   expect("set", set.action, "set");
-  expect("get", (await ask("get", `${top}/a`)).node.value, "one two&three=4");
+  // Each request goes to a random member, which may not have applied the write yet.
+  expect("get", (await ask("get", `${top}/a`, { quorum: true })).node.value, "one two&three=4");
   expect("get of nothing", (await ask("get", `${top}/none`)).errorCode, 100);
   expect("compareAndSwap", (await ask("compareAndSwap", `${top}/a`, "two", "one two&three=4")).node.value, "two");
   expect("a wrong compareAndSwap", (await ask("compareAndSwap", `${top}/a`, "x", "y")).errorCode, 101);

@@ -133,7 +133,7 @@ pub(crate) fn escape_into(out: &mut BytesMut, part: &[u8]) {
 }
 
 /// Returns the target: what follows the first space, up to the next space or the end of the line.
-fn find_target(head: &[u8]) -> Range<usize> {
+pub(super) fn find_target(head: &[u8]) -> Range<usize> {
     let line = &head[..memchr(b'\n', head).unwrap_or(head.len())];
     let Some(space) = memchr(b' ', line) else {
         return 0..0;

@@ -128,10 +128,10 @@ impl Input {
 
     /// Returns whether the request line, as far as it has arrived, looks like that of a v2 watch. Only a hint for pacing.
     pub(crate) fn expects_watch(&self) -> bool {
-        let Some(rest) = self.waiting.strip_prefix(b"GET /v2/keys") else {
+        if !self.waiting.starts_with(b"GET /v2/keys") {
             return false;
-        };
-        let target = rest.split(|&byte| byte == b' ').next().unwrap_or_default();
+        }
+        let target = &self.waiting[head::find_target(&self.waiting)];
         let mut fields = target.split(|byte| matches!(byte, b'?' | b'&'));
         fields.any(|field| field.eq_ignore_ascii_case(b"wait=true"))
     }

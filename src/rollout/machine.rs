@@ -339,7 +339,7 @@ impl Machine {
         let repeat_at = match (&self.reported, &step) {
             // A key that is written again with the same value costs no entry in the log at once.
             (Some((Step::Applied { view: old }, at)), Step::Applied { view }) => {
-                (old.state == view.state && old.is_like(view)).then_some(*at)
+                (old.state == view.state && old.content == view.content).then_some(*at)
             }
             (reported, _) => {
                 (reported.as_ref()).and_then(|(old, at)| (*old == step).then_some(*at))

@@ -25,8 +25,11 @@ impl ClusterVersion {
     /// enrolled hosts.
     pub(crate) const V4: Self = Self(4);
 
+    /// Final revocation, the dates and lifetimes of enrolments, one space of host names, and roles that name the caller.
+    pub(crate) const V5: Self = Self(5);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V4;
+    pub(crate) const LATEST: Self = Self::V5;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

@@ -25,7 +25,7 @@ def rolling_upgrade(run):
 
     raised = etcdctl(run, "cluster-version", "raise")
     assert raised.stdout == "4\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 4/4") == 3, "all members have version 4")
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 5/5") == 3, "all members have version 5")
     expect_old_program_kept_out(run, third)
 
 

@@ -2,19 +2,24 @@
 #
 # Each of the three members of the fleet in docs/fleet.md, which also fills in the secret.
 
-coreos:
-  etcd:
-    name: $hostname
-    addr: $private_ipv4:4001
-    peer-addr: $private_ipv4:7001
-    peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
-    cluster-size: 3
-    tls: managed
-    secret: "@SECRET@"
-  # The roles that join tokens can name. They are created once; later, use etcdctl role.
-  etcd-roles:
-    worker: {read: [/services/*], write: [/services/web/*, /locks/*, /coreos.com/updateengine/rebootlock/*]}
-    balancer: {read: [/services/*]}
-  units:
-    - name: etcd.service
-      command: start
+write_files:
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+        etcd:
+          name: $hostname
+          addr: $private_ipv4:4001
+          peer-addr: $private_ipv4:7001
+          peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
+          cluster-size: 3
+          tls: managed
+          secret: "@SECRET@"
+        # The roles that join tokens can name. They are created once; later, use etcdctl role.
+        etcd-roles:
+          worker: {read: [/services/*], write: [/services/web/*, /locks/*, /coreos.com/updateengine/rebootlock/*]}
+          balancer: {read: [/services/*]}
+        units:
+          - name: etcd.service
+            command: start

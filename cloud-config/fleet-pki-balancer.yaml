@@ -16,40 +16,43 @@ write_files:
     content: |
       username = "balancer"
       password_file = "/etc/etcd/password"
-
-coreos:
-  etcd:
-    name: $hostname
-    proxy: readonly
-    peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
-  exec-watch:
-    - name: nginx
-      key: /services/web
-      templates:
-        - dest: /etc/nginx/nginx.conf
-          check: [nginx, -t, -q, -c, "{{path}}"]
-          inline: |
-            user www-data;
-            pid /run/nginx.pid;
-            events {}
-            http {
-              upstream web {
-                {%- for service in ls('/services/web') if service.value is address %}
-                server {{ service.value }};
-                {%- else %}
-                # nginx refuses an empty upstream.
-                server 127.0.0.1:1 down;
-                {%- endfor %}
-              }
-              server {
-                listen 80;
-                location / {
-                  proxy_pass http://web;
-                  proxy_connect_timeout 1s;
-                }
-              }
-            }
-      command: [systemctl, reload-or-restart, nginx]
-  units:
-    - name: etcd.service
-      command: start
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+        etcd:
+          name: $hostname
+          proxy: readonly
+          peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
+        exec-watch:
+          - name: nginx
+            key: /services/web
+            templates:
+              - dest: /etc/nginx/nginx.conf
+                check: [nginx, -t, -q, -c, "{{path}}"]
+                inline: |
+                  user www-data;
+                  pid /run/nginx.pid;
+                  events {}
+                  http {
+                    upstream web {
+                      {%- for service in ls('/services/web') if service.value is address %}
+                      server {{ service.value }};
+                      {%- else %}
+                      # nginx refuses an empty upstream.
+                      server 127.0.0.1:1 down;
+                      {%- endfor %}
+                    }
+                    server {
+                      listen 80;
+                      location / {
+                        proxy_pass http://web;
+                        proxy_connect_timeout 1s;
+                      }
+                    }
+                  }
+            command: [systemctl, reload-or-restart, nginx]
+        units:
+          - name: etcd.service
+            command: start

@@ -19,45 +19,48 @@ write_files:
       #!/bin/sh
       echo "replace this script with your scheduler or queue consumer"
       exec sleep infinity
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+        etcd:
+          name: $hostname
+          proxy: "on"
+          peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
+        announce:
+          # Sets /services/web/HOSTNAME while web.service runs and responds.
+          - unit: web.service
+            value: $private_ipv4:8080
+            ttl: 10
+            check: curl -fsS -o /dev/null http://$private_ipv4:8080/
+            check-failures: 2
+        units:
+          - name: etcd.service
+            command: start
+          - name: web.service
+            command: start
+            content: |
+              [Unit]
+              Description=Web service that responds with the host name
 
-coreos:
-  etcd:
-    name: $hostname
-    proxy: "on"
-    peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
-  announce:
-    # Sets /services/web/HOSTNAME while web.service runs and responds.
-    - unit: web.service
-      value: $private_ipv4:8080
-      ttl: 10
-      check: curl -fsS -o /dev/null http://$private_ipv4:8080/
-      check-failures: 2
-  units:
-    - name: etcd.service
-      command: start
-    - name: web.service
-      command: start
-      content: |
-        [Unit]
-        Description=Web service that responds with the host name
+              [Service]
+              DynamicUser=yes
+              RuntimeDirectory=web
+              ExecStartPre=cp /etc/hostname /run/web/index.html
+              ExecStart=python3 -m http.server --directory /run/web --bind $private_ipv4 8080
+              Restart=on-failure
+          - name: job.service
+            command: start
+            content: |
+              [Unit]
+              Description=Job that runs on one host of the fleet
+              After=etcd.service
+              StartLimitIntervalSec=0
 
-        [Service]
-        DynamicUser=yes
-        RuntimeDirectory=web
-        ExecStartPre=cp /etc/hostname /run/web/index.html
-        ExecStart=python3 -m http.server --directory /run/web --bind $private_ipv4 8080
-        Restart=on-failure
-    - name: job.service
-      command: start
-      content: |
-        [Unit]
-        Description=Job that runs on one host of the fleet
-        After=etcd.service
-        StartLimitIntervalSec=0
-
-        [Service]
-        Type=notify
-        ExecStart=/usr/bin/etcdctl lock /locks/job --ttl 10 -- /opt/bin/job
-        KillMode=mixed
-        Restart=always
-        RestartSec=2
+              [Service]
+              Type=notify
+              ExecStart=/usr/bin/etcdctl lock /locks/job --ttl 10 -- /opt/bin/job
+              KillMode=mixed
+              Restart=always
+              RestartSec=2

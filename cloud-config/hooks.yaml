@@ -3,45 +3,50 @@
 # Hooks: files that follow the keys of the cluster, and commands that run when a key changes. Each becomes
 # /etc/etcd/hooks.d/NAME.yaml, and etcd-hooks.service runs them.
 
-coreos:
-  etcd:
-    name: $hostname
-    addr: $private_ipv4:4001
-    peer-addr: $private_ipv4:7001
-  exec-watch:
-    # Keeps the servers of a proxy in line with the keys below /services, and reloads the proxy once after changes.
-    - name: proxy
-      key: /services
-      templates:
-        - dest: /etc/haproxy/haproxy.cfg
-          mode: "0644"
-          # The old file is kept if the new one is refused.
-          check: [/usr/sbin/haproxy, -c, -f, "{{path}}"]
-          inline: |
-            defaults
-              mode http
-              timeout connect 5s
-              timeout client 30s
-              timeout server 30s
-            frontend web
-              bind :80
-              default_backend web
-            backend web
-              {%- for service in ls('/services/web') if service.name is name and service.value is address %}
-              server {{ service.name }} {{ service.value }} check
-              {%- endfor %}
-      command: [systemctl, reload, haproxy.service]
-      # Act when nothing has changed for 2 seconds, and after 20 seconds at the latest.
-      wait: {min: 2, max: 20}
-    # Runs for each change, which is in the variables ETCD_WATCH_ACTION, ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
-    - name: motd
-      key: /config/motd
-      # A list is a program and its arguments; no shell is involved.
-      command: [/usr/local/bin/write-motd, --quiet]
-      user: nobody
-      environment:
-        MOTD_STYLE: plain
-      timeout: 30
-  units:
-    - name: etcd.service
-      command: start
+write_files:
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+        etcd:
+          name: $hostname
+          addr: $private_ipv4:4001
+          peer-addr: $private_ipv4:7001
+        exec-watch:
+          # Keeps the servers of a proxy in line with the keys below /services, and reloads the proxy once after changes.
+          - name: proxy
+            key: /services
+            templates:
+              - dest: /etc/haproxy/haproxy.cfg
+                mode: "0644"
+                # The old file is kept if the new one is refused.
+                check: [/usr/sbin/haproxy, -c, -f, "{{path}}"]
+                inline: |
+                  defaults
+                    mode http
+                    timeout connect 5s
+                    timeout client 30s
+                    timeout server 30s
+                  frontend web
+                    bind :80
+                    default_backend web
+                  backend web
+                    {%- for service in ls('/services/web') if service.name is name and service.value is address %}
+                    server {{ service.name }} {{ service.value }} check
+                    {%- endfor %}
+            command: [systemctl, reload, haproxy.service]
+            # Act when nothing has changed for 2 seconds, and after 20 seconds at the latest.
+            wait: {min: 2, max: 20}
+          # Runs for each change, which is in the variables ETCD_WATCH_ACTION, ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
+          - name: motd
+            key: /config/motd
+            # A list is a program and its arguments; no shell is involved.
+            command: [/usr/local/bin/write-motd, --quiet]
+            user: nobody
+            environment:
+              MOTD_STYLE: plain
+            timeout: 30
+        units:
+          - name: etcd.service
+            command: start

@@ -21,19 +21,22 @@ write_files:
       -----BEGIN PRIVATE KEY-----
       ITS KEY
       -----END PRIVATE KEY-----
-
-coreos:
-  etcd:
-    name: $hostname
-    discovery: http://discovery.example.com:8087/7f3c0d9be4a24d0e8f5ad4c6fd5a1b90
-    addr: $private_ipv4:4001
-    peer-addr: $private_ipv4:7001
-    ca-file: /etc/etcd/tls/ca.crt
-    cert-file: /etc/etcd/tls/member.crt
-    key-file: /etc/etcd/tls/member.key
-    peer-ca-file: /etc/etcd/tls/ca.crt
-    peer-cert-file: /etc/etcd/tls/member.crt
-    peer-key-file: /etc/etcd/tls/member.key
-  units:
-    - name: etcd.service
-      command: start
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+        etcd:
+          name: $hostname
+          discovery: http://discovery.example.com:8087/7f3c0d9be4a24d0e8f5ad4c6fd5a1b90
+          addr: $private_ipv4:4001
+          peer-addr: $private_ipv4:7001
+          ca-file: /etc/etcd/tls/ca.crt
+          cert-file: /etc/etcd/tls/member.crt
+          key-file: /etc/etcd/tls/member.key
+          peer-ca-file: /etc/etcd/tls/ca.crt
+          peer-cert-file: /etc/etcd/tls/member.crt
+          peer-key-file: /etc/etcd/tls/member.key
+        units:
+          - name: etcd.service
+            command: start

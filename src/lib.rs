@@ -81,6 +81,7 @@ pub mod console;
 pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
+mod duration;
 mod etcd3;
 mod etcd_data;
 mod grpc;

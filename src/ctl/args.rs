@@ -43,12 +43,16 @@ pub(crate) fn number(name: &'static str, placeholder: &'static str, help: &'stat
     option(name, placeholder, help).value_parser(number::parse)
 }
 
+/// A flag with whole seconds, as a number or with units.
+pub(crate) fn seconds(name: &'static str, help: &'static str) -> Arg {
+    option(name, "SECONDS", help).value_parser(number::parse_whole_seconds)
+}
+
 /// `--ttl`.
 pub(crate) fn ttl() -> Arg {
-    number(
+    seconds(
         "ttl",
-        "SECONDS",
-        "Time to live, in seconds (0 = none; default: none).",
+        "Time to live, in seconds or with a unit (0 = none; default: none).",
     )
 }
 

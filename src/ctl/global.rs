@@ -8,7 +8,6 @@ use clap::builder::{
 };
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
-use jiff::SignedDuration;
 
 use super::client_config::{ClientConfig, CredentialFiles};
 use super::mode::{ETCD_VARIABLES, Mode};
@@ -404,10 +403,13 @@ fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
     matches
 }
 
-/// Parses a number of seconds, or a duration with units as in etcdctl 2.
+/// Parses a number of seconds, or a duration. The caller checks the range.
 pub(super) fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+    let (sign, length) = text
+        .strip_prefix('-')
+        .map_or((1.0, text), |rest| (-1.0, rest));
     text.parse()
-        .or_else(|_| text.parse().map(|time: SignedDuration| time.as_secs_f64()))
+        .or_else(|_| crate::duration::parse(length).map(|length| sign * length.as_secs_f64()))
         .map_err(|_| "expected a number of seconds, or a duration such as 500ms or 1m30s")
 }
 

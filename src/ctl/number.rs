@@ -2,6 +2,8 @@
 
 use std::num::IntErrorKind;
 
+use crate::duration::{self, Unit};
+
 /// Parse an unsigned number: `0x3c` is hexadecimal, `074` octal, anything else decimal.
 ///
 /// # Errors
@@ -27,6 +29,28 @@ pub(super) fn parse(text: &str) -> Result<u64, String> {
             format!("not a valid {name} number")
         }
     })
+}
+
+/// Parses a number of seconds as [`parse`] does, or a duration of whole seconds.
+pub(super) fn parse_whole_seconds(text: &str) -> Result<u64, String> {
+    parse_duration(text, Unit::SECONDS, parse)
+}
+
+/// Parses the TTL of a v3 lease, whose bare number is decimal and signed, as in etcd.
+pub(super) fn parse_lease_ttl(text: &str) -> Result<i64, String> {
+    parse_duration(text, Unit::SECONDS, str::parse::<i64>)
+}
+
+/// Returns a duration as a whole number of `unit`. `bare` parses a number without a unit.
+pub(super) fn parse_duration<T: TryFrom<u128>, E: ToString>(
+    text: &str,
+    unit: Unit,
+    bare: fn(&str) -> Result<T, E>,
+) -> Result<T, String> {
+    if duration::has_unit(text) {
+        return duration::parse_whole(text, unit).map_err(|error| format!("it {error}"));
+    }
+    bare(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

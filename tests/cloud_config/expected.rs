@@ -210,6 +210,10 @@ pub fn environment(case: &Case, service: &str) -> Option<BTreeMap<String, String
         let peers = String::from("10.0.0.1:7001,10.0.0.2:7001");
         variables.insert(String::from("ETCD_PEERS"), peers);
     }
+    // A duration with a unit, which the newer version dropped.
+    if case.name == "etcd-int-for-wrong-type" {
+        variables.insert("ETCD_CLUSTER_REMOVE_DELAY".into(), "5s".into());
+    }
     // Values that are typed here.
     if let Some(value) = variables
         .get_mut("ETCD_VERBOSE")

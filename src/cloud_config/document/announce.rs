@@ -4,6 +4,7 @@ use crate::announce::settings::{self, CHECKS, Kind, SECONDS, SETTINGS};
 use crate::cloud_config::node::{Entry, Located, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted, suggestion};
 use crate::cloud_config::scalar::parse_integer;
+use crate::duration::{self, Unit};
 use crate::hook::Api;
 
 use super::Variables;
@@ -81,6 +82,8 @@ fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
                 (CHECKS, "checks")
             };
             let number = parse_integer(text, *plain).and_then(|number| number.try_into().ok());
+            let with_unit = duration::parse_whole(text, Unit::SECONDS).ok();
+            let number = number.or(with_unit.filter(|_| kind == Kind::Seconds));
             if let Some(number) = number.filter(|number: &u64| range.contains(number)) {
                 return Some(number.to_string());
             }

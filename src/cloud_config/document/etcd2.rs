@@ -20,12 +20,12 @@ const SAME: &[(&str, &str, Kind)] = &[
     (
         "election_timeout",
         "ETCD_PEER_ELECTION_TIMEOUT",
-        Kind::Integer,
+        Kind::Milliseconds,
     ),
     (
         "heartbeat_interval",
         "ETCD_PEER_HEARTBEAT_INTERVAL",
-        Kind::Integer,
+        Kind::Milliseconds,
     ),
     ("key_file", "ETCD_KEY_FILE", Kind::Text),
     ("name", "ETCD_NAME", Kind::Text),

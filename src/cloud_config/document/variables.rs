@@ -37,8 +37,10 @@ pub(super) enum Kind {
     List,
     Bool,
     Integer,
-    /// A number, possibly with a fraction.
-    Number,
+    /// A number, possibly with a fraction, or a duration.
+    Seconds,
+    /// An integer, or a duration.
+    Milliseconds,
 }
 
 /// A key of `coreos.etcd`.
@@ -300,8 +302,9 @@ fn etcd_options() -> Vec<EtcdOption> {
 fn kind(option: &OptionSpec) -> Kind {
     match option.form {
         Form::Switch => Kind::Bool,
-        Form::Value("SECONDS") => Kind::Number,
-        Form::Value("COUNT" | "BYTES" | "MILLISECONDS") => Kind::Integer,
+        Form::Value("SECONDS") => Kind::Seconds,
+        Form::Value("MILLISECONDS") => Kind::Milliseconds,
+        Form::Value("COUNT" | "BYTES") => Kind::Integer,
         Form::Value(placeholder) if placeholder.ends_with(",...") => Kind::List,
         Form::Value(_) => Kind::Text,
     }
@@ -324,11 +327,15 @@ pub(super) fn value(
     let (value, expected) = match kind {
         Kind::Text | Kind::List => return Some(text),
         Kind::Bool => (to_bool(&text), "true or false"),
-        Kind::Integer => (to_integer(&text, plain), "an integer"),
-        Kind::Number => (to_number(&text, plain), "a number"),
+        Kind::Seconds | Kind::Milliseconds if crate::duration::parse(&text).is_ok() => {
+            return Some(text);
+        }
+        Kind::Integer | Kind::Milliseconds => (to_integer(&text, plain), "an integer"),
+        Kind::Seconds => (to_number(&text, plain), "a number"),
     };
+    let is_whole = matches!(kind, Kind::Integer | Kind::Milliseconds);
     if let Some(value) = value {
-        let is_exact = plain && (kind != Kind::Integer || parse_integer(&text, plain).is_some());
+        let is_exact = plain && (!is_whole || parse_integer(&text, plain).is_some());
         if !is_exact {
             let message = format!(
                 "{what} is {}, expected {expected}; {value} is used",
@@ -339,7 +346,7 @@ pub(super) fn value(
         return Some(value);
     }
     // As in coreos-cloudinit the fraction is dropped, but with a warning.
-    if let (Kind::Integer, Some(integer)) = (kind, truncate(&text)) {
+    if is_whole && let Some(integer) = truncate(&text) {
         let message = format!(
             "{what} is {}, expected {expected}; {integer} is used",
             quoted(&text)

@@ -17,6 +17,7 @@ use crate::config::errors::{ConfigError, FileError};
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Kind, OptionId, OptionSpec, etcd3};
+use crate::duration;
 use crate::nearest::nearest;
 use crate::user_file::{self, SIZE_MAX, excerpt};
 
@@ -221,14 +222,20 @@ impl Parser<'_> {
                 None => return self.set_other(source, &file_key, value.get_ref()),
             },
         };
-        let text = to_text(option.form.kind(), value.get_ref()).map_err(|(shown, expected)| {
-            ConfigError::Invalid {
+        let has_unit =
+            option.form.is_duration() && value.get_ref().as_str().is_some_and(duration::has_unit);
+        let kind = if has_unit {
+            Kind::Text
+        } else {
+            option.form.kind()
+        };
+        let text =
+            to_text(kind, value.get_ref()).map_err(|(shown, expected)| ConfigError::Invalid {
                 source: source.clone(),
                 value: shown,
                 what: String::from("has the wrong type"),
                 expected,
-            }
-        })?;
+            })?;
         // An empty key of a sample file does not undo a variable in the same file.
         if !text.is_empty() || !self.layer.has_value(option.id) {
             self.layer.set(option.id, source, text);
@@ -392,7 +399,8 @@ fn find_position(text: &str, offset: usize) -> (usize, usize) {
 fn find_unquoted(text: &str, line: usize) -> Option<&str> {
     let (_, value) = text.lines().nth(line.checked_sub(1)?)?.split_once('=')?;
     let value = value.split('#').next()?.trim();
-    let is_text = value.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/');
+    let is_text = value.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
+        || duration::parse(value).is_ok();
     (is_text && !matches!(value, "true" | "false" | "inf" | "nan") && !value.contains('"'))
         .then_some(value)
 }

@@ -134,6 +134,11 @@ impl OptionSpec {
 }
 
 impl Form {
+    /// Returns whether the value is a number that may have units.
+    pub(crate) fn is_duration(self) -> bool {
+        matches!(self, Self::Value("SECONDS" | "MILLISECONDS"))
+    }
+
     /// The type of the value.
     pub fn kind(self) -> Kind {
         match self {

@@ -60,9 +60,9 @@ ETCD_OPTIONS = [
         "What the console at /mod/dashboard/ offers: read (show keys) or edit (also change them). Does not restrict \
          the API."),
     HttpReadTimeout = value(&["http-read-timeout"], &["ETCD_HTTP_READ_TIMEOUT"], "SECONDS", Some("300"), Client,
-        "Timeout for reading a request, in seconds (0 = none). Does not apply to watches."),
+        "Timeout for reading a request, in seconds or with a unit (0 = none). Does not apply to watches."),
     HttpWriteTimeout = value(&["http-write-timeout"], &["ETCD_HTTP_WRITE_TIMEOUT"], "SECONDS", Some("300"), Client,
-        "Timeout for writing to a client that does not read its response, in seconds (0 = none). Applies to \
+        "Timeout for writing to a client that does not read its response, in seconds or with a unit (0 = none). Applies to \
          a v3 watch over HTTP/1, and to any watch over HTTP/2 during a response above 64 KiB."),
     MaxConnections = value(&["max-connections"], &["ETCD_MAX_CONNECTIONS"], "COUNT", Some("16384"), Client,
         "Maximum number of client connections; lower if the limit on open files does not allow that many."),
@@ -91,9 +91,9 @@ ETCD_OPTIONS = [
         "Listen addresses for peers, comma-separated (default: all interfaces at the port of -peer-addr, or loopback \
          if -peer-addr is loopback)."),
     PeerHeartbeatInterval = value(&["peer-heartbeat-interval"], &["ETCD_PEER_HEARTBEAT_INTERVAL"], "MILLISECONDS", Some("100"), Peer,
-        "Time between two heartbeats of the leader, in milliseconds."),
+        "Time between two heartbeats of the leader, in milliseconds or with a unit."),
     PeerElectionTimeout = value(&["peer-election-timeout"], &["ETCD_PEER_ELECTION_TIMEOUT"], "MILLISECONDS", Some("400"), Peer,
-        "Time without a heartbeat before a follower starts an election, in milliseconds; at least twice \
+        "Time without a heartbeat before a follower starts an election, in milliseconds or with a unit; at least twice \
          -peer-heartbeat-interval."),
     PeerCertFile = value(&["peer-cert-file"], &["ETCD_PEER_CERT_FILE"], "FILE", None, Peer,
         "Peer certificate, used as both server and client certificate, followed by its chain (PEM). Enables TLS."),
@@ -129,14 +129,14 @@ ETCD_OPTIONS = [
     MaxRetryAttempts = value(&["max-retry-attempts"], &["ETCD_MAX_RETRY_ATTEMPTS"], "COUNT", Some("3"), Cluster,
         "Number of attempts to join while no peer can be reached (0 = unlimited)."),
     RetryInterval = value(&["retry-interval"], &["ETCD_RETRY_INTERVAL"], "SECONDS", Some("3"), Cluster,
-        "Time between two attempts to join, in seconds."),
+        "Time between two attempts to join, in seconds or with a unit."),
     ClusterActiveSize = value(&["cluster-active-size"], &["ETCD_CLUSTER_ACTIVE_SIZE"], "COUNT", Some("9"), Cluster,
         "Maximum number of members; further hosts become standbys. Applies when a cluster is founded."),
     ClusterRemoveDelay = value(&["cluster-remove-delay"], &["ETCD_CLUSTER_REMOVE_DELAY"], "SECONDS", Some("1800"), Cluster,
-        "Time after which an unreachable member is removed, in seconds; a standby, if there is one, joins in its place. \
+        "Time after which an unreachable member is removed, in seconds or with a unit; a standby, if there is one, joins in its place. \
          Applies when a cluster is founded."),
     ClusterSyncInterval = value(&["cluster-sync-interval"], &["ETCD_CLUSTER_SYNC_INTERVAL"], "SECONDS", Some("5"), Cluster,
-        "Time between two attempts of a standby to join, in seconds. Applies when a cluster is founded."),
+        "Time between two attempts of a standby to join, in seconds or with a unit. Applies when a cluster is founded."),
     Snapshot = switch(&["snapshot"], &["ETCD_SNAPSHOT"], Some("true"), Store,
         "Take snapshots of the store and remove the log entries they contain."),
     SnapshotCount = value(&["snapshot-count"], &["ETCD_SNAPSHOT_COUNT", "ETCD_SNAPSHOTCOUNT"], "COUNT", Some("10000"), Store,

@@ -283,7 +283,7 @@ fn each_refusal_names_its_option_and_the_cause() {
             "cannot be combined with -discovery",
         ),
         ("--initial-cluster-state=exists", "new or existing"),
-        ("--auto-compaction-retention=1d", "is not a duration"),
+        ("--auto-compaction-retention=1y", "is not a duration"),
         ("--enable-v2=maybe", "is not a boolean"),
         (
             "DAEMON_ARGS=--name+'n",
@@ -370,7 +370,7 @@ fn retentions_and_durations_are_read_as_by_go() {
     );
     assert_eq!(parse_duration("5000000000"), Ok(Duration::from_secs(5)));
     assert!(
-        ["h", "1h1", "-1s", "1 s", "."]
+        ["h", "1h1", "-1s", "1y", "."]
             .into_iter()
             .all(|text| parse_duration(text).is_err())
     );

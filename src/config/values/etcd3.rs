@@ -87,36 +87,13 @@ pub(crate) enum AutoCompaction {
     Revisions(i64),
 }
 
-/// Parses a duration of Go, such as `1h30m`, or a number of nanoseconds, as in etcd's YAML file. A year is the most.
+/// Parses a duration, such as `1h30m`, or a number of nanoseconds, as in etcd's YAML file. A year is the most.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
-    let parse = || {
-        if let Ok(nanoseconds) = parse_count(text) {
-            return Some(Duration::from_nanos(nanoseconds));
-        }
-        let is_digit = |character: char| character.is_ascii_digit() || character == '.';
-        let (mut rest, mut seconds) = (text, 0.0);
-        loop {
-            let (number, after) = rest.split_at(rest.find(|character| !is_digit(character))?);
-            let (unit, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
-            let units = [
-                ("ns", 1e-9),
-                ("us", 1e-6),
-                ("µs", 1e-6),
-                ("ms", 1e-3),
-                ("s", 1.0),
-                ("m", 60.0),
-                ("h", 3600.0),
-            ];
-            seconds +=
-                number.parse::<f64>().ok()? * units.iter().find(|(name, _)| *name == unit)?.1;
-            if after.is_empty() {
-                return Duration::try_from_secs_f64(seconds).ok();
-            }
-            rest = after;
-        }
-    };
-    parse().map_or_else(
-        || invalid("is not a duration", "one such as 30s, 5m or 1h30m"),
-        |duration| Ok(duration.min(DURATION_MAX)),
-    )
+    let nanoseconds = parse_count(text).map(Duration::from_nanos);
+    nanoseconds
+        .or_else(|_| crate::duration::parse(text))
+        .map_or_else(
+            |_| invalid("is not a duration", "one such as 30s, 5m or 1h30m"),
+            |duration| Ok(duration.min(DURATION_MAX)),
+        )
 }

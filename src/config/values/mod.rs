@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::{Address, InvalidAddress};
+use crate::duration::{self, Unit};
 use crate::user_file::{self, excerpt};
 
 /// Maximum length of a name, in bytes: with `.etcd` appended it is still a valid file name.
@@ -175,17 +176,18 @@ pub(crate) fn parse_attempts(text: &str) -> Result<u32, InvalidValue> {
     u32::try_from(parse_count(text)?).or_else(|_| invalid("is too large", "a smaller number"))
 }
 
-/// Parse a number of seconds, possibly with a fraction.
+/// Parse a duration, or a number of seconds, possibly with a fraction.
 pub(crate) fn parse_seconds(text: &str) -> Result<Duration, InvalidValue> {
-    const EXPECTED: &str = "a number of seconds, at most a year, such as 10 or 0.5";
-    let Ok(number) = text.parse::<f64>() else {
-        return invalid("is not a number", EXPECTED);
+    const EXPECTED: &str = "a number of seconds or a duration, at most a year";
+    let length = match text.parse::<f64>() {
+        Ok(number) => Duration::try_from_secs_f64(number)
+            .or_else(|_| invalid("is not a valid duration", EXPECTED))?,
+        Err(_) => duration::parse(text).or_else(|error| invalid(error.to_string(), EXPECTED))?,
     };
-    match Duration::try_from_secs_f64(number) {
-        Ok(duration) if duration <= DURATION_MAX => Ok(duration),
-        Ok(_) => invalid("is too long", EXPECTED),
-        Err(_) => invalid("is not a valid duration", EXPECTED),
+    if length > DURATION_MAX {
+        return invalid("is too long", EXPECTED);
     }
+    Ok(length)
 }
 
 /// Parse a timeout in seconds; 0 means none.
@@ -193,12 +195,19 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Option<Duration>, InvalidValue
     Ok(Some(parse_seconds(text)?).filter(|duration| !duration.is_zero()))
 }
 
-/// Parse a number of milliseconds, above zero.
+/// Parse a duration or a number of milliseconds, above zero.
 pub(crate) fn parse_milliseconds(text: &str) -> Result<Duration, InvalidValue> {
-    const MAX: u64 = 60_000;
-    match parse_positive(text)? {
-        number if number <= MAX => Ok(Duration::from_millis(number)),
-        _ => invalid("is too long", "1 to 60000 milliseconds"),
+    const EXPECTED: &str = "1 to 60000 milliseconds";
+    let number = if duration::has_unit(text) {
+        duration::parse_whole(text, Unit::MILLISECONDS)
+            .or_else(|error| invalid(error.to_string(), EXPECTED))?
+    } else {
+        parse_positive(text)?
+    };
+    match number {
+        0 => invalid("is zero", EXPECTED),
+        1..=60_000 => Ok(Duration::from_millis(number)),
+        _ => invalid("is too long", EXPECTED),
     }
 }
 

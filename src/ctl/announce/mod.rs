@@ -55,7 +55,7 @@ pub(super) fn command() -> Command {
         )
         .value_parser(Api::NAMES)
         .default_value("v2"),
-        seconds("ttl", "Time to live of the key, in seconds.").default_value("30"),
+        seconds("ttl", "Time to live of the key, in seconds or with a unit.").default_value("30"),
         args::option(
             "check",
             "COMMAND",
@@ -63,11 +63,11 @@ pub(super) fn command() -> Command {
         ),
         seconds(
             "check-interval",
-            "Time between checks, in seconds (default: a third of the TTL, at least 1).",
+            "Time between checks, in seconds or with a unit (default: a third of the TTL, at least 1).",
         ),
         seconds(
             "check-timeout",
-            "Timeout of a check, in seconds (default: the interval).",
+            "Timeout of a check, in seconds or with a unit (default: the interval).",
         ),
         threshold(
             "check-failures",

@@ -125,9 +125,9 @@ pub fn command() -> Command {
             Arg::new("duration")
                 .long("duration")
                 .value_name("SECONDS")
-                .value_parser(value_parser!(f64))
+                .value_parser(crate::ctl::global::parse_seconds)
                 .conflicts_with("total")
-                .help("Duration of the run, in seconds (default: 10)."),
+                .help("Duration of the run, in seconds or with a unit (default: 10)."),
             number("total", u64::MAX)
                 .value_name("N")
                 .help("Number of requests, instead of a duration."),

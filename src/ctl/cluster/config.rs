@@ -10,7 +10,7 @@ use crate::client::Request;
 use crate::ctl::health::survey;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
-use crate::ctl::{Exit, GlobalOptions, Output, args, session};
+use crate::ctl::{Exit, GlobalOptions, Output, args, global, session};
 use crate::membership::api::PeerPage;
 
 /// The settings, with their meaning.
@@ -55,7 +55,7 @@ pub(crate) fn command() -> Command {
                         .value_name("VALUE")
                         .required(true)
                         .value_parser(parse_number)
-                        .help("New value, a number; a value below the minimum is raised to it."),
+                        .help("New value: a number, or for a time also a duration such as 30m; a value below the minimum is raised to it."),
                     args::rest(),
                 ]),
         ])
@@ -64,13 +64,12 @@ pub(crate) fn command() -> Command {
 fn parse_number(text: &str) -> Result<Number, String> {
     let number = match text.parse::<u64>() {
         Ok(whole) => Some(Number::from(whole)),
-        Err(_) => text
-            .parse()
+        Err(_) => global::parse_seconds(text)
             .ok()
             .filter(|n: &f64| *n >= 0.0)
             .and_then(Number::from_f64),
     };
-    number.ok_or_else(|| String::from("expected a number, 0 or more"))
+    number.ok_or_else(|| String::from("expected a number, 0 or more, or a duration such as 30m"))
 }
 
 /// Print or change settings.
@@ -83,6 +82,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let setting = args::text(matches, "setting");
         if verb == "get" {
             return send(session, &Request::page(&page), setting).await;
+        }
+        let mut written = matches.get_raw("value").into_iter().flatten();
+        if setting == Some("activeSize")
+            && written.any(|text| crate::duration::has_unit(&text.to_string_lossy()))
+        {
+            return Err(Exit::usage(
+                "activeSize: expected a number of members, without a unit",
+            ));
         }
         let mut change = Map::new();
         if let (Some(setting), Some(value)) = (setting, matches.get_one::<Number>("value")) {

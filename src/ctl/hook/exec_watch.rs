@@ -8,7 +8,8 @@ use clap::{ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
 use super::{api_option, read_api};
-use crate::ctl::{Exit, GlobalOptions, args};
+use crate::ctl::{Exit, GlobalOptions, args, global, number};
+use crate::duration::Unit;
 use crate::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 
 /// The flags that 0.4 did not have.
@@ -61,14 +62,15 @@ pub(crate) fn command() -> Command {
             args::switch("initial", "At start, run the command for every existing key (action get); with --state, a \
                  key that has changed meanwhile runs for its changes instead."),
             args::switch("json", "Write the event to the command's stdin, as JSON."),
-            args::number(
+            args::option(
                 "debounce",
                 "MILLISECONDS",
-                "Time without further changes of a key before its latest change is handled, in milliseconds (0 = \
+                "Time without further changes of a key before its latest change is handled, in milliseconds or with a unit (0 = \
                  handle every change).",
-            ),
-            args::option("timeout", "SECONDS", "Timeout for the command, in seconds (default: none).")
-                .value_parser(value_parser!(f64)),
+            )
+            .value_parser(|text: &str| number::parse_duration(text, Unit::MILLISECONDS, number::parse)),
+            args::option("timeout", "SECONDS", "Timeout for the command, in seconds or with a unit (default: none).")
+                .value_parser(global::parse_seconds),
             args::number("retry", "COUNT", "Number of retries of a failed command.")
                 .default_value("0")
                 .value_parser(value_parser!(u32)),

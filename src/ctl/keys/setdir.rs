@@ -16,10 +16,8 @@ pub(crate) fn command() -> Command {
         .args([
             args::key("Directory to create; missing parents are created."),
             args::rest(),
-            args::number(
-                "ttl",
-                "SECONDS",
-                "Time to live, in seconds (default: none for a new directory, unchanged for an existing one).",
+            args::seconds("ttl",
+                "Time to live, in seconds or with a unit (default: none for a new directory, unchanged for an existing one).",
             ),
         ])
 }

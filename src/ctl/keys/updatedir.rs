@@ -14,7 +14,10 @@ pub(crate) fn command() -> Command {
         .args([
             args::key("Existing directory."),
             args::rest(),
-            args::number("ttl", "SECONDS", "Time to live from now on, in seconds."),
+            args::seconds(
+                "ttl",
+                "Time to live from now on, in seconds or with a unit.",
+            ),
         ])
 }
 

@@ -70,7 +70,7 @@ pub(super) fn command() -> Command {
             args::option(
                 "ttl",
                 "SECONDS",
-                "Time to live of the lock, in seconds: if this host fails, the next holder waits up to this long.",
+                "Time to live of the lock, in seconds or with a unit: if this host fails, the next holder waits up to this long.",
             )
             .value_parser(parse_ttl)
             .default_value(TTL),
@@ -236,7 +236,7 @@ pub(super) fn publish(publisher: &Publisher, key: &str, state: &str, level: Leve
 
 /// Parse a time to live: a lock without one would stay after the loss of its holder.
 pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
-    match number::parse(text)? {
+    match number::parse_whole_seconds(text)? {
         ttl if SECONDS.contains(&ttl) => Ok(ttl),
         _ => Err(format!("expected 1 to {} seconds", SECONDS.end())),
     }

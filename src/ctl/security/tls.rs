@@ -10,7 +10,8 @@ use serde_json::json;
 
 use super::browser;
 use super::certificates::{self, Authority, Error, Outcome, Subject};
-use crate::ctl::{Exit, GlobalOptions, Output};
+use crate::ctl::{Exit, GlobalOptions, Output, number};
+use crate::duration::Unit;
 use crate::host::stderr;
 use crate::net::tls::{Connector, Trust};
 
@@ -99,9 +100,16 @@ fn days() -> Arg {
     Arg::new("days")
         .long("days")
         .value_name("DAYS")
-        .value_parser(clap::value_parser!(u16).range(1..=3650))
+        .value_parser(|text: &str| {
+            match number::parse_duration(text, Unit::DAYS, str::parse::<u16>)? {
+                days @ 1..=3650 => Ok(days),
+                _ => Err(String::from("expected 1 to 3650 days")),
+            }
+        })
         .default_value("365")
-        .help("Validity of new certificates, in days. The CA is valid for ten years.")
+        .help(
+            "Validity of new certificates, in days or with a unit. The CA is valid for ten years.",
+        )
 }
 
 /// Creates or renews the certificates.

@@ -47,10 +47,8 @@ pub(crate) fn command() -> Command {
                         "File with the secret of the cluster; its first secret is used.",
                     )
                     .default_value("/etc/credstore/etcd.peer-secret"),
-                    args::number(
-                        "ttl",
-                        "SECONDS",
-                        "Time after which it enrols no more hosts, in seconds (default: no limit).",
+                    args::seconds("ttl",
+                        "Time after which it enrols no more hosts, in seconds or with a unit (default: no limit).",
                     ),
                 ]),
             Command::new("revoke")

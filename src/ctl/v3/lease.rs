@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command};
 use tokio::time::sleep;
 
 use super::context::Span;
@@ -47,8 +47,8 @@ pub(super) fn command() -> Command {
                     Arg::new("ttl")
                         .value_name("TTL")
                         .required(true)
-                        .value_parser(value_parser!(i64))
-                        .help("Time to live, in seconds."),
+                        .value_parser(crate::ctl::number::parse_lease_ttl)
+                        .help("Time to live, in seconds or with a unit."),
                 ),
             with_id("revoke", "Revoke a lease, and delete its keys."),
             with_id(

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::failure::Failure;
 use super::lease::{RENEWAL_TIMEOUT_MAX, RETRY_AFTER};
-use super::{Context, Outcome, bytes_arg, describe, number_arg, read_bytes, read_number};
+use super::{Context, Outcome, bytes_arg, describe, read_bytes, read_number, ttl_arg};
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::client::v3::{self, Watch, WatchEvent, prefix_end};
@@ -42,7 +42,7 @@ pub(super) fn lock_command() -> Command {
         .args([
             bytes_arg("name", "NAME", "Name of the lock.").required(true),
             bytes_arg("command", "COMMAND", "Command to run, with its arguments.").num_args(1..),
-            number_arg("ttl", "SECONDS", "Time to live of the lock's lease, in seconds.").default_value("10"),
+            ttl_arg("Time to live of the lock's lease, in seconds or with a unit.").default_value("10"),
         ])
 }
 

@@ -170,6 +170,16 @@ fn number_arg(name: &'static str, placeholder: &'static str, help: &'static str)
     args::option(name, placeholder, help).value_parser(value_parser!(i64).range(0..))
 }
 
+/// Returns `--ttl`, for a lease.
+fn ttl_arg(help: &'static str) -> Arg {
+    args::option("ttl", "SECONDS", help).value_parser(|text: &str| {
+        match super::number::parse_lease_ttl(text)? {
+            ..0 => Err(String::from("expected 0 or more seconds")),
+            ttl => Ok(ttl),
+        }
+    })
+}
+
 /// Returns the arguments that name a range.
 fn range_args() -> [Arg; 4] {
     [

@@ -110,9 +110,13 @@ fn as_word(node: &Node) -> Option<String> {
     text.map(String::from)
 }
 
+/// Reads a duration, or a number of which `per_second` make a second.
 fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
-    let length = Duration::try_from_secs_f64(as_number(node)?.as_f64()? / per_second);
-    length.ok().filter(|length| *length <= LIMIT_MAX)
+    let length = match as_number(node) {
+        Some(number) => Duration::try_from_secs_f64(number.as_f64()? / per_second).ok(),
+        None => crate::duration::parse(as_str(node)?).ok(),
+    };
+    length.filter(|length| *length <= LIMIT_MAX)
 }
 
 pub(super) fn key(node: &Node) -> Result<String, Expected> {
@@ -186,12 +190,20 @@ pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected
 
 pub(super) fn seconds(node: &Node) -> Result<Duration, Expected> {
     let limit = as_duration(node, 1.0).filter(|limit| !limit.is_zero());
-    require(limit, "a number of seconds above 0, at most 86400", node)
+    require(
+        limit,
+        "a number of seconds or a duration such as 5m, above 0 and at most 24h",
+        node,
+    )
 }
 
 pub(super) fn milliseconds(node: &Node) -> Result<Duration, Expected> {
     let limit = as_duration(node, 1000.0);
-    require(limit, "a number of milliseconds, at most 86400000", node)
+    require(
+        limit,
+        "a number of milliseconds or a duration such as 2s, at most 24h",
+        node,
+    )
 }
 
 pub(super) fn count(node: &Node) -> Result<u32, Expected> {
@@ -263,12 +275,6 @@ pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
 
 /// Reads seconds, or a text with its unit.
 fn duration(node: &Node) -> Result<Duration, Expected> {
-    const WHAT: &str = "a number of seconds, at most 86400, or a text such as 500ms";
-    let with_unit = || {
-        let length = as_str(node)?.parse::<jiff::SignedDuration>().ok()?;
-        Duration::try_from(length)
-            .ok()
-            .filter(|length| *length <= LIMIT_MAX)
-    };
-    require(as_duration(node, 1.0).or_else(with_unit), WHAT, node)
+    const WHAT: &str = "a number of seconds or a duration such as 500ms, at most 24h";
+    require(as_duration(node, 1.0), WHAT, node)
 }

@@ -60,11 +60,11 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
     example(Any, "user", Text, "www-data", "User to run the command as, with all its groups (default: the user who runs the \
         hooks)."),
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
-    default(Any, "timeout", Number, "300", "Timeout for the command, in seconds."),
+    default(Any, "timeout", Number, "300", "Timeout for the command, in seconds or with a unit."),
     default(Any, "on-failure", Text, "continue", "Action after the last failed attempt: continue; stop the hook until its \
         file changes or the service restarts; or, with templates, rollback to the last files that passed."),
     default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
-        milliseconds (0 = handle every change)."),
+        milliseconds or with a unit (0 = handle every change)."),
     default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),
     default(Events, "json", Switch, "false", "Write the event to the command's stdin, as JSON."),
     default(Events, "retry", Number, "0", "Number of retries of a failed command."),
@@ -73,11 +73,11 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         command runs once if any file has changed."),
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
-        timeout seconds."),
+        the timeout."),
     example(State, "rollout", Group(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
         key: at most at-once of them are changing or broken."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
-        the longest delay after a change (max), in seconds."),
+        the longest delay after a change (max), in seconds or with a unit."),
 ];
 
 /// The keys of `rollout`.

@@ -160,7 +160,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
             "0: required key `command` is missing",
             "2: `recursive`: expected true or false, found the string \"sometimes\"",
             "3: unknown key `comand`; did you mean `command`?",
-            "4: `timeout`: expected a number of seconds above 0, at most 86400, found -1",
+            "4: `timeout`: expected a number of seconds or a duration such as 5m, above 0 and at most 24h, found -1",
             "8: `environment.B`: expected a string (put it in quotes), found a list",
         ]
     );

@@ -9,7 +9,7 @@ coreos:
     - {unit: a, value: x}
     - {unit: d, value: {host: 10.0.0.1}}
     - {unit: e, value: x, chek: "true"}
-    - {unit: f, value: x, ttl: 10s}
+    - {unit: f, value: x, ttl: 1500ms}
     - {unit: g, value: x, api: 3}
     - {unit: h, value: x, check: "true", check-failures: 0}
     - {unit: i, value: x, check-timeout: 5}

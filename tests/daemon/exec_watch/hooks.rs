@@ -124,7 +124,7 @@ fn hooks_are_checked_and_listed() {
     fs::write(hooks.directory.join("bad.yaml"), BAD).expect("written");
     let (code, said) = hooks.run(&["check"]);
     assert_eq!(code, Some(1));
-    let line = "hooks.d/bad.yaml:3: error: `timeout`: expected a number of seconds above 0, at most 86400, found the string \"soon\"\n";
+    let line = "hooks.d/bad.yaml:3: error: `timeout`: expected a number of seconds or a duration such as 5m, above 0 and at most 24h, found the string \"soon\"\n";
     assert_eq!(said, line);
     assert_eq!(hooks.run(&["check", "good"]).0, Some(0));
     let (code, said) = hooks.run(&["check", "nobody"]);

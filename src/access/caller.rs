@@ -6,6 +6,13 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyId(pub(crate) [u8; 32]);
 
+impl KeyId {
+    /// Returns it as 64 hex digits.
+    pub(crate) fn to_hex(self) -> String {
+        data_encoding::HEXLOWER.encode(&self.0)
+    }
+}
+
 /// The key of a host, and the role that it had when it connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HostIdentity {

@@ -1,4 +1,6 @@
 //! The hosts that are enrolled with managed TLS, and the revoked tokens. Hosts have a namespace of their own, apart from users.
+//!
+//! Times are seconds since 1970, by the clock of the member that proposed them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +8,14 @@ use imbl::{OrdMap, OrdSet};
 
 pub(crate) use super::caller::{HostIdentity, KeyId};
 use super::{Permissions, Principal};
-use crate::cluster::join_token::ShortId;
+use crate::cluster::ClusterVersion;
+use crate::cluster::join_token::{P256Key, ShortId};
 
 /// The largest number of hosts, and of revoked tokens.
 pub(crate) const HOSTS_MAX: usize = 10_000;
+
+/// The number of revoked keys of forgotten hosts at which no further revoked host can be forgotten.
+const REVOKED_KEYS_MAX: usize = 10 * HOSTS_MAX;
 
 /// The number of earlier keys that a host's record keeps refusing.
 const DISPLACED_MAX: usize = 16;
@@ -34,6 +40,43 @@ pub(crate) struct Host {
     pub(crate) is_revoked: bool,
     /// The keys of its earlier installations, the oldest first.
     pub(crate) displaced: Vec<KeyId>,
+    pub(crate) details: KeyDetails,
+}
+
+/// The facts about a host's current key that are recorded from cluster version 5 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyDetails {
+    pub(crate) enrolled: Option<u64>,
+    pub(crate) last_used: Option<u64>,
+    pub(crate) expiry: Option<u64>,
+    /// The key of a client, for renewing its certificate.
+    pub(crate) public_key: Option<P256Key>,
+    /// The CAs that a renewal has added, until the client connects with the files of that renewal.
+    pub(crate) undelivered: BTreeSet<ShortId>,
+}
+
+/// The fields of [`HostChange::Enrol`] that need cluster version 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) time: u64,
+    pub(crate) expiry: Option<u64>,
+    pub(crate) public_key: Option<P256Key>,
+    pub(crate) token: Option<TokenValidity>,
+}
+
+/// The claims of a token that limit its validity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TokenValidity {
+    pub(crate) ca: ShortId,
+    pub(crate) expiry: Option<u64>,
+}
+
+/// A token that has enrolled a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UsedToken {
+    pub(crate) role: String,
+    /// None if it was used only below cluster version 5.
+    pub(crate) validity: Option<TokenValidity>,
 }
 
 /// The replicated state of managed TLS.
@@ -44,6 +87,9 @@ pub(crate) struct Hosts {
     /// The number of times that a key has lost its rights.
     pub(crate) withdrawals: u64,
     pub(crate) revoked_tokens: OrdSet<ShortId>,
+    /// The keys of hosts that were revoked and then forgotten. Empty below cluster version 5, as are the used tokens.
+    pub(crate) revoked_keys: OrdSet<KeyId>,
+    pub(crate) used_tokens: OrdMap<ShortId, UsedToken>,
     by_name: OrdMap<String, Host>,
     /// The host of each key, current or displaced.
     names: OrdMap<KeyId, String>,
@@ -60,15 +106,20 @@ pub(crate) enum HostChange {
         name: String,
         enrolment: Enrolment,
         replaces: Option<KeyId>,
+        terms: Option<Terms>,
     },
     /// Records the CAs of the host with this key.
     Confirm(KeyId, BTreeSet<ShortId>),
     /// Refuses a host's name and key.
     Revoke(String),
-    /// Removes a host.
+    /// Removes a host. From cluster version 5 on, the keys of a revoked one stay refused.
     Forget(String),
     /// Refuses further enrolments with a token.
     RevokeToken(ShortId),
+    /// Records when keys were last used.
+    RecordUse(Vec<(KeyId, u64)>),
+    /// Records the public key and the CAs of the certificate with which a client has connected.
+    RecordCertificate(KeyId, P256Key, BTreeSet<ShortId>),
 }
 
 /// The reason for refusing a host, or a change of the hosts.
@@ -92,8 +143,20 @@ pub(crate) enum HostRefusal {
     UnknownKey,
     #[error("the role {0} does not exist: create it with etcdctl role add")]
     UnknownRole(String),
-    #[error("the host {0} was revoked; etcdctl host forget lets it enrol again")]
+    #[error("the host {0} was revoked; etcdctl host forget frees its name for a new key")]
     Revoked(String),
+    #[error(
+        "this key was revoked for good: reinstall a worker, or remove the file enrolment from its data directory and restart it; give another client a new key with etcdctl host add"
+    )]
+    RevokedKey,
+    #[error(
+        "the cluster has reached its limit of {REVOKED_KEYS_MAX} revoked keys: leave this host revoked, and use another name"
+    )]
+    TooManyRevokedKeys,
+    #[error(
+        "the dates and lifetimes of enrolments need cluster version 5: upgrade all members, and run etcdctl cluster-version raise"
+    )]
+    OldVersion,
     #[error("the join token {0} was revoked: make another with etcdctl token new")]
     RevokedToken(ShortId),
     #[error(
@@ -116,6 +179,16 @@ pub(crate) enum HostRefusal {
     TooMany,
 }
 
+impl HostChange {
+    /// Returns whether members below cluster version 5 cannot decode it.
+    pub(crate) fn needs_version_5(&self) -> bool {
+        matches!(
+            self,
+            Self::Enrol { terms: Some(_), .. } | Self::RecordUse(_) | Self::RecordCertificate(..)
+        )
+    }
+}
+
 impl Hosts {
     /// Returns the hosts, by name.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &Host)> {
@@ -129,15 +202,31 @@ impl Hosts {
 
     /// Returns the name and the enrolment of the host with this key, unless the key is refused.
     pub(crate) fn find(&self, key: KeyId) -> Result<(&str, &Enrolment), HostRefusal> {
-        let name = self.names.get(&key).ok_or(HostRefusal::UnknownKey)?;
+        self.find_record(key)
+            .map(|(name, host)| (name, &host.enrolment))
+    }
+
+    /// Returns the name and the record of the host with this key, unless the key is refused.
+    pub(crate) fn find_record(&self, key: KeyId) -> Result<(&str, &Host), HostRefusal> {
+        let name = match self.names.get(&key) {
+            Some(name) => name,
+            None if self.revoked_keys.contains(&key) => return Err(HostRefusal::RevokedKey),
+            None => return Err(HostRefusal::UnknownKey),
+        };
         let host = self.by_name.get(name).ok_or(HostRefusal::UnknownKey)?;
         if host.is_revoked {
             Err(HostRefusal::Revoked(name.clone()))
         } else if host.enrolment.identity.key != key {
             Err(HostRefusal::Displaced(name.clone()))
         } else {
-            Ok((name, &host.enrolment))
+            Ok((name, host))
         }
+    }
+
+    /// Returns the host whose current key this is, revoked or not.
+    pub(crate) fn find_holder(&self, key: KeyId) -> Option<&Host> {
+        let host = self.by_name.get(self.names.get(&key)?);
+        host.filter(|host| host.enrolment.identity.key == key)
     }
 
     /// Returns false for a host that has lost its key or its role since it connected, and true for all other callers.
@@ -155,6 +244,7 @@ impl Hosts {
         name: &str,
         new: &Enrolment,
         replaces: Option<KeyId>,
+        terms: Option<&Terms>,
     ) -> Result<(), HostRefusal> {
         check_name(name)?;
         match self.find(new.identity.key) {
@@ -192,12 +282,77 @@ impl Hosts {
         } else if self.by_name.len() >= HOSTS_MAX {
             return Err(HostRefusal::TooMany);
         }
+        let old = self.find_record(new.identity.key).ok().map(|(_, old)| old);
+        let mut details = old.map(|old| old.details.clone()).unwrap_or_default();
+        if let Some(terms) = terms {
+            details.expiry = terms.expiry;
+            details.public_key = terms.public_key.or(details.public_key);
+            match old {
+                None => details.enrolled = Some(terms.time),
+                Some(old) if new.token.is_none() => {
+                    details.undelivered = &new.cas - &(&old.enrolment.cas - &details.undelivered);
+                }
+                Some(_) => {}
+            }
+        }
         let host = Host {
             enrolment,
             is_revoked: false,
             displaced,
+            details,
         };
         self.insert(name.to_owned(), host);
+        Ok(())
+    }
+
+    /// Records the token of an enrolment. When the list is full, the tokens that have no host are dropped.
+    pub(crate) fn record_token(&mut self, enrolment: &Enrolment, validity: Option<TokenValidity>) {
+        let Some(id) = enrolment.token else {
+            return;
+        };
+        if self.used_tokens.len() >= 2 * HOSTS_MAX {
+            let kept = self.by_name.values().filter_map(|host| {
+                let id = host.enrolment.token?;
+                Some((id, self.used_tokens.get(&id)?.clone()))
+            });
+            self.used_tokens = kept.collect();
+        }
+        let validity = validity.or_else(|| self.used_tokens.get(&id)?.validity);
+        let role = enrolment.identity.role.clone();
+        self.used_tokens.insert(id, UsedToken { role, validity });
+    }
+
+    /// Records the tokens of the hosts that were enrolled below cluster version 5.
+    pub(crate) fn record_earlier_tokens(&mut self) {
+        for (_, host) in self.by_name.clone() {
+            self.record_token(&host.enrolment, None);
+        }
+    }
+
+    /// Carries out [`HostChange::RecordUse`], also for a host that was revoked since.
+    pub(crate) fn record_use(&mut self, uses: &[(KeyId, u64)]) {
+        for (key, time) in uses {
+            let host = self
+                .names
+                .get(key)
+                .and_then(|name| self.by_name.get_mut(name));
+            if let Some(host) = host.filter(|host| host.enrolment.identity.key == *key) {
+                host.details.last_used = host.details.last_used.max(Some(*time));
+            }
+        }
+    }
+
+    /// Carries out [`HostChange::RecordCertificate`].
+    pub(crate) fn record_certificate(
+        &mut self,
+        key: KeyId,
+        public_key: P256Key,
+        cas: &BTreeSet<ShortId>,
+    ) -> Result<(), HostRefusal> {
+        let name = self.find(key)?.0.to_owned();
+        let details = &mut self.require(&name)?.details;
+        details.public_key = Some(public_key);
+        details.undelivered.retain(|ca| !cas.contains(ca));
         Ok(())
     }
 
@@ -220,8 +375,18 @@ impl Hosts {
     }
 
     /// Carries out [`HostChange::Forget`].
-    pub(crate) fn forget(&mut self, name: &str) -> Result<(), HostRefusal> {
+    pub(crate) fn forget(
+        &mut self,
+        name: &str,
+        version: ClusterVersion,
+    ) -> Result<(), HostRefusal> {
         let host = self.require(name)?.clone();
+        if host.is_revoked && version >= ClusterVersion::V5 {
+            if self.revoked_keys.len() >= REVOKED_KEYS_MAX {
+                return Err(HostRefusal::TooManyRevokedKeys);
+            }
+            self.revoked_keys.extend(host.keys());
+        }
         for key in host.keys() {
             self.names.remove(&key);
         }
@@ -255,6 +420,11 @@ impl Hosts {
 }
 
 impl Host {
+    /// Returns whether the lifetime of its key has ended.
+    pub(crate) fn is_expired(&self, now: u64) -> bool {
+        self.details.expiry.is_some_and(|expiry| expiry <= now)
+    }
+
     fn keys(&self) -> impl Iterator<Item = KeyId> {
         let current = self.enrolment.identity.key;
         self.displaced.iter().copied().chain([current])

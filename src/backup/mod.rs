@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use crate::access::hosts::Hosts;
 use crate::bootstrap;
 use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
@@ -121,9 +122,9 @@ impl Backup {
         Description::new(self.store.outline(), &self.meta, self.bytes).summary
     }
 
-    /// Returns whether its cluster uses managed TLS.
-    pub(crate) fn is_managed(&self) -> bool {
-        self.store.hosts().is_managed
+    /// Returns its enrolled hosts.
+    pub(crate) fn hosts(&self) -> &Hosts {
+        self.store.hosts()
     }
 
     /// Returns whether a hook with `rollout` is registered in it.

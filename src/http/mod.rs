@@ -225,7 +225,14 @@ impl ApiState {
             }
             Route::Enrolment => Box::pin(v2::hosts::check_in_again(self, source, request)).await,
             Route::Hosts(route) => {
-                Box::pin(v2::hosts::handle(self, route, request.method(), &body)).await
+                Box::pin(v2::hosts::handle(
+                    self,
+                    route,
+                    request.method(),
+                    request.uri().query(),
+                    &body,
+                ))
+                .await
             }
             Route::Records(route) => {
                 Box::pin(v2::records::handle(self, route, (source, &caller), request)).await

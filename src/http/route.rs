@@ -209,6 +209,7 @@ impl Route<'_> {
             | Self::Root
             | Self::Takeover
             | Self::Enrolment
+            | Self::Hosts(HostRoute::Ca)
             | Self::Fleet
             | Self::Console(_) => Need::Nothing,
             Self::Auth(AuthRoute::Enable) | Self::Alarms | Self::ClusterVersion if reads => {
@@ -266,7 +267,7 @@ impl Route<'_> {
             | Self::LeaderStats
             | Self::MemberLeader
             | Self::Auth(AuthRoute::Users | AuthRoute::Roles)
-            | Self::Hosts(HostRoute::List)
+            | Self::Hosts(HostRoute::List | HostRoute::Ca)
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus

@@ -21,7 +21,7 @@ use crate::service::Service;
 use crate::service::hosts::HostError;
 use crate::store::codec::is_host_change;
 use crate::user_file;
-use crate::wal::EntryKind;
+use crate::wal::{ENROLMENT_FILE, EntryKind};
 use crate::yaml::read::read;
 use crate::yaml::report::Report;
 
@@ -129,8 +129,24 @@ fn read_roles(path: &Path) -> Result<BTreeMap<String, Permissions>, Failure> {
     })
 }
 
-/// Reads the token of `-join-token-file`.
-pub(super) fn read_token(config: &MemberConfig) -> Result<Option<JoinToken>, Failure> {
+/// Reads the token of `-join-token-file`. An enrolled worker only gets a warning if that fails, since provisioning tools wipe
+/// a token after its use.
+pub(super) fn read_token(
+    config: &MemberConfig,
+    warn: impl FnOnce(String),
+) -> Result<Option<JoinToken>, Failure> {
+    match read_token_file(config) {
+        Err(error) if config.data_dir.join(ENROLMENT_FILE).exists() => {
+            warn(format!(
+                "{error}; this worker continues with the key of its enrolment"
+            ));
+            Ok(None)
+        }
+        read => read,
+    }
+}
+
+fn read_token_file(config: &MemberConfig) -> Result<Option<JoinToken>, Failure> {
     let Some(path) = &config.managed.token_file else {
         return Ok(None);
     };

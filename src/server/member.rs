@@ -172,6 +172,7 @@ impl Member {
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
         tasks.spawn(service.clone().follow_withdrawals());
         tasks.spawn(service.clone().relay_check_ins());
+        tasks.spawn(service.clone().record_uses());
         if let Some(rule) = config.etcd3.auto_compaction {
             tasks.spawn(service.clone().compact_automatically(rule));
         }

@@ -117,8 +117,8 @@ impl Tls {
     pub(crate) fn check_files(config: &MemberConfig) -> Result<Vec<String>, Failure> {
         let tls = Self::read(config)?;
         tls.prepare()?;
-        read_token(config)?;
         let mut warnings = tls.expiry_warnings();
+        read_token(config, |warning| warnings.push(warning))?;
         for outcome in try_roles(config) {
             warnings.extend(outcome?);
         }

@@ -8,12 +8,17 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::info;
 
+use super::last_use::Uses;
 use super::{Refused, Service};
-use crate::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId};
+use crate::access::hosts::{
+    Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity,
+};
 use crate::access::{Principal, ROOT};
+use crate::cluster::ClusterVersion;
 use crate::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
 use crate::consensus::{Role, wall_clock};
 use crate::membership::Administration;
+use crate::membership::enrolment::TokenState;
 use crate::membership::presence::{KEYS_MAX, Presence};
 use crate::net::managed::MemberTls;
 use crate::net::tls;
@@ -42,11 +47,13 @@ const CLOSE_DELAY: Duration = Duration::from_millis(200);
 
 /// The state of managed TLS that is not replicated.
 pub(super) struct Registrar {
-    tls: Arc<MemberTls>,
+    pub(super) tls: Arc<MemberTls>,
+    pub(super) uses: Uses,
     administration: Administration,
     activity: Mutex<Activity>,
-    /// The counts of withdrawals and of replaced secrets, and whether access control is on: at a change, connections are checked again.
-    epoch: watch::Sender<(u64, u64, bool)>,
+    /// The counts of withdrawals and of replaced secrets, whether access control is on, and the expired keys: at a change,
+    /// connections are checked again.
+    epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
 /// The recent requests of hosts.
@@ -93,6 +100,20 @@ pub(crate) enum HostError {
     )]
     LacksCa(String),
     #[error(
+        "the certificate of {0} has expired: renew it with etcdctl host add {0} --ttl DURATION"
+    )]
+    Expired(String),
+    #[error("the lifetime of a certificate must be at most 100 years, or 0 for no limit")]
+    LongLifetime,
+    #[error(
+        "{0} was revoked, but could enrol again with its join token: first run etcdctl token revoke {1}, or allow that with etcdctl host forget --force"
+    )]
+    ValidToken(String, ShortId),
+    #[error(
+        "{0} was revoked, and only cluster version 5 refuses its key once it is forgotten: run etcdctl cluster-version raise first, or use another name; if the key was not copied, use etcdctl host forget --force"
+    )]
+    RevocationNotKept(String),
+    #[error(
         "the name {0} is in use; it passes to this host once the leader has heard nothing from the other for {seconds} s",
         seconds = SILENCE.as_secs()
     )]
@@ -122,6 +143,7 @@ impl Registrar {
     pub(super) fn new(tls: Arc<MemberTls>, administration: Administration) -> Self {
         Self {
             tls,
+            uses: Uses::default(),
             administration,
             activity: Mutex::default(),
             epoch: watch::Sender::default(),
@@ -179,7 +201,11 @@ impl Service {
     /// Returns the name and the enrolment of the host with this key, if this member may serve it.
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
-        let (name, enrolment) = hosts.find(key)?;
+        let (name, host) = hosts.find_record(key)?;
+        if host.is_expired(unix_time()) {
+            return Err(HostError::Expired(name.to_owned()));
+        }
+        let enrolment = &host.enrolment;
         if !self.has_access_control() {
             return Err(HostError::Unprotected);
         }
@@ -198,14 +224,19 @@ impl Service {
         while is_admitted(self) && epoch.changed().await.is_ok() {}
     }
 
-    /// Wakes [`Service::wait_for_withdrawal`] after each withdrawal and each change of the secrets. Ends at once without managed TLS.
+    /// Wakes [`Service::wait_for_withdrawal`] after each withdrawal, expiry and change of the secrets. Ends at once without managed TLS.
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             let hosts = self.hosts();
+            let now = unix_time();
+            let expired = hosts.iter().filter(|(_, host)| host.is_expired(now));
             let epoch = (
                 hosts.withdrawals,
                 registrar.tls.count_replacements(),
                 self.has_access_control(),
+                expired
+                    .map(|(_, host)| host.enrolment.identity.key)
+                    .collect(),
             );
             if *registrar.epoch.borrow() != epoch {
                 registrar.epoch.send_replace(epoch);
@@ -273,7 +304,7 @@ impl Service {
             token,
             cas,
         } = application;
-        let known = match self.find_host(*key) {
+        let known = match self.find_applicant(application) {
             Ok((own, _)) if own != *name => return Err(HostRefusal::OtherName(own).into()),
             Ok((_, known)) => known,
             Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
@@ -300,6 +331,22 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
+    /// Finds the host of a check-in. A worker has the CAs that it names: its record may be from a backup of earlier secrets.
+    fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
+        let found = self.find_host(application.key);
+        if let Err(HostError::LacksCa(_)) = found
+            && let Ok((name, known)) = self.hosts().find(application.key)
+            && known.token.is_some()
+            && self
+                .cas()
+                .iter()
+                .any(|ca| application.cas.contains(&ca.id()))
+        {
+            return Ok((name.to_owned(), known.clone()));
+        }
+        found
+    }
+
     /// Checks the token of an enrolled host, unless it is the one that enrolled it.
     fn check_new_token(&self, text: &str, known: &Enrolment) -> Result<(), HostError> {
         if Some(JoinToken::parse(text)?.claims.id) == known.token {
@@ -322,8 +369,12 @@ impl Service {
             token,
             cas,
         } = application;
-        let Claims { id, role, .. } =
-            self.verify_join_token(token.as_deref().unwrap_or_default())?;
+        let Claims {
+            id,
+            role,
+            ca,
+            expiry,
+        } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
         // It also confirms that this member still leads, if it believes so.
         self.barrier().await?;
         let holder = self
@@ -339,6 +390,14 @@ impl Service {
                 cas: cas.clone(),
             },
             replaces,
+            terms: self.has_key_details().then(|| Terms {
+                time: unix_time(),
+                token: Some(TokenValidity {
+                    ca: ca.id(),
+                    expiry,
+                }),
+                ..Terms::default()
+            }),
         };
         self.try_change(&change)?;
         if !self.has_access_control() {
@@ -355,28 +414,45 @@ impl Service {
         Ok(())
     }
 
-    /// Enrols a client with the current CAs. Returns its certificate and those of the CAs, as PEM.
-    pub(crate) async fn add_client(
-        &self,
-        name: &str,
-        role: String,
-        key: &P256Key,
-    ) -> Result<(String, String), HostError> {
-        let tls = &self.registrar()?.tls;
-        let change = HostChange::Enrol {
-            name: name.to_owned(),
-            enrolment: Enrolment {
-                identity: HostIdentity {
-                    key: key.into(),
-                    role,
-                },
-                token: None,
-                cas: tls.cas().iter().map(P256Key::id).collect(),
-            },
-            replaces: None,
+    /// Checks that a revoked host cannot come back once it is forgotten.
+    pub(crate) fn check_forgettable(&self, name: &str) -> Result<(), HostError> {
+        let hosts = self.hosts();
+        let Some(host) = hosts.get(name).filter(|host| host.is_revoked) else {
+            return Ok(());
         };
-        self.change_hosts(&change).await?;
-        Ok(tls.issue(name, key)?)
+        if !self.has_key_details() {
+            return Err(HostError::RevocationNotKept(name.to_owned()));
+        }
+        match host.enrolment.token {
+            Some(id)
+                if matches!(
+                    self.rate_token(&hosts, id),
+                    TokenState::Valid | TokenState::Unknown
+                ) =>
+            {
+                Err(HostError::ValidToken(name.to_owned(), id))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether a token still enrols hosts at this member, or why not.
+    pub(crate) fn rate_token(&self, hosts: &Hosts, id: ShortId) -> TokenState {
+        let cas = self.cas();
+        match hosts.used_tokens.get(&id).and_then(|used| used.validity) {
+            _ if hosts.revoked_tokens.contains(&id) => TokenState::Revoked,
+            Some(token) if token.expiry.is_some_and(|expiry| expiry <= unix_time()) => {
+                TokenState::Expired
+            }
+            Some(token) if cas.iter().any(|ca| ca.id() == token.ca) => TokenState::Valid,
+            Some(_) if !cas.is_empty() => TokenState::Superseded,
+            Some(_) | None => TokenState::Unknown,
+        }
+    }
+
+    /// Returns whether the cluster version has the dates, lifetimes and final revocation of keys.
+    pub(super) fn has_key_details(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V5
     }
 
     /// Commits a change, unless it is refused in this member's state.
@@ -408,7 +484,7 @@ impl Service {
         if !self.registrar()?.tls.verifies(&token) {
             return Err(HostError::ForeignToken);
         }
-        let (claims, now) = (token.claims, wall_clock().as_nanos() / 1_000_000_000);
+        let (claims, now) = (token.claims, unix_time());
         if claims.expiry.is_some_and(|expiry| expiry <= now) {
             return Err(HostError::ExpiredToken(claims.id));
         }
@@ -430,7 +506,7 @@ impl Service {
         }
     }
 
-    fn take_turn(&self, enrolled: Option<KeyId>) -> Result<(), HostError> {
+    pub(super) fn take_turn(&self, enrolled: Option<KeyId>) -> Result<(), HostError> {
         let is_allowed = self
             .registrar()?
             .activity()
@@ -438,9 +514,14 @@ impl Service {
         is_allowed.then_some(()).ok_or(HostError::TooFast)
     }
 
-    fn registrar(&self) -> Result<&Registrar, HostRefusal> {
+    pub(super) fn registrar(&self) -> Result<&Registrar, HostRefusal> {
         self.registrar.as_ref().ok_or(HostRefusal::NotManaged)
     }
+}
+
+/// Returns the seconds since 1970.
+pub(crate) fn unix_time() -> u64 {
+    wall_clock().as_nanos() / 1_000_000_000
 }
 
 #[cfg(test)]

@@ -4,14 +4,18 @@
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
 //! - `hosts`: enrolment and revocation, with managed TLS.
+//! - `clients`: the certificates of enrolled clients.
+//! - `last_use`: the time at which each enrolled key was last connected.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `records`: rollouts and drains.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
 mod admin;
+mod clients;
 pub(crate) mod hosts;
 mod kv;
+mod last_use;
 pub(crate) mod passwords;
 pub(crate) mod records;
 mod rights;

@@ -256,8 +256,11 @@ def check_revocation(fleet, kept, revoked):
     token = fleet.make_token()
     assert "w2 was revoked" in fleet.enrol(fleet.folder / "stranger", "w2", token)[1], "its name"
     assert "monitor was revoked" in fleet.enrol(client, "other", token)[1], "its key"
-    member.ctl("host", "forget", "w2")
-    revoked.wait_until_served()
+    assert "etcdctl token revoke" in member.ctl("host", "forget", "w2", status=4)
+    member.ctl("host", "forget", "w2", "--force")
+    revoked.wait_for_status("this key was revoked for good")
+    (revoked.data / "enrolment").unlink()
+    fleet.restart_worker(revoked, (fleet.folder / "w1.token").read_text()).wait_until_served()
 
 
 def check_revoked_token(fleet, worker, token):

@@ -2,12 +2,11 @@
 
 import contextlib
 import signal
-import subprocess
 from functools import partial
 
 from fixture.fleet import NO_ELECTIONS, Fleet, Host, connect, repeating, request, write_private
 from fixture.gateway import encode
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import wait_for
 
 
 def test_replacing_the_secret_and_restoring(programs, processes):
@@ -20,11 +19,6 @@ def test_replacing_the_secret_and_restoring(programs, processes):
     updated, forgotten = fleet.add_client("updated", "reader"), fleet.add_client("forgotten", "reader")
     old, new = fleet.secret, fleet.ctl("secret", "new")
 
-    def reload(count, *secrets):
-        write_private(fleet.secret_file, "".join(secrets))
-        member.process.send_signal(signal.SIGHUP)
-        member.wait_for_log("certificates and secrets reloaded", count)
-
     def read_as_client():
         return request(connect(member.port, updated, updated / "etcd.ca"), "GET", "/v2/keys/config/a")[0]
 
@@ -32,10 +26,10 @@ def test_replacing_the_secret_and_restoring(programs, processes):
         return request(running.as_root(), "PUT", "/v2/keys/services/a", "value=1")[0]
 
     with repeating(read_as_client) as reads, repeating(write_as_worker) as writes:
-        reload(1, old, new)
+        fleet.set_secrets(old, new)
         member.ctl("host", "add", "updated", "--dir", updated)
         wait_for(lambda: 'lack the new CA: forgotten, stopped"' in member.diagnose(), "doctor names the others")
-        reload(2, new, old)
+        fleet.set_secrets(new, old)
         with_old_token = fleet.start_worker("between", old_token).wait_until_served()
         wait_for(lambda: len(fleet.list_hosts()["between"]["cas"]) == 2, "it gets the new CA")
         paused = fleet.start_worker("paused", old_token).wait_until_served()
@@ -44,7 +38,7 @@ def test_replacing_the_secret_and_restoring(programs, processes):
         recent = fleet.start_worker("recent", fleet.make_token()).wait_until_served()
         wait_for(lambda: len(fleet.list_hosts()["recent"]["cas"]) == 2, "it gets the old CA")
         recent.stop()
-        reload(3, new)
+        fleet.set_secrets(new)
         assert 'no current CA: forgotten, stopped"' in member.diagnose()
         assert "no CA of the current" in request(connect(member.port, forgotten), "GET", "/v2/keys/config/a")[1]
         check_in = {"name": "a", "token": old_token, "cas": ["0" * 16]}
@@ -165,12 +159,8 @@ def check_restore(fleet, earlier):
     member.ctl("role", "revoke", "reader", "--path", "/config/*", "--read")
     member.ctl("snapshot", "save", backup)
     later = fleet.start_worker("later", fleet.make_token()).wait_until_served()
-    member.stop()
-    member.data = fleet.folder / "restored"
-    command = [fleet.programs / "etcdctl", "snapshot", "restore", backup, "--data-dir", member.data, "--name", "n1"]
-    restored = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
-    assert "revoked after this backup are valid again" in restored.stderr
-    for host in [fleet.start_member(member), earlier, later]:
+    assert "revoked after this backup are valid again" in fleet.restore(backup)
+    for host in [earlier, later]:
         host.wait_until_served()
     assert {"running", "later", "updated"} <= set(fleet.list_hosts())
     status = request(connect(member.port, fleet.folder / "updated"), "GET", "/v2/keys/config/a")[0]

@@ -14,6 +14,7 @@ use super::etcd_snapshot;
 use crate::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
 use crate::client::{Answer, Request};
 use crate::config::hostname;
+use crate::ctl::security::host_print;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::terminal::table;
@@ -290,11 +291,8 @@ pub(in crate::ctl) fn restore_as(
         }
         None => format!("index {index}"),
     };
-    if backup.is_managed() {
-        stderr::line(
-            "warning: hosts and tokens that were revoked after this backup are valid again: start the member with -tls \
-             managed and the secret, check etcdctl host list --enrolled, and revoke them again",
-        );
+    if backup.hosts().is_managed {
+        host_print::warn_of_restored(backup.hosts());
     }
     if backup.has_rollouts() {
         stderr::line(

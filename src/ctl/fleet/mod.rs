@@ -64,14 +64,15 @@ pub(super) async fn list(session: &Session) -> Result<(), Exit> {
     Ok(session.output.print_result(&text, &json!(view))?)
 }
 
-/// Prints one host.
-pub(super) async fn show(session: &Session, name: &str) -> Result<(), Exit> {
+/// Prints one host. Returns false if there is none with this name.
+pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
     let view = read(session).await?;
-    let host = view
-        .host(name)
-        .ok_or_else(|| Exit::refused(format!("there is no host {name}: see etcdctl host list")))?;
+    let Some(host) = view.host(name) else {
+        return Ok(false);
+    };
     let text = print::format_host(host);
-    Ok(session.output.print_result(&text, &json!(host))?)
+    session.output.print_result(&text, &json!(host))?;
+    Ok(true)
 }
 
 /// Returns the name of a host as a part of a path.

@@ -1,7 +1,10 @@
-//! The check of `doctor` for managed TLS: who lacks a CA while the secret is replaced, or a role.
+//! The check of `doctor` for managed TLS: who lacks a CA while the secret is replaced, or a role, and whose certificate ends.
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
+
+use super::expiry;
 use super::finding::{Finding, Level, finding};
 use super::survey::Survey;
 use crate::access::ROOT;
@@ -77,6 +80,8 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         }
     };
     hosts.retain(|host| !host.revoked);
+    let expiries = Vec::from_iter(hosts.iter().filter_map(check_expiry));
+    hosts.retain(|host| !host.expired);
     let (mut locked_out, mut behind) = (Vec::new(), Vec::new());
     for host in &hosts {
         match host
@@ -95,6 +100,19 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         behind,
         "hosts that lack the new CA",
         "before you drop the old secret, start these workers, and repeat etcdctl host add for other clients",
+    );
+    let undelivered = hosts.iter().filter(|host| {
+        all.len() > 1
+            && host
+                .undelivered_cas
+                .iter()
+                .any(|ca| all.contains(ca.as_str()))
+    });
+    report(
+        Level::Warning,
+        undelivered.map(|host| host.name.as_str()).collect(),
+        "clients that have not connected with their renewed files",
+        "before you put the new secret first, give each its new etcd.ca and etcd.cert, and let it connect",
     );
     report(
         Level::Problem,
@@ -121,7 +139,17 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         );
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
+    findings.extend(expiries);
     findings
+}
+
+/// Warns of a client whose lifetime ends soon. That may be intended, so it is never a problem.
+fn check_expiry(host: &ListedHost) -> Option<Finding> {
+    let [end, now] = [host.expiry?, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
+    let (_, when) = expiry::rate(end, now)?;
+    let text = format!("the certificate of the client {} {when}", host.name);
+    let advice = "renew it with etcdctl host add NAME --ttl DURATION, or run etcdctl host forget";
+    Some(finding(Level::Warning, CHECK, text, advice))
 }
 
 /// Fetches the enrolled hosts and the names of the roles; none if the caller may not list them.

@@ -130,7 +130,7 @@ fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
 }
 
 /// Rates and describes an expiry within 30 days. Times are in seconds since 1970.
-fn rate(expiry: f64, now: f64) -> Option<(Level, String)> {
+pub(super) fn rate(expiry: f64, now: f64) -> Option<(Level, String)> {
     const DAY: f64 = 86_400.0;
     let days = (expiry - now) / DAY;
     let level = if days < 7.0 {

@@ -9,7 +9,7 @@ use crate::ctl::Exit;
 use crate::host::atomic_file::{self, PRIVATE};
 
 const BUNDLE: &str = "etcd.p12";
-const PASSWORD: &str = "etcd.p12.password";
+pub(super) const PASSWORD: &str = "etcd.p12.password";
 
 /// Returns the path of the PKCS#12 file in the directory of a client.
 pub(super) fn path(directory: &Path) -> PathBuf {

@@ -4,6 +4,8 @@ pub(super) mod auth;
 mod browser;
 pub(super) mod certificates;
 pub(super) mod host;
+mod host_add;
+pub(super) mod host_print;
 pub(super) mod role;
 mod role_ranges;
 pub(super) mod secret;

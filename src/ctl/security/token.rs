@@ -1,4 +1,4 @@
-//! `etcdctl token new` and `etcdctl token revoke`.
+//! `etcdctl token new`, `list` and `revoke`.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use ring::rand::{SystemRandom, generate};
 use serde_json::json;
 
-use super::{auth, host};
+use super::{auth, host, host_print};
 use crate::access::{Change, Permissions, ROOT, Rules};
 use crate::cluster::join_token::{Claims, JoinToken, ShortId};
 use crate::cluster::secret::Secret;
@@ -31,7 +31,7 @@ pub(crate) fn command() -> Command {
         id.ok_or("expected a token, or the 16 hex digits between the dots of a token")
     };
     Command::new("token")
-        .about("Create or revoke the tokens with which workers enrol.")
+        .about("Create, list or revoke the tokens with which workers enrol.")
         .subcommand_required(true)
         .after_help(EXAMPLE)
         .subcommands([
@@ -51,6 +51,9 @@ pub(crate) fn command() -> Command {
                         "Time after which it enrols no more hosts, in seconds or with a unit (default: no limit).",
                     ),
                 ]),
+            Command::new("list")
+                .about("List the tokens that were used or revoked, with their hosts.")
+                .after_help("Example: etcdctl token list\nThe cluster learns of a token when it enrols a host."),
             Command::new("revoke")
                 .about("Stop further enrolments with a token. Its hosts stay enrolled.")
                 .after_help("Example: etcdctl token revoke 6f1c0b7e52d9a384")
@@ -59,17 +62,18 @@ pub(crate) fn command() -> Command {
                         .value_name("ID")
                         .value_parser(id)
                         .required(true)
-                        .help("Id of the token, as in etcdctl host list --enrolled, or the token."),
+                        .help("Id of the token, as in etcdctl token list, or the token."),
                 ),
         ])
 }
 
-/// Makes or revokes a token.
+/// Runs a subcommand.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("new", matches)) => create(global, matches),
+        Some(("list", _)) => list(global),
         Some((_, matches)) => revoke(global, matches),
-        None => Err(Exit::usage("token: expected new or revoke")),
+        None => Err(Exit::usage("token: expected new, list or revoke")),
     }
 }
 
@@ -127,6 +131,17 @@ fn read_secret(path: &Path) -> Result<Secret, Exit> {
     })
 }
 
+fn list(global: &GlobalOptions) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let tokens = host::list(session).await?.tokens;
+        let tokens = tokens.ok_or_else(|| host::outdated("token list"))?;
+        let text = host_print::format_tokens(&tokens);
+        Ok(session
+            .output
+            .print_result(&text, &json!({ "tokens": tokens }))?)
+    })
+}
+
 fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let id = matches
         .get_one::<ShortId>("id")
@@ -134,7 +149,16 @@ fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         .unwrap_or_default();
     session::run(global, async |session| {
         host::send(session, Method::PUT, &format!("tokens/{id}/revoked"), None).await?;
-        let mut hosts = host::list(session).await?.hosts;
+        let list = host::list(session).await?;
+        let (mut hosts, mut tokens) = (list.hosts, list.tokens.iter().flatten());
+        let is_known = tokens.any(|token| token.id == id && token.role.is_some())
+            || hosts.iter().any(|host| host.token.as_ref() == Some(&id));
+        // It is revoked all the same: a token can leak before its first use.
+        if !is_known {
+            stderr::line(format_args!(
+                "warning: the id {id} is unknown to this cluster: the token was never used, or the id is mistyped; see etcdctl token list"
+            ));
+        }
         hosts.retain(|host| host.token.as_ref() == Some(&id) && !host.revoked);
         let names: Vec<_> = hosts.into_iter().map(|host| host.name).collect();
         let rest = if names.is_empty() {

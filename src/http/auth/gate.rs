@@ -21,7 +21,7 @@ use crate::service::Service;
 use crate::service::hosts::HostError;
 
 /// The longest wait for an enrolment that another member has just committed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(in crate::http) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The limits of a connection that is not enrolled.
 pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,18 +52,26 @@ pub(in crate::http) async fn admit(
         }));
     }
     let key = certificate.and_then(identify_key);
-    if let (Endpoint::Member(_, api), Some(key)) = (&*endpoint, key) {
+    if let (Endpoint::Member(_, api), Some((key, own))) = (&*endpoint, key.zip(certificate)) {
         if api.service.find_host(key).is_err() {
             let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
         }
+        // After a failure, the next connection tries again.
+        let recorded = Box::pin(api.service.record_certificate(key, own));
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, recorded).await;
         if let Ok((_, enrolment)) = api.service.find_host(key) {
             let identity = Arc::new(enrolment.identity);
             options.host = Some(EnrolledHost {
                 identity: identity.clone(),
                 is_worker: enrolment.token.is_some(),
             });
-            return Some(wait_for_withdrawal(api, move |service| {
+            let in_use = api.service.begin_use(key);
+            let withdrawal = wait_for_withdrawal(api, move |service| {
                 (service.find_host(key)).is_ok_and(|(_, now)| now.identity == *identity)
+            });
+            return Some(Box::pin(async move {
+                withdrawal.await;
+                drop(in_use);
             }));
         }
     }

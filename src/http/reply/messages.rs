@@ -85,26 +85,33 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         E::Unavailable(refused) => return refused_message(*refused),
         E::Tls(_) => StatusCode::INTERNAL_SERVER_ERROR,
         E::TooFast => StatusCode::TOO_MANY_REQUESTS,
-        E::InvalidToken(_) | E::Refused(R::InvalidName) => StatusCode::BAD_REQUEST,
+        E::InvalidToken(_) | E::LongLifetime | E::Refused(R::InvalidName) => {
+            StatusCode::BAD_REQUEST
+        }
         E::Refused(R::UnknownHost(_) | R::UnknownRole(_)) => StatusCode::NOT_FOUND,
         E::NameInUse(_)
         | E::Overtaken(_)
         | E::Unprotected
+        | E::ValidToken(..)
+        | E::RevocationNotKept(_)
         | E::Refused(
             R::NotManaged
             | R::Member(_)
             | R::OtherName(_)
             | R::OtherRole(_)
             | R::NameTaken(_)
-            | R::TooMany,
+            | R::TooMany
+            | R::TooManyRevokedKeys
+            | R::OldVersion,
         ) => StatusCode::CONFLICT,
         E::ForeignToken
         | E::ExpiredToken(_)
         | E::RootToken
         | E::LacksCa(_)
-        | E::Refused(R::UnknownKey | R::Revoked(_) | R::RevokedToken(_) | R::Displaced(_)) => {
-            StatusCode::FORBIDDEN
-        }
+        | E::Expired(_)
+        | E::Refused(
+            R::UnknownKey | R::Revoked(_) | R::RevokedKey | R::RevokedToken(_) | R::Displaced(_),
+        ) => StatusCode::FORBIDDEN,
     };
     let verdict = Verdict {
         cas: Vec::new(),

@@ -1,5 +1,6 @@
-//! `/v2/enrolment`, `/v2/hosts` and `/v2/tokens`: the hosts of managed TLS.
+//! `/v2/enrolment`, `/v2/hosts`, `/v2/ca` and `/v2/tokens`: the hosts of managed TLS.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -8,17 +9,20 @@ use serde::Serialize;
 use tracing::info;
 
 use super::json;
-use crate::access::hosts::{HostChange, HostRefusal, KeyId};
+use crate::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
 use crate::cluster::join_token::{P256Key, ShortId};
 use crate::cluster::secret::SECRETS_MAX;
 use crate::http::auth::caller::is_via_proxy;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
+use crate::http::auth::gate::CATCH_UP_TIMEOUT;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
-use crate::membership::enrolment::{CheckIn, HostList, Issued, ListedHost, NewClient, Verdict};
-use crate::service::hosts::{Application, HostError};
+use crate::membership::enrolment::{
+    CheckIn, HostList, Issued, ListedHost, ListedToken, NewClient, Verdict, to_timestamp,
+};
+use crate::service::hosts::{Application, HostError, unix_time};
 
 /// The limits of a check-in, which needs no rights.
 const CHECK_IN_LIMITS: Limits = Limits {
@@ -27,10 +31,12 @@ const CHECK_IN_LIMITS: Limits = Limits {
     value_bytes: 4096,
 };
 
-/// An endpoint for administrators.
+/// An endpoint for administrators, or that of the CAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HostRoute<'a> {
     List,
+    /// The certificates of the CAs.
+    Ca,
     /// The host with this name.
     Host(&'a str),
     /// The revocation of the host with this name.
@@ -45,6 +51,7 @@ impl<'a> HostRoute<'a> {
         let parts: Vec<&str> = path.strip_prefix("/v2/")?.splitn(4, '/').collect();
         match parts[..] {
             ["hosts"] | ["hosts", ""] => Some(Self::List),
+            ["ca"] => Some(Self::Ca),
             ["hosts", name] => Some(Self::Host(name)),
             ["hosts", name, "revoked"] => Some(Self::Revocation(name)),
             ["tokens", id, "revoked"] => ShortId::parse(id).map(Self::TokenRevocation),
@@ -58,12 +65,23 @@ pub(crate) async fn handle(
     api: &ApiState,
     route: HostRoute<'_>,
     method: &Method,
+    query: Option<&str>,
     body: &[u8],
 ) -> Reply {
     let change = match route {
-        HostRoute::List => return list(api),
+        HostRoute::List => return list(api).await,
+        HostRoute::Ca => return export_cas(api),
         HostRoute::Host(name) if method == Method::PUT => return add_client(api, name, body).await,
-        HostRoute::Host(name) => return forget(api, name).await,
+        HostRoute::Host(name) => {
+            let is_forced = query
+                .unwrap_or_default()
+                .split('&')
+                .any(|part| part == "force=true");
+            return match api.service.check_forgettable(name) {
+                Err(error) if !is_forced => reply::refused_host(&error),
+                Ok(()) | Err(_) => forget(api, name).await,
+            };
+        }
         HostRoute::Revocation(name) => HostChange::Revoke(name.to_owned()),
         HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
     };
@@ -73,7 +91,7 @@ pub(crate) async fn handle(
     match route {
         HostRoute::Revocation(name) => info!(name, "host revoked"),
         HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
-        HostRoute::List | HostRoute::Host(_) => {}
+        HostRoute::List | HostRoute::Ca | HostRoute::Host(_) => {}
     }
     reply::done()
 }
@@ -165,38 +183,74 @@ fn parse_check_in(key: KeyId, body: &[u8]) -> Option<Application> {
 
 async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
     let client = serde_json::from_slice(body).ok();
-    let client = client.and_then(|NewClient { role, key }| Some((role, P256Key::parse(&key)?)));
-    let Some((role, key)) = client else {
+    let client = client.and_then(|NewClient { role, key, ttl }| match key {
+        Some(key) => Some((role, Some(P256Key::parse(&key)?), ttl)),
+        None => Some((role, None, ttl)),
+    });
+    let Some((role, key, ttl)) = client else {
         return reply::invalid_message(
-            "expected a JSON object with role, and a P-256 public key in hex as key",
+            "expected a JSON object with role, and a P-256 public key in hex as key; ttl is in seconds",
         );
     };
-    match api.service.add_client(name, role, &key).await {
-        Ok((certificate, ca)) => {
-            info!(name, "client enrolled");
-            respond(&Issued { certificate, ca })
+    match api.service.add_client(name, role.clone(), key, ttl).await {
+        Ok(issued) => {
+            info!(name, role, ttl, "client enrolled");
+            respond(&issued)
         }
         Err(error) => reply::refused_host(&error),
     }
 }
 
-fn list(api: &ApiState) -> Reply {
-    let hosts = api.service.hosts();
+fn export_cas(api: &ApiState) -> Reply {
+    match api.service.export_cas() {
+        Ok(ca) => respond(&Issued {
+            certificate: None,
+            ca,
+        }),
+        Err(error) => reply::refused_host(&error),
+    }
+}
+
+async fn list(api: &ApiState) -> Reply {
+    // `host add` chooses its key by this list, and `doctor` needs it without a leader too.
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
+    let (hosts, now) = (api.service.hosts(), unix_time());
     let listed = hosts.iter().map(|(name, host)| ListedHost {
-        name: name.clone(),
-        role: host.enrolment.identity.role.clone(),
-        token: host.enrolment.token.map(|id| id.to_string()),
-        cas: host.enrolment.cas.iter().map(ShortId::to_string).collect(),
-        revoked: host.is_revoked,
+        last_used: api.service.find_last_use(host).and_then(to_timestamp),
+        ..ListedHost::new(name, host, now)
     });
     respond(&HostList {
         hosts: listed.collect(),
+        tokens: Some(list_tokens(api, hosts.clone())),
         revoked_tokens: hosts
             .revoked_tokens
             .iter()
             .map(ShortId::to_string)
             .collect(),
     })
+}
+
+/// Lists the tokens that were used or revoked.
+fn list_tokens(api: &ApiState, mut hosts: Hosts) -> Vec<ListedToken> {
+    hosts.record_earlier_tokens();
+    let ids = hosts.used_tokens.keys().chain(&hosts.revoked_tokens);
+    let mut names: BTreeMap<_, _> = ids.map(|id| (*id, Vec::new())).collect();
+    for (name, host) in hosts.iter() {
+        if let Some(id) = host.enrolment.token {
+            names.entry(id).or_default().push(name.clone());
+        }
+    }
+    let listed = names.into_iter().map(|(id, names)| {
+        let used = hosts.used_tokens.get(&id);
+        ListedToken {
+            id: id.to_string(),
+            role: used.map(|used| used.role.clone()),
+            state: api.service.rate_token(&hosts, id),
+            expiry: used.and_then(|used| to_timestamp(used.validity?.expiry?)),
+            hosts: names,
+        }
+    });
+    listed.collect()
 }
 
 fn respond(value: &impl Serialize) -> Reply {

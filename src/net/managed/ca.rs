@@ -1,11 +1,12 @@
 //! The CA that is derived from a secret, and the keys of hosts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use p256::elliptic_curve::sec1::ToEncodedPoint;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
     SignatureAlgorithm, SigningKey, date_time_ymd,
 };
 use ring::digest::{SHA256, digest};
@@ -56,9 +57,21 @@ impl Ca {
         Ok(certificate.map_err(Error::library)?.pem())
     }
 
-    /// Returns the certificate of a client, as PEM. It has no name that a server could use.
-    pub(crate) fn issue_to_client(&self, name: &str, key: &P256Key) -> Result<String, Error> {
-        Ok(self.issue(describe_client(name)?, key)?.pem())
+    /// Returns the certificate of a client, as PEM. It has these URIs, and no name that a server could use.
+    pub(super) fn issue_to_client(
+        &self,
+        name: &str,
+        key: &P256Key,
+        expiry: Option<u64>,
+        uris: impl Iterator<Item = String>,
+    ) -> Result<String, Error> {
+        let mut params = describe_client(name)?;
+        if let Some(expiry) = expiry {
+            params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry);
+        }
+        let uris = uris.map(|uri| uri.try_into().map(SanType::URI).map_err(Error::library));
+        params.subject_alt_names = uris.collect::<Result<_, _>>()?;
+        Ok(self.issue(params, key)?.pem())
     }
 
     /// Returns the certificate of a member with these host names and addresses.
@@ -143,6 +156,15 @@ impl HostKey {
 pub(crate) fn identify_key(certificate: &CertificateDer<'_>) -> Option<KeyId> {
     let parsed = ParsedCertificate::try_from(certificate).ok()?;
     Some(hash_key(&parsed.subject_public_key_info()))
+}
+
+/// Returns the key of a certificate, if it is a P-256 key.
+pub(crate) fn read_public_key(certificate: &CertificateDer<'_>) -> Option<P256Key> {
+    let info = ParsedCertificate::try_from(certificate)
+        .ok()?
+        .subject_public_key_info();
+    let key = P256Key(*info.last_chunk()?);
+    (key.subject_public_key_info() == *info).then_some(key)
 }
 
 fn hash_key(info: &[u8]) -> KeyId {

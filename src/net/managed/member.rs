@@ -3,10 +3,13 @@
 //! While a secret is replaced, a member has a certificate from each CA. The CAs do not sign each other: that certificate would
 //! be public, and would let the holder of the old secret pass under the new CA for ever.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use data_encoding::HEXLOWER;
+use memchr::memmem;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -15,7 +18,7 @@ use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
 
 use super::ca::{Ca, HostKey};
 use super::verify::{AnyKey, Members};
-use crate::cluster::join_token::{JoinToken, P256Key};
+use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
 use crate::cluster::secret::Secret;
 use crate::net::certificate::server_name;
 use crate::net::tls::{Connector, Error};
@@ -88,11 +91,36 @@ impl MemberTls {
         self.keys().members.include(certificate)
     }
 
-    /// Returns the certificate of a client and those of all CAs, as PEM.
-    pub(crate) fn issue(&self, name: &str, key: &P256Key) -> Result<(String, String), Error> {
-        let cas = &self.keys().cas;
-        let all = cas.iter().map(Ca::to_pem).collect::<Result<_, _>>()?;
-        Ok((cas[0].issue_to_client(name, key)?, all))
+    /// Returns the certificates of all CAs, as PEM.
+    pub(crate) fn export_cas(&self) -> Result<String, Error> {
+        self.keys().cas.iter().map(Ca::to_pem).collect()
+    }
+
+    /// Returns the certificate of a client, with the endorsement of each secret, as PEM.
+    pub(crate) fn issue(
+        &self,
+        name: &str,
+        key: &P256Key,
+        expiry: Option<u64>,
+    ) -> Result<String, Error> {
+        let keys = self.keys();
+        let uris = keys.secrets.iter().map(|secret| endorse(secret, key));
+        keys.cas[0].issue_to_client(name, key, expiry, uris)
+    }
+
+    /// Returns the CAs whose secrets have endorsed `key` in a certificate.
+    pub(crate) fn find_endorsers(
+        &self,
+        certificate: &CertificateDer<'_>,
+        key: &P256Key,
+    ) -> BTreeSet<ShortId> {
+        let keys = self.keys();
+        // A MAC needs no particular place, and no signature around it.
+        let is_endorsed =
+            |secret| memmem::find(certificate, endorse(secret, key).as_bytes()).is_some();
+        let all = keys.secrets.iter().zip(&keys.cas);
+        all.filter_map(|(secret, ca)| is_endorsed(secret).then(|| ca.key.id()))
+            .collect()
     }
 
     /// Returns the settings of a port.
@@ -118,6 +146,12 @@ impl MemberTls {
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
+}
+
+/// Returns a MAC of a client's key, as a URI. A certificate has one issuer, but must show each CA that it was issued with.
+fn endorse(secret: &Secret, key: &P256Key) -> String {
+    let mac = secret.derive(&[b"endorsement", &key.0[..]].concat());
+    format!("urn:oxetcd:endorsement:{}", HEXLOWER.encode(&mac[..16]))
 }
 
 impl Keys {

@@ -1,4 +1,4 @@
-//! Managed TLS: certificates that come from the cluster's secret and never expire.
+//! Managed TLS: certificates that come from the cluster's secret.
 //!
 //! - `ca`: the CA of a secret, and the certificates that it signs.
 //! - `member`: the certificates of a member, one for each of its secrets.
@@ -9,7 +9,7 @@ mod ca;
 mod member;
 mod verify;
 
-pub(crate) use ca::{Ca, HostKey, identify_key};
+pub(crate) use ca::{Ca, HostKey, identify_key, read_public_key};
 pub(crate) use member::MemberTls;
 
 /// The name in the certificate of every member, and in no other. It cannot be a name in the DNS.

@@ -73,7 +73,7 @@ struct Record {
 impl Enrolment {
     /// Loads the identity, or makes one. Returns none for a worker that has no token and never had one.
     pub(super) fn open(config: &MemberConfig, disk: RealDisk) -> Result<Option<Self>, Failure> {
-        let token = read_token(config)?;
+        let token = read_token(config, |warning| warn!("{warning}"))?;
         let stored = load_enrolment(&disk)?.map(|bytes| {
             Record::decode(&bytes).ok_or_else(|| {
                 Failure::Directory(format!(

@@ -27,6 +27,9 @@ impl Store {
         let withdrawals = self.hosts.withdrawals;
         match change {
             _ if self.version < ClusterVersion::V4 => return Err(HostRefusal::NotManaged),
+            _ if self.version < ClusterVersion::V5 && change.needs_version_5() => {
+                return Err(HostRefusal::OldVersion);
+            }
             HostChange::Secure(_) if self.is_secured() => {}
             HostChange::Secure(roles) => self.secure(roles),
             _ if !self.hosts.is_managed => return Err(HostRefusal::NotManaged),
@@ -42,17 +45,27 @@ impl Store {
                 name,
                 enrolment,
                 replaces,
+                terms,
             } => {
                 let role = &enrolment.identity.role;
                 if role != ROOT && !self.access.roles.contains_key(role) {
                     return Err(HostRefusal::UnknownRole(role.clone()));
                 }
-                self.hosts.enrol(name, enrolment, *replaces)?;
+                self.hosts
+                    .enrol(name, enrolment, *replaces, terms.as_ref())?;
+                if self.version >= ClusterVersion::V5 {
+                    let validity = terms.as_ref().and_then(|terms| terms.token);
+                    self.hosts.record_token(enrolment, validity);
+                }
             }
             HostChange::Confirm(key, cas) => self.hosts.confirm(*key, cas)?,
             HostChange::Revoke(name) => self.hosts.revoke(name)?,
-            HostChange::Forget(name) => self.hosts.forget(name)?,
+            HostChange::Forget(name) => self.hosts.forget(name, self.version)?,
             HostChange::RevokeToken(id) => self.hosts.revoke_token(*id)?,
+            HostChange::RecordUse(uses) => self.hosts.record_use(uses),
+            HostChange::RecordCertificate(key, public_key, cas) => {
+                self.hosts.record_certificate(*key, *public_key, cas)?;
+            }
         }
         if self.hosts.withdrawals != withdrawals {
             self.update_access_hash();

@@ -32,6 +32,9 @@ impl Store {
         if self.version < ClusterVersion::V2 && version >= ClusterVersion::V2 {
             self.idempotency = self.idempotency.with_receipts();
         }
+        if self.version < ClusterVersion::V5 && version >= ClusterVersion::V5 {
+            self.hosts.record_earlier_tokens();
+        }
         self.version = self.version.max(version);
     }
 }

@@ -5,8 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::access_codec::{insert_last, permissions, put_named, put_permissions, text};
-use crate::access::hosts::{Enrolment, Host, HostChange, HostIdentity, Hosts, KeyId};
-use crate::cluster::join_token::ShortId;
+use super::record_codec::{optional, put_optional};
+use crate::access::hosts::{
+    Enrolment, Host, HostChange, HostIdentity, Hosts, KeyDetails, KeyId, Terms, TokenValidity,
+    UsedToken,
+};
+use crate::cluster::ClusterVersion;
+use crate::cluster::join_token::{P256Key, ShortId};
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_HOSTS;
 
@@ -18,6 +23,9 @@ mod kind {
     pub(super) const REVOKE: u8 = 4;
     pub(super) const FORGET: u8 = 5;
     pub(super) const REVOKE_TOKEN: u8 = 6;
+    pub(super) const ENROL_WITH_TERMS: u8 = 7;
+    pub(super) const RECORD_USE: u8 = 8;
+    pub(super) const RECORD_CERTIFICATE: u8 = 9;
 }
 
 /// Encodes the body of a command.
@@ -37,11 +45,18 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
             name,
             enrolment,
             replaces,
+            terms,
         } => {
-            put_named(out, kind::ENROL, name);
+            let tag = terms
+                .as_ref()
+                .map_or(kind::ENROL, |_| kind::ENROL_WITH_TERMS);
+            put_named(out, tag, name);
             put_enrolment(out, enrolment);
             out.push(replaces.is_some().into());
             out.extend(replaces.iter().flat_map(|key| key.0));
+            if let Some(terms) = terms {
+                put_terms(out, terms);
+            }
         }
         HostChange::Confirm(key, cas) => {
             out.push(kind::CONFIRM);
@@ -53,6 +68,20 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
         HostChange::RevokeToken(id) => {
             out.push(kind::REVOKE_TOKEN);
             out.extend(id.0);
+        }
+        HostChange::RecordUse(uses) => {
+            out.push(kind::RECORD_USE);
+            put_length(out, uses.len());
+            for (key, time) in uses {
+                out.extend(key.0);
+                put_number(out, *time);
+            }
+        }
+        HostChange::RecordCertificate(key, public_key, cas) => {
+            out.push(kind::RECORD_CERTIFICATE);
+            out.extend(key.0);
+            out.extend(public_key.0);
+            put_ids(out, cas.iter());
         }
     }
     body.into()
@@ -70,15 +99,25 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
             }
             HostChange::Secure(roles)
         }
-        kind::ENROL => HostChange::Enrol {
+        tag @ (kind::ENROL | kind::ENROL_WITH_TERMS) => HostChange::Enrol {
             name: text(reader)?,
             enrolment: enrolment(reader)?,
-            replaces: reader.flag()?.then(|| key(reader)).transpose()?,
+            replaces: optional(reader, key)?,
+            terms: (tag == kind::ENROL_WITH_TERMS)
+                .then(|| terms(reader))
+                .transpose()?,
         },
         kind::CONFIRM => HostChange::Confirm(key(reader)?, ids(reader)?),
         kind::REVOKE => HostChange::Revoke(text(reader)?),
         kind::FORGET => HostChange::Forget(text(reader)?),
         kind::REVOKE_TOKEN => HostChange::RevokeToken(id(reader)?),
+        kind::RECORD_USE => {
+            let uses = (0..reader.length()?).map(|_| Ok((key(reader)?, reader.number()?)));
+            HostChange::RecordUse(uses.collect::<Result<_, Malformed>>()?)
+        }
+        kind::RECORD_CERTIFICATE => {
+            HostChange::RecordCertificate(key(reader)?, public_key(reader)?, ids(reader)?)
+        }
         _ => return Err(Malformed("unknown kind of change of hosts")),
     };
     all.end()?;
@@ -86,7 +125,7 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
 }
 
 /// Appends the hosts of a cluster with managed TLS.
-pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts) {
+pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersion) {
     put_number(out, hosts.withdrawals);
     put_ids(out, hosts.revoked_tokens.iter());
     put_length(out, hosts.iter().len());
@@ -96,11 +135,24 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts) {
         out.push(host.is_revoked.into());
         put_length(out, host.displaced.len());
         out.extend(host.displaced.iter().flat_map(|key| key.0));
+        if version >= ClusterVersion::V5 {
+            put_details(out, &host.details);
+        }
+    }
+    if version >= ClusterVersion::V5 {
+        put_length(out, hosts.revoked_keys.len());
+        out.extend(hosts.revoked_keys.iter().flat_map(|key| key.0));
+        put_length(out, hosts.used_tokens.len());
+        for (id, token) in &hosts.used_tokens {
+            out.extend(id.0);
+            put_bytes(out, token.role.as_bytes());
+            put_optional(out, token.validity, put_validity);
+        }
     }
 }
 
 /// Decodes the hosts of a cluster with managed TLS.
-pub(crate) fn hosts(reader: &mut Reader<'_>) -> Result<Hosts, Malformed> {
+pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<Hosts, Malformed> {
     let mut hosts = Hosts::default();
     hosts.is_managed = true;
     hosts.withdrawals = reader.number()?;
@@ -114,13 +166,75 @@ pub(crate) fn hosts(reader: &mut Reader<'_>) -> Result<Hosts, Malformed> {
             displaced: (0..reader.length()?)
                 .map(|_| key(reader))
                 .collect::<Result<_, _>>()?,
+            details: if version >= ClusterVersion::V5 {
+                details(reader)?
+            } else {
+                KeyDetails::default()
+            },
         };
         insert_last(&mut records, name, host)?;
     }
     for (name, host) in records {
         hosts.insert(name, host);
     }
+    if version >= ClusterVersion::V5 {
+        hosts.revoked_keys = sorted(reader, key, |key| *key)?.into_iter().collect();
+        hosts.used_tokens = sorted(reader, used_token, |(id, _)| *id)?
+            .into_iter()
+            .collect();
+    }
     Ok(hosts)
+}
+
+fn put_terms(out: &mut Vec<u8>, terms: &Terms) {
+    put_number(out, terms.time);
+    put_optional(out, terms.expiry, put_number);
+    put_optional(out, terms.public_key, |out, key| out.extend(key.0));
+    put_optional(out, terms.token, put_validity);
+}
+
+fn terms(reader: &mut Reader<'_>) -> Result<Terms, Malformed> {
+    Ok(Terms {
+        time: reader.number()?,
+        expiry: optional(reader, Reader::number)?,
+        public_key: optional(reader, public_key)?,
+        token: optional(reader, validity)?,
+    })
+}
+
+fn put_details(out: &mut Vec<u8>, details: &KeyDetails) {
+    for time in [details.enrolled, details.last_used, details.expiry] {
+        put_optional(out, time, put_number);
+    }
+    put_optional(out, details.public_key, |out, key| out.extend(key.0));
+    put_ids(out, details.undelivered.iter());
+}
+
+fn details(reader: &mut Reader<'_>) -> Result<KeyDetails, Malformed> {
+    Ok(KeyDetails {
+        enrolled: optional(reader, Reader::number)?,
+        last_used: optional(reader, Reader::number)?,
+        expiry: optional(reader, Reader::number)?,
+        public_key: optional(reader, public_key)?,
+        undelivered: ids(reader)?,
+    })
+}
+
+fn put_validity(out: &mut Vec<u8>, validity: TokenValidity) {
+    out.extend(validity.ca.0);
+    put_optional(out, validity.expiry, put_number);
+}
+
+fn validity(reader: &mut Reader<'_>) -> Result<TokenValidity, Malformed> {
+    Ok(TokenValidity {
+        ca: id(reader)?,
+        expiry: optional(reader, Reader::number)?,
+    })
+}
+
+fn used_token(reader: &mut Reader<'_>) -> Result<(ShortId, UsedToken), Malformed> {
+    let (id, role, validity) = (id(reader)?, text(reader)?, optional(reader, validity)?);
+    Ok((id, UsedToken { role, validity }))
 }
 
 fn put_enrolment(out: &mut Vec<u8>, enrolment: &Enrolment) {
@@ -137,7 +251,7 @@ fn enrolment(reader: &mut Reader<'_>) -> Result<Enrolment, Malformed> {
             key: key(reader)?,
             role: text(reader)?,
         },
-        token: reader.flag()?.then(|| id(reader)).transpose()?,
+        token: optional(reader, id)?,
         cas: ids(reader)?,
     })
 }
@@ -148,12 +262,25 @@ fn put_ids<'a>(out: &mut Vec<u8>, ids: impl ExactSizeIterator<Item = &'a ShortId
 }
 
 fn ids(reader: &mut Reader<'_>) -> Result<BTreeSet<ShortId>, Malformed> {
-    let ids = (0..reader.length()?).map(|_| id(reader));
-    let ids = ids.collect::<Result<Vec<_>, _>>()?;
-    if !ids.is_sorted_by(|one, next| one < next) {
-        return Err(Malformed("tokens or CAs are out of order"));
+    Ok(sorted(reader, id, |id| *id)?.into_iter().collect())
+}
+
+/// Decodes a list whose items must be in strictly ascending order.
+fn sorted<'a, T, K: Ord>(
+    reader: &mut Reader<'a>,
+    read: fn(&mut Reader<'a>) -> Result<T, Malformed>,
+    order: fn(&T) -> K,
+) -> Result<Vec<T>, Malformed> {
+    let items = (0..reader.length()?).map(|_| read(reader));
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    if !items.is_sorted_by(|one, next| order(one) < order(next)) {
+        return Err(Malformed("keys, tokens or CAs are out of order"));
     }
-    Ok(ids.into_iter().collect())
+    Ok(items)
+}
+
+fn public_key(reader: &mut Reader<'_>) -> Result<P256Key, Malformed> {
+    reader.array().map(P256Key)
 }
 
 fn id(reader: &mut Reader<'_>) -> Result<ShortId, Malformed> {

@@ -315,14 +315,14 @@ fn variant<T: Copy>(reader: &mut Reader<'_>, all: &[T]) -> Result<T, Malformed> 
     found.ok_or(Malformed("unknown value in a rollout or drain"))
 }
 
-fn put_optional<T>(out: &mut Vec<u8>, value: Option<T>, put: fn(&mut Vec<u8>, T)) {
+pub(super) fn put_optional<T>(out: &mut Vec<u8>, value: Option<T>, put: fn(&mut Vec<u8>, T)) {
     out.push(value.is_some().into());
     if let Some(value) = value {
         put(out, value);
     }
 }
 
-fn optional<'a, T>(
+pub(super) fn optional<'a, T>(
     reader: &mut Reader<'a>,
     read: fn(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<Option<T>, Malformed> {

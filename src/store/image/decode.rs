@@ -210,7 +210,7 @@ impl Decoder {
                     self.store.permits = permits(&mut reader)?;
                     read_client_urls(&mut reader, &mut self.store.members)?;
                     if reader.left() > 0 {
-                        self.store.hosts = hosts(&mut reader)?;
+                        self.store.hosts = hosts(&mut reader, self.store.version)?;
                     }
                     if reader.left() > 0 {
                         self.store.hosts.is_managed = reader.flag()?;

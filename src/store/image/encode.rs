@@ -158,7 +158,7 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_client_urls(out, &store.members);
     }
     if store.hosts.is_managed || store.records.is_used() {
-        put_hosts(out, &store.hosts);
+        put_hosts(out, &store.hosts, store.version);
     }
     if store.records.is_used() {
         out.push(store.hosts.is_managed.into());

@@ -3,9 +3,12 @@
 use data_encoding::HEXLOWER;
 
 use super::*;
-use crate::access::hosts::{Enrolment, HOSTS_MAX, HostChange, HostIdentity, HostRefusal, KeyId};
+use crate::access::hosts::{
+    Enrolment, HOSTS_MAX, HostChange, HostIdentity, HostRefusal, KeyId, Terms, TokenValidity,
+};
 use crate::access::{Change, GUEST, Need, Permissions, Principal};
-use crate::cluster::join_token::ShortId;
+use crate::cluster::ClusterVersion;
+use crate::cluster::join_token::{P256Key, ShortId};
 use crate::store::mvcc::{Op, Operation, Put};
 
 const TOKEN: ShortId = ShortId([7; 8]);
@@ -30,6 +33,7 @@ fn enrol(name: &str, number: usize, role: &str, replaces: Option<usize>) -> Host
             cas: [ShortId([9; 8])].into(),
         },
         replaces: replaces.map(key),
+        terms: None,
     }
 }
 
@@ -55,7 +59,12 @@ fn apply(store: &mut Store, changes: &[HostChange]) {
 }
 
 fn secured(changes: &[HostChange]) -> Store {
-    let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+    secured_at(ClusterVersion::LATEST, changes)
+}
+
+fn secured_at(version: ClusterVersion, changes: &[HostChange]) -> Store {
+    let mut store = Store::new(HistoryLimits::default());
+    store.upgrade(version);
     apply(&mut store, &[secure()]);
     apply(&mut store, changes);
     store
@@ -176,27 +185,85 @@ fn the_number_of_hosts_is_limited() {
 }
 
 #[test]
+fn a_revoked_key_outlasts_its_host_from_version_5() {
+    let mut old = secured_at(ClusterVersion::V4, &all_changes()[..5]);
+    let mut raised = old.clone().at_latest_version();
+    let forget = [HostChange::Forget("w1".to_owned())];
+    apply(&mut raised, &forget);
+    for (name, number) in [("w1", 1), ("w1", 2), ("w9", 2)] {
+        assert_eq!(
+            raised.change_hosts(&enrol(name, number, "a", None)),
+            Err(HostRefusal::RevokedKey)
+        );
+    }
+    assert!(raised.hosts().used_tokens.contains_key(&TOKEN));
+    apply(&mut raised, &[enrol("w1", 4, "a", None)]);
+    apply(&mut old, &forget);
+    apply(&mut old, &[enrol("w1", 2, "a", None)]);
+    for change in changes_of_version_5() {
+        assert_eq!(old.change_hosts(&change), Err(HostRefusal::OldVersion));
+    }
+}
+
+fn changes_of_version_5() -> [HostChange; 5] {
+    let [first, second, third] = [1, 2, 3].map(|byte| ShortId([byte; 8]));
+    let public_key = P256Key([4; 65]);
+    let enrol = |number, token: Option<ShortId>, cas: &[ShortId]| HostChange::Enrol {
+        name: format!("h{number}"),
+        enrolment: Enrolment {
+            identity: identity(number, "a"),
+            token,
+            cas: cas.iter().copied().collect(),
+        },
+        replaces: None,
+        terms: Some(Terms {
+            time: 10,
+            expiry: token.is_none().then_some(30),
+            public_key: token.is_none().then_some(public_key),
+            token: token.map(|_| TokenValidity {
+                ca: first,
+                expiry: Some(40),
+            }),
+        }),
+    };
+    [
+        enrol(5, Some(ShortId([6; 8])), &[first]),
+        enrol(6, None, &[first]),
+        enrol(6, None, &[first, second, third]),
+        HostChange::RecordCertificate(key(6), public_key, [second].into()),
+        HostChange::RecordUse(vec![(key(5), 20), (key(9), 21)]),
+    ]
+}
+
+#[test]
 fn hosts_are_in_the_hash_and_keep_their_bytes() {
-    let mut store = secured(&[]);
-    for change in all_changes() {
+    let mut changes = all_changes().to_vec();
+    let expected = include_str!("../../../tests/data/cluster-version-4/hosts.hex");
+    check_bytes(ClusterVersion::V4, &changes, expected);
+    changes.extend(changes_of_version_5());
+    changes.push(HostChange::Forget("w1".to_owned()));
+    let expected = include_str!("../../../tests/data/cluster-version-5/hosts.hex");
+    check_bytes(ClusterVersion::V5, &changes, expected);
+}
+
+fn check_bytes(version: ClusterVersion, changes: &[HostChange], expected: &str) {
+    let mut store = secured_at(version, &[]);
+    for change in changes.iter().cloned() {
         let hash = store.hash();
         apply(&mut store, &[change]);
         assert_ne!(store.hash(), hash);
     }
     // The commands, and the image after them.
-    let commands = [secure()].into_iter().chain(all_changes());
+    let commands = [secure()].into_iter().chain(changes.iter().cloned());
     let image = image::encode(&store).collect::<Vec<_>>().concat();
     let parts = commands
         .map(|change| codec::encode_host_change(&change).to_vec())
         .chain([image.clone()]);
     let text: String = parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").collect();
-    assert_eq!(
-        text,
-        include_str!("../../../tests/data/cluster-version-4/hosts.hex")
-    );
     let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
     assert_eq!(
         (decoded.hosts(), decoded.access_hash()),
         (store.hosts(), store.access_hash())
     );
+    assert_eq!(text, expected);
 }

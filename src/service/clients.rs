@@ -1,0 +1,102 @@
+//! The certificates of the clients that an administrator enrols.
+
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+use super::Service;
+use super::hosts::{HostError, unix_time};
+use crate::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, KeyId, Terms};
+use crate::cluster::join_token::P256Key;
+use crate::membership::enrolment::Issued;
+use crate::net::managed::read_public_key;
+
+/// The longest limited lifetime of a certificate, in seconds.
+const TTL_MAX: u64 = 36_525 * 24 * 3600;
+
+impl Service {
+    /// Enrols or renews a client with the current CAs. Without `public_key` it keeps its key, and without `ttl` its expiry; a
+    /// `ttl` of 0 removes that.
+    pub(crate) async fn add_client(
+        &self,
+        name: &str,
+        role: String,
+        public_key: Option<P256Key>,
+        ttl: Option<u64>,
+    ) -> Result<Issued, HostError> {
+        let (tls, hosts, time) = (&self.registrar()?.tls, self.hosts(), unix_time());
+        let key = public_key.as_ref().map(KeyId::from);
+        let key = key.or_else(|| Some(hosts.get(name)?.enrolment.identity.key));
+        let key = key.ok_or_else(|| HostRefusal::UnknownHost(name.to_owned()))?;
+        let old = hosts
+            .get(name)
+            .filter(|old| old.enrolment.identity.key == key && !old.is_revoked);
+        let expiry = match ttl {
+            None if old.is_some_and(|old| old.is_expired(time)) => {
+                return Err(HostError::Expired(name.to_owned()));
+            }
+            None => old.and_then(|old| old.details.expiry),
+            Some(0) => None,
+            Some(ttl @ ..=TTL_MAX) => Some(time + ttl),
+            Some(_) => return Err(HostError::LongLifetime),
+        };
+        let public_key = public_key.or_else(|| old?.details.public_key);
+        let change = HostChange::Enrol {
+            name: name.to_owned(),
+            enrolment: Enrolment {
+                identity: HostIdentity { key, role },
+                token: None,
+                cas: tls.cas().iter().map(P256Key::id).collect(),
+            },
+            replaces: None,
+            // A store that cannot record the expiry refuses the change.
+            terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
+                time,
+                expiry,
+                public_key,
+                token: None,
+            }),
+        };
+        self.change_hosts(&change).await?;
+        Ok(Issued {
+            certificate: public_key
+                .map(|key| tls.issue(name, &key, expiry))
+                .transpose()?,
+            ca: tls.export_cas()?,
+        })
+    }
+
+    /// Returns the certificates of this member's CAs, as PEM.
+    pub(crate) fn export_cas(&self) -> Result<String, HostError> {
+        Ok(self.registrar()?.tls.export_cas()?)
+    }
+
+    /// Records what the certificate of a client with this key shows and its record lacks: a CA that a restore has lost, the
+    /// arrival of renewed files, or its public key.
+    pub(crate) async fn record_certificate(
+        &self,
+        key: KeyId,
+        certificate: &CertificateDer<'_>,
+    ) -> Result<(), HostError> {
+        let hosts = self.hosts();
+        let (_, host) = hosts.find_record(key)?;
+        let (None, Some(public_key)) = (host.enrolment.token, read_public_key(certificate)) else {
+            return Ok(());
+        };
+        let shown = self
+            .registrar()?
+            .tls
+            .find_endorsers(certificate, &public_key);
+        if !shown.is_subset(&host.enrolment.cas) {
+            self.take_turn(Some(key))?;
+            self.change_hosts(&HostChange::Confirm(key, &shown | &host.enrolment.cas))
+                .await?;
+        }
+        let is_recorded =
+            host.details.public_key.is_some() && shown.is_disjoint(&host.details.undelivered);
+        if !is_recorded && self.has_key_details() {
+            self.take_turn(Some(key))?;
+            self.change_hosts(&HostChange::RecordCertificate(key, public_key, shown))
+                .await?;
+        }
+        Ok(())
+    }
+}

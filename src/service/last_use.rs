@@ -1,0 +1,136 @@
+//! The last use of enrolled keys. A key is in use while it has a connection, so that a watch counts and a request costs nothing.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::Service;
+use super::hosts::unix_time;
+use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
+
+/// The shortest time between two log entries of a member.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The seconds for which one recorded use stands. They are aligned to the clock, so that all connected keys share an entry.
+const CLIENT_PERIOD: u64 = 60;
+const WORKER_PERIOD: u64 = 3600;
+
+/// The keys that have connected to this member.
+#[derive(Default)]
+pub(super) struct Uses(Mutex<BTreeMap<KeyId, Use>>);
+
+#[derive(Default)]
+struct Use {
+    time: u64,
+    /// Shared with each open connection.
+    connections: Arc<()>,
+}
+
+impl Uses {
+    fn open(&self, key: KeyId, now: u64) -> Arc<()> {
+        let mut uses = self.lock();
+        let used = uses.entry(key).or_default();
+        used.time = now;
+        used.connections.clone()
+    }
+
+    /// Returns the uses in a later period than the recorded one, and drops the keys that no host has.
+    fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
+        let mut unrecorded = Vec::new();
+        self.lock().retain(|key, used| {
+            let is_open = Arc::strong_count(&used.connections) > 1;
+            if is_open {
+                used.time = now;
+            }
+            let Some(host) = hosts.find_holder(*key) else {
+                // It may have been enrolled after `hosts` was read.
+                return used.time >= now;
+            };
+            let period = host
+                .enrolment
+                .token
+                .map_or(CLIENT_PERIOD, |_| WORKER_PERIOD);
+            if host
+                .details
+                .last_used
+                .is_none_or(|last| last / period < used.time / period)
+            {
+                unrecorded.push((*key, used.time));
+            }
+            true
+        });
+        unrecorded
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyId, Use>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Service {
+    /// Marks a key as in use, until the result is dropped.
+    pub(crate) fn begin_use(&self, key: KeyId) -> Option<Arc<()>> {
+        Some(self.registrar().ok()?.uses.open(key, unix_time()))
+    }
+
+    /// Returns the last use of a host's key: the recorded one, or a later one at this member.
+    pub(crate) fn find_last_use(&self, host: &Host) -> Option<u64> {
+        let key = &host.enrolment.identity.key;
+        let own = self
+            .registrar()
+            .ok()
+            .and_then(|own| Some(own.uses.lock().get(key)?.time));
+        own.max(host.details.last_used)
+    }
+
+    /// Writes the uses at this member to the log. Ends at once without managed TLS.
+    pub(crate) async fn record_uses(self: Arc<Self>) {
+        while let Ok(registrar) = self.registrar() {
+            tokio::time::sleep(INTERVAL).await;
+            let now = unix_time();
+            let uses = registrar.uses.collect_unrecorded(&self.hosts(), now);
+            if !uses.is_empty() && self.has_key_details() {
+                // After a failure, they are still unrecorded in the next round.
+                let _ = self.change_hosts(&HostChange::RecordUse(uses)).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::hosts::{Enrolment, HostIdentity};
+    use crate::cluster::join_token::ShortId;
+
+    #[test]
+    fn a_connected_key_is_recorded_once_in_each_period() {
+        for (token, period) in [(None, 60), (Some(ShortId([2; 8])), 3600)] {
+            let (uses, mut hosts, key) = (Uses::default(), Hosts::default(), KeyId([1; 32]));
+            let identity = HostIdentity {
+                key,
+                role: "a".to_owned(),
+            };
+            let enrolment = Enrolment {
+                identity,
+                token,
+                cas: [].into(),
+            };
+            hosts.enrol("a", &enrolment, None, None).expect("enrolled");
+            let mut record = |now: &u64| {
+                let unrecorded = uses.collect_unrecorded(&hosts, *now);
+                hosts.record_use(&unrecorded);
+                !unrecorded.is_empty()
+            };
+            let connection = uses.open(key, 5);
+            assert_eq!(
+                Vec::from_iter((5..3 * period).filter(&mut record)),
+                [5, period, 2 * period]
+            );
+            drop(connection);
+            assert!(!record(&(9 * period)));
+            uses.collect_unrecorded(&Hosts::default(), 9 * period);
+            assert!(uses.lock().is_empty());
+        }
+    }
+}

@@ -60,7 +60,7 @@ write_files:
 
               [Service]
               Type=notify
-              ExecStart=/usr/bin/etcdctl lock /locks/job --ttl 10 -- /opt/bin/job
+              ExecStart=/usr/bin/etcdctl with-lock /locks/job --ttl 10 -- /opt/bin/job
               KillMode=mixed
               Restart=always
               RestartSec=2

@@ -9,14 +9,12 @@ use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::daemon::SOCKET_VARIABLE;
 use super::{Client, random_key};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 use crate::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
 use crate::transport::http;
-
-/// The variable with the path of the daemon's unix socket, for a client that does not use it as an endpoint.
-const SOCKET_VARIABLE: &str = "ETCDCTL_STATUS_SOCKET";
 
 /// The time between two pushes of an unchanged status; also the timeout of a push.
 const INTERVAL: Duration = Duration::from_secs(2);

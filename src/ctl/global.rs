@@ -364,7 +364,7 @@ impl GlobalOptions {
 fn is_endless(matches: &ArgMatches) -> bool {
     let inner = innermost(matches);
     match matches.subcommand() {
-        Some(("watch" | "lock" | "announce", _)) => true,
+        Some(("watch" | "lock" | "with-lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
         _ => false,
     }
@@ -377,7 +377,7 @@ fn follows_credential_files(matches: &ArgMatches) -> bool {
         Some(("lease", inner)) => inner.subcommand_name() == Some("keep-alive"),
         Some((verb, _)) => matches!(
             verb,
-            "hook" | "exec-watch" | "announce" | "lock" | "elect" | "reboot"
+            "hook" | "exec-watch" | "announce" | "lock" | "with-lock" | "elect" | "reboot"
         ),
         None => false,
     }

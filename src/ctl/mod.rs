@@ -106,6 +106,7 @@ const GROUPS: &[Group] = &[
         verbs: &[
             verb(announce::command, announce::run),
             verb(lock::command, lock::run),
+            verb(lock::old_command, lock::run),
             verb(reboot::command, reboot::run),
         ],
     },

@@ -8,6 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::terminal::unreachable;
 use super::{Exit, GlobalOptions, Output};
+pub(super) use crate::client::v3::is_etcd_3;
 use crate::client::{
     Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, Step,
 };
@@ -202,6 +203,29 @@ impl Session {
         global
     }
 
+    /// Returns the session for requests outside the v3 API, which a client of gRPC cannot send over TLS.
+    pub(super) fn over_http1(&self) -> Self {
+        let global = self.global.clone();
+        if !global.is_etcd_command {
+            let (client, output) = (Arc::clone(&self.client), self.output);
+            return Self {
+                client,
+                output,
+                global,
+            };
+        }
+        Self::new(&GlobalOptions {
+            is_etcd_command: false,
+            tls: global.tls.without_h2(),
+            ..global
+        })
+    }
+
+    /// Returns the options of the command.
+    pub(super) fn options(&self) -> &GlobalOptions {
+        &self.global
+    }
+
     /// A client of the same members whose requests `--debug` does not show.
     pub(crate) fn silent_client(&self) -> Client {
         let global = GlobalOptions {
@@ -241,14 +265,6 @@ impl Session {
         let (answer, _) = self.send(request).await?;
         Ok(self.output.print_directory(&answer)?)
     }
-}
-
-/// Returns whether a response of `/version` is that of etcd 3.
-pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
-    let json: Value = serde_json::from_slice(version).unwrap_or_default();
-    json["etcdserver"]
-        .as_str()
-        .is_some_and(|number| number.starts_with("3."))
 }
 
 /// A client of `members`, configured by the flags.

@@ -189,6 +189,7 @@ fn flags_are_read_at_any_position() {
         ("status --watch", None, false),
         ("announce x 1", None, true),
         ("lock x -- true", None, true),
+        ("with-lock x -- true", None, true),
         ("hook check", Some(Duration::from_secs(2)), true),
     ] {
         let global = read(&format!("etcdctl --total-timeout 2 -C a {words}"));

@@ -41,6 +41,12 @@ impl Login {
         *lock(&self.token) = Token::Missing;
     }
 
+    /// Returns the name and the password.
+    pub(in crate::client) fn user(&self) -> Option<(String, String)> {
+        let user = lock(&self.credentials).clone()?;
+        Some((user.name, user.password))
+    }
+
     /// Returns the value of the `Authorization` header.
     pub(in crate::client) fn token(&self) -> Option<HeaderValue> {
         match &*lock(&self.token) {

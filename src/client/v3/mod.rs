@@ -29,3 +29,11 @@ pub(super) const WATCH: &str = "/v3/watch";
 
 /// The path of the call whose body has the password.
 pub(super) const AUTHENTICATE: &str = "/v3/auth/authenticate";
+
+/// Returns whether a response of `/version` is that of etcd 3.
+pub(crate) fn is_etcd_3(version: &[u8]) -> bool {
+    let json: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
+    json["etcdserver"]
+        .as_str()
+        .is_some_and(|number| number.starts_with("3."))
+}

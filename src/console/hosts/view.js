@@ -23,7 +23,7 @@ const PLACE = /^#(hosts|services|locks|rollouts)(?:\?(.*))?$/;
 /** @type {Record<string, string>} The texts of empty lists. */
 const EMPTY = {
   services: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
-  locks: 'No host reports a lock of "etcdctl lock".',
+  locks: 'No host reports a lock of "etcdctl with-lock".',
   rollouts: 'No hook with "rollout" is registered for a key that you may read.',
 };
 

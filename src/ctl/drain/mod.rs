@@ -19,7 +19,7 @@ pub(super) fn commands() -> [Command; 2] {
             .about("Withdraw the services of a host and move its locked jobs, until it is resumed.")
             .after_help(
                 "Example: etcdctl host drain w2 --reason 'new disk'\n\
-                 The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl lock; the services \
+                 The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl with-lock; the services \
                  themselves, the hooks and etcd keep running.",
             )
             .args([

@@ -1,17 +1,21 @@
-//! `etcdctl lock`.
+//! `etcdctl with-lock`.
 //!
 //! The processes that want a lock have a node each in the lock's directory, in order; the first one holds it. `queue`
-//! keeps this process's node, `holder` runs the command.
+//! keeps this process's node, `holder` runs the command. `rival` and `tie` exclude a holder of the same name in the other
+//! keyspace, also for etcd's `lock`.
 
 mod clock;
 mod holder;
 mod queue;
+mod rival;
 mod signals;
 mod terminal;
+mod tie;
 
 use std::env;
 use std::ffi::OsString;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
@@ -22,12 +26,15 @@ use super::{Exit, GlobalOptions, args, number, session};
 use crate::announce::settings::SECONDS;
 use crate::client::Client;
 use crate::client::report::Publisher;
+use crate::hook::Api;
 use crate::host::{stderr, systemd};
 use crate::report::{DRAINED, HOLDING, Item, Items, Level};
 pub(super) use holder::DRAIN_GRACE;
 use holder::Holder;
 use queue::QueueNode;
+pub(super) use rival::{Rivals, end_of};
 pub(super) use signals::Signals;
+pub(super) use tie::{Contender, Turn};
 
 /// A shell adds this to the number of the signal that ended a command.
 pub(super) const CODE_SIGNALLED: i32 = 128;
@@ -43,22 +50,23 @@ const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The command line.
 pub(super) fn command() -> Command {
-    Command::new("lock")
+    Command::new("with-lock")
         .about("Run a command while holding a lock.")
         .long_about(
             "Wait for a lock, run a command while holding it, and release it when all processes of the command's \
              process group have ended.\n\n\
              Locks are granted in the order of the requests. If the lock can no longer be renewed, or its node is \
              removed, the command gets SIGTERM, and SIGKILL at the latest when the lock may expire.\n\n\
+             The command also waits for a holder of the same name in the v3 keyspace, such as etcdctl v3 lock.\n\n\
              When this host is drained, the command gets SIGTERM, and SIGKILL after 30 seconds. No command starts until the \
              host is resumed.\n\n\
              A command that was paused may still write after the lock has passed to another holder. ETCD_LOCK_INDEX in the \
              command's environment is a fencing token that grows with each holder: the protected resource should refuse writes \
              with a lower token than the highest it has seen.",
         )
-        .override_usage("etcdctl lock [OPTIONS] KEY -- COMMAND [ARGUMENT]...")
+        .override_usage("etcdctl with-lock [OPTIONS] KEY -- COMMAND [ARGUMENT]...")
         .after_help(
-            "Example: etcdctl lock /locks/backup --ttl 30 -- sh -c 'backup --fence \"$ETCD_LOCK_INDEX\"'\n\n\
+            "Example: etcdctl with-lock /locks/backup --ttl 30 -- sh -c 'backup --fence \"$ETCD_LOCK_INDEX\"'\n\n\
              Signals are passed on to the process group; Ctrl-Z is refused. As the main process of a systemd unit, \
              etcdctl reports whether it waits or holds the lock, and exits with 0 on a stop.\n\n\
              The exit status is that of the command; 128 plus the signal number if a signal ended the command or the wait; \
@@ -76,6 +84,18 @@ pub(super) fn command() -> Command {
             .default_value(TTL),
             args::switch("ignore-drain", "Run the command also while this host is drained."),
         ])
+}
+
+/// Returns the same command as `lock`, which is etcd's command on a host with the setting.
+pub(super) fn old_command() -> Command {
+    let about = "Do the same as with-lock; with ETCDCTL_DEFAULT_API=3, the same as v3 lock.";
+    command()
+        .name("lock")
+        .about(about)
+        .long_about(format!(
+            "{about}\n\nUse with-lock in units and scripts: it has the same meaning on every host."
+        ))
+        .override_usage("etcdctl lock [OPTIONS] KEY -- COMMAND [ARGUMENT]...")
 }
 
 /// Run a command while holding a lock.
@@ -118,7 +138,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
 /// A command and its lock.
 struct Job<'a> {
-    client: &'a Client,
+    client: &'a Arc<Client>,
     key: &'a str,
     ttl: u64,
     words: &'a [OsString],
@@ -188,8 +208,10 @@ impl Job<'_> {
     async fn wait_for_lock(&self, node: &mut QueueNode<'_>) -> Result<bool, Exit> {
         let ttl = Duration::from_secs(self.ttl);
         let mut deadline = None;
+        let mut rivals = Rivals::new(self.client, Api::V2, self.key);
         loop {
             node.wait_for_lock().await?;
+            node.wait_for_rivals(&mut rivals).await?;
             let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
             // The cluster has just responded, so after a failure the last known state counts.
             let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
@@ -219,7 +241,7 @@ pub(super) fn is_service() -> bool {
 }
 
 /// Sets the status of the unit. A waiting unit is ready too, or it would hold up the boot.
-fn report(status: &str) {
+pub(super) fn report(status: &str) {
     if is_service() {
         systemd::ready(status);
     }

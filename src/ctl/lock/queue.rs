@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
+use super::{Contender, Rivals, Turn};
 use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND, is_temporary};
-use crate::client::{self, Client, Delete, Error, Get, Node, Put};
+use crate::client::{self, Client, Delete, Error, Get, Node, Put, Request};
 use crate::config::hostname;
 use crate::ctl::Exit;
 use crate::host::stderr;
@@ -24,7 +25,7 @@ const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout of one attempt: longer than a member waits for a leader.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout of the release; after it the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +40,8 @@ pub(super) struct QueueNode<'c> {
     key: String,
     /// The value, which no other node has.
     value: String,
+    /// The value that a request without a response may have given it instead.
+    unconfirmed: Option<String>,
     /// Whether it can be renewed without its value, which an alarm does not stop.
     refreshes: bool,
     ttl: Duration,
@@ -103,6 +106,7 @@ impl<'c> QueueNode<'c> {
             directory: String::from(directory),
             key: node.key,
             value,
+            unconfirmed: None,
             refreshes,
             ttl,
             index: node.created_index,
@@ -162,6 +166,35 @@ impl<'c> QueueNode<'c> {
         }
     }
 
+    /// Waits until the v3 keyspace has no holder, and renews the node meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// The node was removed, or cannot be renewed.
+    pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), Exit> {
+        loop {
+            let own = Contender::new(self.index, self.value.as_bytes());
+            let deciding = async {
+                loop {
+                    match rivals.check(&own).await {
+                        Turn::Wait => {}
+                        Turn::Run => return None,
+                        Turn::Yield(note) => return Some(note),
+                    }
+                }
+            };
+            let note = tokio::select! {
+                note = deciding => note,
+                lost = self.keep() => return Err(lost),
+            };
+            let Some(note) = note else {
+                return Ok(());
+            };
+            self.unconfirmed = Some(format!("{note} {}", self.value));
+            self.renew().await?;
+        }
+    }
+
     /// Renew the node until that is no longer possible. Returns the reason, early enough to terminate a command before
     /// another process is granted the lock.
     pub(super) async fn keep(&mut self) -> Exit {
@@ -177,26 +210,37 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Renew the node, and try again until shortly before it may expire.
-    async fn renew(&mut self) -> Result<(), Exit> {
-        let value = self.value.clone();
+    fn to_renewal(&self) -> Request {
+        let same = (!self.refreshes).then(|| self.value.clone());
+        let value = self.unconfirmed.clone().or(same);
         let put = Put {
-            value: (!self.refreshes).then(|| value.clone().into()),
-            prev_value: Some(value),
+            refresh: value.is_none(),
+            value: value.map(Into::into),
+            prev_value: Some(self.value.clone()),
             ttl: Some(self.ttl.as_secs()),
-            refresh: self.refreshes,
             ..Put::default()
         };
-        let request = put.request(&self.key);
+        put.request(&self.key)
+    }
+
+    fn confirm_value(&mut self) {
+        if let Some(value) = self.unconfirmed.take() {
+            self.value = value;
+        }
+    }
+
+    /// Renews the node, with its new value if it has one, and tries again until shortly before it may expire.
+    async fn renew(&mut self) -> Result<(), Exit> {
         // Time for the command to end.
         let last = self.deadline - (self.ttl / 4).min(KILL_AFTER);
         let mut failure = None;
         while now() < last {
             let started = now();
             let limit = (self.ttl / 6).min(last.saturating_sub(started));
-            let sent = timeout(limit, self.client.send(&request)).await;
+            let sent = timeout(limit, self.client.send(&self.to_renewal())).await;
             match sent.map(|sent| sent.and_then(|response| response.event())) {
                 Some(Ok(_)) => {
+                    self.confirm_value();
                     self.deadline = started + self.ttl;
                     self.renew_at = started + self.ttl / 3;
                     // It goes on with the members it knows.
@@ -204,7 +248,11 @@ impl<'c> QueueNode<'c> {
                     return Ok(());
                 }
                 Some(Err(Error::Api(error))) if GONE.contains(&error.error_code) => {
-                    return Err(self.lost("its node was removed or has expired"));
+                    if self.unconfirmed.is_none() {
+                        return Err(self.lost("its node was removed or has expired"));
+                    }
+                    // An earlier attempt may have written it.
+                    self.confirm_value();
                 }
                 // A refusal says more than a member that is down.
                 Some(Err(error))
@@ -232,22 +280,30 @@ impl<'c> QueueNode<'c> {
 
     /// Remove the node, so that the next one is granted the lock at once.
     pub(super) async fn release(self) {
-        let delete = Delete {
-            prev_value: Some(self.value.clone()),
-            ..Delete::default()
-        };
-        let request = delete.request(&self.key);
-        let removing = async {
+        let remove = async |value: &String| {
+            let delete = Delete {
+                prev_value: Some(value.clone()),
+                ..Delete::default()
+            };
+            let request = delete.request(&self.key);
             loop {
                 match timeout(RELEASE_TIMEOUT / 4, self.client.send(&request)).await {
-                    Some(Ok(response)) if response.status < 500 => {
-                        return !matches!(response.status, 401 | 403);
+                    Some(Ok(response)) if !response.is_unavailable() => {
+                        return response.is_success()
+                            || matches!(response.event(), Err(Error::Api(error)) if GONE.contains(&error.error_code));
                     }
                     _ => {
                         self.client.prefer_next();
                         sleep(RETRY_AFTER).await;
                     }
                 }
+            }
+        };
+        let removing = async {
+            let is_removed = remove(&self.value).await;
+            match &self.unconfirmed {
+                Some(value) => remove(value).await && is_removed,
+                None => is_removed,
             }
         };
         if timeout(RELEASE_TIMEOUT, removing).await != Some(true) {
@@ -274,7 +330,7 @@ fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
 }
 
 /// Returns the nodes that hold or wait for the lock: the keys with in-order names.
-fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+pub(super) fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     let is_in_order = |node: &Node| {
         let name = node.key.rsplit('/').next().unwrap_or_default();
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())

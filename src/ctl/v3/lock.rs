@@ -18,13 +18,15 @@ use super::lease::{RENEWAL_TIMEOUT_MAX, RETRY_AFTER};
 use super::{Context, Outcome, bytes_arg, describe, read_bytes, read_number, ttl_arg};
 use crate::client::Client;
 use crate::client::report::Publisher;
-use crate::client::v3::{self, Watch, WatchEvent, prefix_end};
-use crate::ctl::lock::{Signals, publish};
+use crate::client::v3::{self, Watch, WatchEvent};
+use crate::ctl::drain::{CHECK_TIMEOUT, DrainWatch};
+use crate::ctl::lock::{Contender, Rivals, Signals, Turn, end_of, publish, report};
 use crate::ctl::{Exit, args};
+use crate::hook::Api;
 use crate::host::stderr;
 use crate::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
-    SortOrder, SortTarget, WatchCreateRequest,
+    SortOrder, WatchCreateRequest,
 };
 use crate::report::{HOLDING, Level};
 
@@ -37,7 +39,8 @@ pub(super) fn lock_command() -> Command {
             "Example: etcdctl v3 lock /locks/backup -- sh -c 'backup --fence $ETCD_LOCK_REV'\n\
              \n\
              COMMAND has the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit status is passed on. As in etcd, it is \
-             not stopped if the lock is lost.",
+             not stopped if the lock is lost, and a drain of this host only causes a warning; see with-lock. It also waits for a \
+             holder of the same name in the v2 keyspace.",
         )
         .args([
             bytes_arg("name", "NAME", "Name of the lock.").required(true),
@@ -68,7 +71,7 @@ pub(super) fn lock(context: &Context, matches: &ArgMatches) -> Outcome {
     contend(
         context,
         &read_prefix(matches),
-        Bytes::new(),
+        None,
         ttl.unwrap_or(SESSION_TTL),
         &words,
     )
@@ -77,7 +80,7 @@ pub(super) fn lock(context: &Context, matches: &ArgMatches) -> Outcome {
 pub(super) fn elect(context: &Context, matches: &ArgMatches) -> Outcome {
     let prefix = read_prefix(matches);
     match read_bytes(matches, "proposal") {
-        Some(proposal) => contend(context, &prefix, proposal, SESSION_TTL, &[]),
+        Some(proposal) => contend(context, &prefix, Some(proposal), SESSION_TTL, &[]),
         None => context.run(async |session| {
             let mut signals = Signals::interrupts()?;
             tokio::select! {
@@ -94,14 +97,19 @@ fn read_prefix(matches: &ArgMatches) -> Bytes {
         .into()
 }
 
-/// Waits to be first. Then runs the command, or prints the key and waits for a signal.
+/// Waits to be first. Then runs the command, or prints the key and waits for a signal. A lock has no `proposal`.
 fn contend(
     context: &Context,
     prefix: &Bytes,
-    value: Bytes,
+    proposal: Option<Bytes>,
     ttl: i64,
     words: &[OsString],
 ) -> Outcome {
+    let name = String::from_utf8_lossy(prefix.strip_suffix(b"/").unwrap_or(prefix));
+    let is_lock = proposal.is_none();
+    if is_lock {
+        report(&format!("waiting for {name}"));
+    }
     context.run(async |session| {
         let (client, mut signals) = (&session.client, Signals::interrupts()?);
         let grant = LeaseGrantRequest { ttl, id: 0 };
@@ -111,19 +119,30 @@ fn contend(
         };
         let put = PutRequest {
             key: [&prefix[..], format!("{:x}", lease.id).as_bytes()].concat().into(),
-            value,
+            value: proposal.unwrap_or_default(),
             lease: lease.id,
             ..PutRequest::default()
         };
         let mut expiry = pin!(renew(client, lease.id, lease.ttl));
-        let publisher = Publisher::start(client);
-        let name = String::from_utf8_lossy(prefix.strip_suffix(b"/").unwrap_or(prefix));
+        let http = session.over_http1();
+        let publisher = Publisher::start(&http.client);
+        let drain = DrainWatch::new(http.options(), &http.client);
         publish(&publisher, &name, "waiting", Level::Ok);
+        let acquiring = async {
+            let own = wait_until_first(client, prefix, &put).await?;
+            if !is_lock {
+                return Ok(own);
+            }
+            let _ = drain.check(CHECK_TIMEOUT).await;
+            let rivals = Rivals::new(&http.client, Api::V3, &name);
+            let own = wait_for_rivals(client, own, rivals).await;
+            own.inspect(|_| report(&format!("holding {name}")))
+        };
         let holding = async {
             let own = tokio::select! {
                 _ = signals.next() => return Err(canceled()),
                 () = &mut expiry => return Err(expired()),
-                own = wait_until_first(client, prefix, &put) => own?,
+                own = Box::pin(acquiring) => own?,
             };
             publish(&publisher, &name, HOLDING, Level::Ok);
             if let Some((program, arguments)) = words.split_first() {
@@ -141,11 +160,36 @@ fn contend(
                 () = &mut expiry => Err(expired()),
             }
         };
-        let outcome = holding.await;
+        let outcome = tokio::select! {
+            biased;
+            never = Box::pin(warn_of_drain(&drain, &name)) => never,
+            outcome = holding => outcome,
+        };
         let released = client.call(&LeaseRevokeRequest { id: lease.id }).await;
         publisher.finish().await;
         outcome.and(released.map(drop).map_err(|error| Failure::from(error).during("release the lock")))
     })
+}
+
+/// Warns of each drain of this host, once a check has succeeded. Never returns.
+async fn warn_of_drain<T>(drain: &DrainWatch, name: &str) -> T {
+    let warning = async {
+        loop {
+            let reason = drain.drained().await;
+            stderr::line(format_args!(
+                "warning: the lock {name} ignores that {reason}; 'etcdctl with-lock' obeys drains"
+            ));
+            drain.resumed().await;
+        }
+    };
+    let following = async {
+        let _ = drain.subscribe().changed().await;
+        drain.follow().await
+    };
+    tokio::select! {
+        never = warning => never,
+        never = following => never,
+    }
 }
 
 fn canceled() -> Failure {
@@ -193,18 +237,6 @@ async fn persist<C: v3::Call>(client: &Client, request: &C) -> Result<C::Respons
     }
 }
 
-/// Returns the request for the oldest or the newest key of a queue.
-fn end_of(prefix: &Bytes, order: SortOrder) -> RangeRequest {
-    RangeRequest {
-        key: prefix.clone(),
-        range_end: prefix_end(prefix),
-        limit: 1,
-        sort_target: SortTarget::Create as i32,
-        sort_order: order as i32,
-        ..RangeRequest::default()
-    }
-}
-
 /// Joins the queue, and returns the own key once no older one is left.
 async fn wait_until_first(
     client: &Arc<Client>,
@@ -240,6 +272,42 @@ async fn wait_until_first(
             ..WatchCreateRequest::default()
         };
         next_changes(&mut Watch::resume(client.clone(), request)).await?;
+    }
+}
+
+/// Waits until the v2 keyspace has no holder, and returns the own key as etcd's program would have written it.
+async fn wait_for_rivals(
+    client: &Client,
+    mut own: RangeResponse,
+    mut rivals: Rivals,
+) -> Outcome<RangeResponse> {
+    let mut turn = Turn::Wait;
+    loop {
+        let found = own.kvs.first_mut().ok_or_else(expired)?;
+        if turn == Turn::Run {
+            found.value.clear();
+            return Ok(own);
+        }
+        let (key, id) = (found.key.clone(), found.create_revision.unsigned_abs());
+        turn = rivals.check(&Contender::new(id, &found.value)).await;
+        if let Turn::Yield(note) = &turn {
+            let put = PutRequest {
+                key: key.clone(),
+                value: note.clone().into(),
+                // So it fails for a removed key, instead of creating it at the end of the queue.
+                ignore_lease: true,
+                ..PutRequest::default()
+            };
+            persist(client, &put).await?;
+        }
+        own = persist(
+            client,
+            &RangeRequest {
+                key,
+                ..RangeRequest::default()
+            },
+        )
+        .await?;
     }
 }
 

@@ -273,6 +273,19 @@ impl Connector {
         self.adjust(|config| config.alpn_protocols = vec![b"h2".to_vec()])
     }
 
+    /// Returns an independent copy that does not offer HTTP/2.
+    pub(crate) fn without_h2(&self) -> Self {
+        let copy = Self {
+            current: Arc::new(RwLock::new(self.current())),
+            ..self.clone()
+        };
+        if copy.current().is_some() {
+            // It reads no file then, and cannot fail.
+            let _ = copy.adjust(|config| config.alpn_protocols.clear());
+        }
+        copy
+    }
+
     /// Accepts the certificate of any server, until a reload.
     ///
     /// # Errors

@@ -496,7 +496,7 @@ fn choose_name(
         Some(identity) if identity.cluster.is_none() => Ok(config.name.clone()),
         // It was started before it was configured.
         Some(_) if config.name_chosen && is_untouched => Ok(config.name.clone()),
-        Some(identity) if !config.name_chosen => Ok(identity.name.clone()),
+        Some(identity) if config.can_keep_name() => Ok(identity.name.clone()),
         // Many guides restore a snapshot without `--name`, and etcd then starts under any.
         Some(identity)
             if config.is_etcd3

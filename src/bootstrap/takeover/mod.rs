@@ -75,7 +75,7 @@ impl Takeover {
             return Ok(None);
         };
         if let Some(own) = find_own(&takeover.record.state) {
-            if !config.name_chosen && !own.name.is_empty() {
+            if config.can_keep_name() && !own.name.is_empty() {
                 config.name.clone_from(&own.name);
             }
             // Later the member list of the new cluster has it.

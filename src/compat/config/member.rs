@@ -101,6 +101,7 @@ impl TryFrom<MemberConfig> for Config {
 
     /// Fails if an option is set that is newer than [`Config`], which would lose it.
     fn try_from(mut config: MemberConfig) -> Result<Self, Error> {
+        config.name_chosen = !config.can_keep_name();
         let mut values = BTreeMap::new();
         for (id, text) in std::mem::take(&mut config.values) {
             if let Some(key) = Key::of(id) {

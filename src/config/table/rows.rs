@@ -30,7 +30,7 @@ tables! {
 /// The options of `etcd`.
 ETCD_OPTIONS = [
     Name = value(&["name"], &["ETCD_NAME"], "NAME", None, Member,
-        "Name of this member, unique in the cluster (default: the host name)."),
+        "Name of this member, unique in the cluster; %H is the host name, %m the machine id (default: the host name)."),
     DataDir = value(&["data-dir"], &["ETCD_DATA_DIR"], "DIR", None, Member,
         "Path of the data directory (default: ./NAME.etcd)."),
     Config = value(&["config"], &["ETCD_CONFIG"], "FILE", None, Member,

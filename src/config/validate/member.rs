@@ -26,6 +26,8 @@ pub(crate) struct MemberConfig {
     /// Whether the name was configured. If not it is the host name, and the name recorded in the data
     /// directory overrides it.
     pub(crate) name_chosen: bool,
+    /// Whether the name was configured with `%H` or `%m`. Then the recorded name has precedence too.
+    pub(crate) is_name_expanded: bool,
     /// The directory of our files: the data directory as given, or a subdirectory if etcd has used that.
     pub(crate) data_dir: PathBuf,
     /// The files of etcd in the data directory, if they exist.
@@ -118,6 +120,11 @@ pub(crate) struct MemberConfig {
 }
 
 impl MemberConfig {
+    /// Returns whether the name in the data directory has precedence over [`Self::name`].
+    pub(crate) fn can_keep_name(&self) -> bool {
+        !self.name_chosen || self.is_name_expanded
+    }
+
     /// The options whose values differ in `new`, one description each.
     pub(crate) fn describe_changes(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&OptionId> = self.values.keys().chain(new.values.keys()).collect();
@@ -203,6 +210,10 @@ impl Merged {
         let data_dir = self
             .get(OptionId::DataDir, values::parse_path)?
             .unwrap_or_else(|| PathBuf::from(format!("{name}.etcd")));
+        // After the default of the directory, which must not change with the host name.
+        let expanded = self
+            .get(OptionId::Name, |text| values::expand_name(text, hostname))?
+            .filter(|expanded| *expanded != name);
         let (heartbeat_interval, election_timeout) = self.timing()?;
         let snapshot_count = self.require(OptionId::SnapshotCount, values::parse_positive)?;
         self.check_client_auth()?;
@@ -218,7 +229,8 @@ impl Merged {
         let has_peer_tls = is_managed || peer_tls.is_some() || managed.token_file.is_some();
         let mut config = MemberConfig {
             managed,
-            name,
+            is_name_expanded: expanded.is_some(),
+            name: expanded.unwrap_or(name),
             name_chosen,
             data_dir,
             // `Translation::complete` sets these three.

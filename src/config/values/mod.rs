@@ -108,6 +108,27 @@ pub(crate) fn parse_name(text: &str) -> Result<String, InvalidValue> {
     }
 }
 
+/// Parses a name, and expands `%H` and `%m` as systemd does. Neither a cloud-config nor an `EnvironmentFile=` lets systemd do that.
+pub(crate) fn expand_name(text: &str, hostname: Option<&str>) -> Result<String, InvalidValue> {
+    if !text.contains("%H") && !text.contains("%m") {
+        return parse_name(text);
+    }
+    let Some(hostname) = hostname else {
+        return invalid(
+            "has %H or %m, but this host has neither a name nor a machine id",
+            "a name that is unique in the cluster",
+        );
+    };
+    let id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    // A container may have none.
+    let id = Some(id.trim()).filter(|id| !matches!(*id, "" | "uninitialized"));
+    parse_name(
+        &text
+            .replace("%m", id.unwrap_or(hostname))
+            .replace("%H", hostname),
+    )
+}
+
 /// Parse when readiness is reported.
 pub(crate) fn parse_ready(text: &str) -> Result<Ready, InvalidValue> {
     match text.trim() {

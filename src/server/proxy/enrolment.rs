@@ -96,7 +96,7 @@ impl Enrolment {
         let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
             // As for a member, a new host name changes nothing.
-            Some(stored) if stored.name == config.name || !config.name_chosen => stored,
+            Some(stored) if stored.name == config.name || config.can_keep_name() => stored,
             Some(stored) if token.is_none() => {
                 return Err(Failure::Options(format!(
                     "-name: this worker is enrolled as {}; keep that name, or give it a join token to enrol as {}",

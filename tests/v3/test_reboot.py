@@ -8,6 +8,7 @@ import contextlib
 import fcntl
 import json
 import signal
+import socket
 import uuid
 from http.client import HTTPException
 
@@ -181,6 +182,24 @@ def test_a_drain_withdraws_services_and_moves_jobs_until_it_is_resumed(machines)
     again.says("running")
     wait_for(lambda: is_announced(n1, "/services/a") and is_announced(n1, "/services/late"), "the keys are back")
     wait_for(lambda: n1.host.ctl("v3", "get", "/services/b"), "the v3 key is back")
+
+
+def test_a_drain_names_what_it_could_not_withdraw(machines):
+    n1, _, _, w1, _ = machines
+    announce(w1, "/services/new/w1").says("announcing")
+    w1.start("lock", "--ignore-drain", "/locks/stays", "--", "sleep", "600")
+    w1.wait_for_report("locks", "/locks/stays", "holding")
+    # As the processes of 0.1.0 write them, which neither report nor follow drains.
+    old = {"/old/web/w1": "up", "/old/web/w11": "up", "/old/job/1": f"pid 1 0123 on {socket.gethostname()}"}
+    for key, value in old.items():
+        n1.host.ctl("set", key, value, "--ttl", "600")
+    n1.host.ctl("set", "/old/settings/w1", "permanent")
+
+    first, *listed = n1.host.ctl("host", "drain", "w1").splitlines()
+    n1.host.ctl("rm", "--recursive", "/old")
+    n1.host.ctl("host", "resume", "w1")
+    assert first == "Host w1 drained, but these are not withdrawn:"
+    assert [line.split(":")[0].strip() for line in listed] == ["/locks/stays", "/old/job", "/old/web/w1"]
 
 
 def test_only_root_drains_and_only_known_hosts(machines):

@@ -1,6 +1,9 @@
 //! `etcdctl host drain` and `host resume`.
 
+mod remaining;
 mod watch;
+
+use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
@@ -11,6 +14,9 @@ use super::{Exit, GlobalOptions, args, session};
 use crate::report::view::State;
 use crate::rollout::Cause;
 
+/// The time for a host to withdraw its keys, after which the remaining ones are named.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 /// Returns the two subcommands of `host`.
 pub(super) fn commands() -> [Command; 2] {
     let name = || auth::name("NAME", "Name of the host.");
@@ -20,7 +26,7 @@ pub(super) fn commands() -> [Command; 2] {
             .after_help(
                 "Example: etcdctl host drain w2 --reason 'new disk'\n\
                  The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl with-lock; the services \
-                 themselves, the hooks and etcd keep running.",
+                 themselves, the hooks and etcd keep running. Keys and locks that remain after 5 s are listed.",
             )
             .args([
                 name(),
@@ -41,7 +47,11 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
     session::run(global, async |session| {
         let message = if verb == "drain" {
             let reason = args::text(matches, "reason").unwrap_or_default();
-            drain(session, name, reason, matches.get_flag("force")).await?
+            let done = drain(session, name, reason, matches.get_flag("force")).await?;
+            let patience = global
+                .total_timeout
+                .map_or(PATIENCE, |total| PATIENCE.min(total / 2));
+            done + &describe_remaining(session, name, patience).await
         } else {
             resume(session, name).await?
         };
@@ -70,6 +80,18 @@ async fn drain(
     } else {
         format!("Host {name} drained; it does not report now, and complies once its etcd does")
     })
+}
+
+/// Returns the end of the message of a drain; empty if everything was withdrawn.
+async fn describe_remaining(session: &Session, name: &str, patience: Duration) -> String {
+    match remaining::wait(&session.client, name, patience).await {
+        Ok(keys) if keys.is_empty() => String::new(),
+        Ok(keys) => keys.iter().fold(
+            String::from(", but these are not withdrawn:"),
+            |text, (key, why)| format!("{text}\n  {}: {why}", key.escape_debug()),
+        ),
+        Err(exit) => format!(", but its keys cannot be checked: {}", exit.reason()),
+    }
 }
 
 async fn resume(session: &Session, name: &str) -> Result<String, Exit> {

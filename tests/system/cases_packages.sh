@@ -166,6 +166,7 @@ case_sysext() {
   host_boot h1
   host_run h1 "set -e; $(print_block docs/install.md "System extension" 1)" 2>/dev/null
   host_run h1 test ! -w /usr/bin
+  cmp packaging/etc/needrestart.conf "$disk/etc/needrestart/conf.d/oxetcd.conf"
   check_hook_runs h1
   host_reboot h1
   within 30 is_active h1 etcd

@@ -41,6 +41,21 @@ reboot_says() { [[ $(print_property "$1" "$2" StatusText) = *"$3"* ]]; }
 reboot_is_free() { host_run h1 etcdctl reboot --status | grep -x 'Available: 1'; }
 reboot_has_boots() { [ "$(grep -c '^up ' "$(fleet_shared)/boots")" = "$1" ]; }
 
+# reboot_update HOST UNIT...: update a library of all our programs as the daily upgrade does, with needrestart in automatic mode.
+# Check that it restarts another service that uses the library, and none of these units.
+reboot_update() {
+  local before other
+  host_run "$1" systemd-run --quiet -u other -p Type=exec -E LD_PRELOAD=libgcc_s.so.1 sleep 9999
+  other=$(print_property "$1" other InvocationID)
+  before=$(host_run "$1" systemctl show -p Id,InvocationID "${@:2}")
+  printf '%s\n' '[Service]' Type=oneshot 'Environment=NEEDRESTART_MODE=a DEBIAN_FRONTEND=noninteractive' \
+    "ExecStart=sh -c 'cp /srv/libgcc-s1_*.deb /var/cache/apt/archives; apt-get install -y --reinstall libgcc-s1'" \
+    >"$(host_disk "$1")/etc/systemd/system/apt-daily-upgrade.service"
+  host_run "$1" 'systemctl daemon-reload && timeout 120 systemctl start apt-daily-upgrade' || fail "the update of $1 has not ended"
+  has_restarted "$1" other "$other" || fail "needrestart has restarted nothing on $1"
+  is "$before" host_run "$1" systemctl show -p Id,InvocationID "${@:2}"
+}
+
 case_reboot() {
   local host first boots hosts=(h1 h2 h3 h4 h5)
   fleet_make_disks "$(print_block docs/fleet.md "Make the user-data" 1)
@@ -56,12 +71,18 @@ case_reboot() {
   within 40 fleet_job_runs_on h5
 
   # All at once; h5 as after an update.
+  host_run h1 etcdctl reboot --max 0 >/dev/null
   : >"$boots"
   touch "$(fleet_shared)/stuck"
   is disabled host_run h5 'systemctl is-enabled etcd-reboot.path || true'
   host_run h5 "$(print_block docs/reboots.md "Reboot after updates" 1)" 2>/dev/null
   for host in h1 h2 h3 h4; do host_run "$host" systemd-run --quiet --no-block -u by-hand -p Type=notify etcdctl reboot; done
   host_run h5 touch /run/reboot-required
+  within 30 reboot_says h5 etcd-reboot "waiting for"
+  within 30 reboot_says h1 by-hand "waiting for"
+  reboot_update h5 etcd etcd-reboot etcd-announce@web job
+  reboot_update h1 etcd by-hand
+  host_run h1 etcdctl reboot --max 1 >/dev/null
 
   # The first one loses its power on the way down.
   within 60 grep -q '^quorum ' "$boots"

@@ -11,6 +11,20 @@ apply_announcement() {
   host_run h1 etcd-cloudinit --from-file /root/announce.yaml 2>&1
 }
 
+# check_announcer_upgrade KEY: check that an upgrade of h1 replaces the announcer without removing its key, and keeps the locked job.
+check_announcer_upgrade() {
+  local announcer job index
+  announcer=$(print_property h1 etcd-announce@web InvocationID)
+  job=$(print_property h1 first InvocationID)
+  index=$(host_run h1 curl -s -o /dev/null -w '%header{x-etcd-index}' "http://127.0.0.1:4001/v2/keys$1")
+  host_run h1 dpkg -i /root/oxetcd.deb >/dev/null
+  within 30 has_restarted h1 etcd-announce@web "$announcer"
+  within 20 has_status h1 etcd-announce@web "announcing $1"
+  is '"action":"set"' host_run h1 "curl -s 'http://127.0.0.1:4001/v2/keys$1?wait=true&waitIndex=$((index + 1))' | grep -o '.action[^,]*'"
+  is "$job" print_property h1 first InvocationID
+  is "" host_run h1 /usr/libexec/oxetcd/upgrade-announcers
+}
+
 case_announce_and_lock() {
   local name key pid unit units
   install_on_disk h1
@@ -58,6 +72,7 @@ case_announce_and_lock() {
   within 20 has_status h1 first "holding /locks/scheduler"
   host_run h1 systemctl start second
   within 20 has_status h1 second "waiting for /locks/scheduler, held by $name"
+  check_announcer_upgrade "$key"
   for unit in second first; do
     host_run h1 systemctl stop "$unit"
     is inactive host_run h1 systemctl show -P ActiveState "$unit"

@@ -278,6 +278,7 @@ impl Options {
                 addresses: example_addresses(),
                 host: HostState {
                     hostname: Some(String::from("example")),
+                    machine_id: Some(String::from("example")),
                     ..HostState::default()
                 },
                 metadata: loaded.metadata.clone(),

@@ -5,6 +5,7 @@ use super::document::{Document, Located, Variable};
 use super::hook_record::HostHooks;
 use super::report::Position;
 use super::substitute;
+use crate::announce::settings::variable;
 
 /// The variable of the member's name.
 pub(super) const NAME: &str = "ETCD_NAME";
@@ -63,11 +64,16 @@ impl Document {
         }
     }
 
-    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`.
+    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`, and `$hostlabel` in announced keys and values.
     fn substitute_hostname(&mut self, hostname: Option<&str>) {
         let name = self.etcd.values.get_mut(NAME).filter(|_| !self.is_etcd2);
         let mut values = Vec::from_iter(name.map(|name| &mut name.value));
         for item in self.announcements.iter_mut().flatten() {
+            for setting in ["key", "value"] {
+                if let Some(one) = item.variables.values.get_mut(&variable(setting)) {
+                    one.value = substitute::substitute_label(&one.value, hostname);
+                }
+            }
             values.extend(item.unit.as_mut().map(|unit| &mut unit.value));
             values.extend(item.variables.values.values_mut().map(|one| &mut one.value));
         }
@@ -95,7 +101,7 @@ impl Document {
 }
 
 /// Returns whether a host name is one that all unnamed hosts share, such as `localhost.localdomain`.
-fn is_localhost(name: &str) -> bool {
+pub(super) fn is_localhost(name: &str) -> bool {
     let first = name.split('.').next().unwrap_or_default();
     first.eq_ignore_ascii_case("localhost") || name == "(none)"
 }

@@ -15,6 +15,7 @@ pub mod apply;
 pub mod check;
 pub mod command;
 pub mod document;
+mod embedded;
 pub mod form;
 pub mod hook_record;
 mod host_addresses;
@@ -25,6 +26,7 @@ pub mod plan;
 mod prepare;
 pub mod quote;
 pub mod sources;
+mod specifiers;
 pub mod substitute;
 
 use crate::yaml::scalar;

@@ -12,6 +12,15 @@ pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 /// The record of the hooks that earlier runs wrote.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
+/// The hook files and templates that earlier runs wrote for `write_files`: a JSON object of their contents by path.
+pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
+
+/// The directory of the hook files.
+pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
+
+/// The document that `etcd-cloudinit.service` gets as a credential.
+pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
+
 /// The names of the services that earlier runs announced since the boot, one on each line.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 
@@ -46,7 +55,7 @@ pub fn secrets(service: &str) -> String {
 
 /// The file of a hook.
 pub fn hook(name: &str) -> String {
-    format!("/etc/etcd/hooks.d/{name}{HOOK_EXTENSION}")
+    format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
 }
 
 /// An absolute path without `.` and `..`, which never leads above `/`.

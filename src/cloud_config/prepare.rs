@@ -4,13 +4,13 @@ use super::addresses::Addresses;
 use super::check::{self, MODE};
 use super::document::{self, Document, Sections};
 use super::form::{self, Form};
-use super::merge::{HostState, Metadata};
+use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::node::Node;
 use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
 use super::plan::{self, Announcements, File, Notify, Plan, Step};
 use super::read;
 use super::report::Report;
-use super::substitute;
+use super::{embedded, specifiers, substitute};
 
 /// The input besides the document itself.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +53,15 @@ pub(super) fn prepare_with(
     let document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
             let substituted = substitute::substitute(&text, &context.addresses);
-            let node = read_nodes(&text, &substituted, report)?;
+            let mut node = read_nodes(&text, &substituted, report)?;
+            embedded::lift(
+                &mut node,
+                &text,
+                &context.addresses,
+                &context.sections,
+                report,
+            );
+            expand_specifiers(&mut node, context, report);
             document::parse(&node, &context.sections, report)
         }
         Form::Empty if context.metadata == Metadata::default() => return Some(Outcome::Nothing),
@@ -70,7 +78,13 @@ pub(super) fn prepare_with(
     let announcements = wanted
         .as_deref()
         .map(|wanted| Announcements { wanted, earlier });
-    let mut plan = plan::plan_with(&checked, announcements.as_ref(), &context.host.accounts);
+    let mut plan = plan::plan_with(
+        &checked,
+        announcements.as_ref(),
+        &context.host.accounts,
+        &context.host.hooks.recorded,
+    );
+    plan.keep_edits(&checked, context, read_file, report);
     plan.add_credentials(&merged.document, read_file, report);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
@@ -85,7 +99,7 @@ pub(super) fn prepare_with(
 
 /// Reads the substituted document. An error that the document as written has too is reported at its position
 /// there.
-fn read_nodes(written: &str, substituted: &str, report: &mut Report) -> Option<Node> {
+pub(super) fn read_nodes(written: &str, substituted: &str, report: &mut Report) -> Option<Node> {
     let (mut findings, mut findings_as_written) = (Report::default(), Report::default());
     let node = read::read(substituted, &mut findings);
     if node.is_none() && read::read(written, &mut findings_as_written).is_none() {
@@ -93,6 +107,29 @@ fn read_nodes(written: &str, substituted: &str, report: &mut Report) -> Option<N
     }
     report.append(findings);
     node
+}
+
+fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
+    let Context {
+        sections,
+        host,
+        metadata,
+        ..
+    } = context;
+    let chosen = node.get("hostname").and_then(Node::scalar);
+    let chosen = chosen
+        .filter(|_| sections.has_top("hostname"))
+        .or(metadata.hostname.as_deref());
+    let hostname = chosen.map(to_host_name).or_else(|| host.hostname.clone());
+    let hostname = hostname.filter(|name| !is_localhost(name));
+    if sections.has_top("coreos") {
+        specifiers::expand(
+            node,
+            hostname.as_deref(),
+            host.machine_id.as_deref(),
+            report,
+        );
+    }
 }
 
 fn write_environment(text: &str, addresses: &Addresses, plan: &mut Plan) {

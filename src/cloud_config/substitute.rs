@@ -7,6 +7,8 @@
 //! `$hostname` is replaced only in single values, and not as the start of a longer name such as `$hostname_f`: documents
 //! have both in their scripts.
 
+use twox_hash::XxHash3_64;
+
 use super::addresses::{Addresses, Kind};
 use crate::yaml::report::UNKNOWN;
 
@@ -49,17 +51,46 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
 /// The variable for the name of the host.
 pub(super) const HOSTNAME: &str = "$hostname";
 
+/// The variable for the name of the host as one DNS label.
+const HOST_LABEL: &str = "$hostlabel";
+
 /// Returns a value with the host name in place of its variable.
 pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {
+    substitute_name(value, HOSTNAME, hostname)
+}
+
+/// Returns a value with the DNS label of the host in place of its variable.
+pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
+    substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
+}
+
+/// Converts a host name to one lower-case DNS label. If that shortens it, a hash keeps the labels of two hosts apart.
+fn to_label(hostname: &str) -> String {
+    const BYTES_MAX: usize = 63;
+    let name = hostname.to_ascii_lowercase();
+    let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    let first = words
+        .map(|word| word.trim_matches('-'))
+        .find(|word| !word.is_empty())
+        .unwrap_or("host");
+    // CoreDNS takes `any` for a wildcard.
+    if first == name && name.len() <= BYTES_MAX && name != "any" {
+        return name;
+    }
+    let hash = format!("-{:08x}", XxHash3_64::oneshot(name.as_bytes()) >> 32);
+    format!("{first:.*}{hash}", BYTES_MAX - hash.len())
+}
+
+fn substitute_name(value: &str, variable: &str, hostname: Option<&str>) -> String {
     let unknown = unknown_hostname();
-    let mut parts = value.split(HOSTNAME);
+    let mut parts = value.split(variable);
     let mut replaced = String::from(parts.next().unwrap_or_default());
     for after in parts {
         if after.starts_with(is_name_character) {
-            replaced.push_str(HOSTNAME);
+            replaced.push_str(variable);
         } else if replaced.ends_with('\\') {
             replaced.pop();
-            replaced.push_str(HOSTNAME);
+            replaced.push_str(variable);
         } else {
             replaced.push_str(hostname.unwrap_or(&unknown));
         }
@@ -78,8 +109,8 @@ pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;
         let written = &value[at..=at + name.len()];
-        let is_variable =
-            written == HOSTNAME || Kind::ALL.into_iter().any(|kind| kind.name() == name);
+        let is_variable = [HOSTNAME, HOST_LABEL].contains(&written)
+            || Kind::ALL.into_iter().any(|kind| kind.name() == name);
         (name.starts_with(|c: char| !c.is_ascii_digit()) && !is_variable).then_some(written)
     })
 }

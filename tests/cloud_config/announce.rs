@@ -185,3 +185,55 @@ fn a_misspelled_placeholder_in_a_key_or_value_gets_a_warning() {
         }
     }
 }
+
+#[test]
+fn every_host_name_gives_a_dns_label_of_its_own() {
+    let host = Host::new(&case(""));
+    let text =
+        "#cloud-config\ncoreos:\n  announce: [{unit: web, key: /skydns/$hostlabel, value: x}]\n";
+    let label = |hostname: &str| {
+        fs::write(host.path("/etc/hostname"), hostname).expect("a file");
+        apply(&host, text, &[]);
+        let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
+        systemd::environment(&text)["ETCD_ANNOUNCE_KEY"].replace("/skydns/", "")
+    };
+    assert_eq!(["db-1", "DB1"].map(label), ["db-1", "db1"]);
+    let labels = [
+        &"x".repeat(64),
+        "any",
+        "_db1",
+        "db1-a",
+        "db1_a",
+        "db1.a",
+        "db1.b",
+    ]
+    .map(label);
+    for (index, one) in labels.iter().enumerate() {
+        let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '-');
+        assert!(
+            one.len() <= 63 && one.chars().all(is_allowed) && one != "any",
+            "{one}"
+        );
+        assert!(!labels[..index].contains(one), "{one}");
+    }
+    let output = run(&host, &text.replace("$hostlabel", "$hostname"), &[]);
+    assert!(stderr_of(&output).contains(":3: warning: CoreDNS cannot resolve"));
+}
+
+#[test]
+fn the_specifier_of_the_host_name_is_replaced_in_addresses() {
+    let host = Host::new(&case(""));
+    for section in [
+        "etcd: {peer-addr: '%H:2380'}",
+        "etcd2: {name: '%H', initial-advertise-peer-urls: 'http://%H:2380'}",
+    ] {
+        apply(
+            &host,
+            &format!("#cloud-config\ncoreos:\n  {section}\n"),
+            &[],
+        );
+        let path = host.path("/run/systemd/system/etcd.service.d/20-cloudinit.conf");
+        let text = fs::read_to_string(path).expect("a drop-in");
+        assert_eq!(systemd::environment(&text)["ETCD_PEER_ADDR"], "host1:2380");
+    }
+}

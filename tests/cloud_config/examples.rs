@@ -44,6 +44,10 @@ fn all_examples_are_valid() {
         let text = fs::read_to_string(&path).expect("text");
         let text = text.replace("@SECRET@", &secret).replace("@TOKEN@", &token);
         fs::write(filled.path().join(&name), &text).expect("a file");
+        assert!(
+            !text.contains("\ncoreos:"),
+            "cloud-init's schema refuses {name}"
+        );
         let needs_cloud_init = text.contains("\npackages:");
         let whole = (!needs_cloud_init).then(|| format!("--from-file {name}"));
         for options in whole.into_iter().chain([documented]) {

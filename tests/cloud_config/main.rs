@@ -12,6 +12,8 @@ mod case;
 mod command_line;
 mod credentials;
 mod documents;
+mod edits;
+mod embedded;
 mod examples;
 mod expected;
 mod http_server;

@@ -57,13 +57,24 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
             "key in coreos.announce has no text; remove it to use /services/NAME/HOSTNAME";
         report.error(key.position, message);
     }
+    if let Some(key) = get("key").filter(|key| key.value.starts_with("/skydns/"))
+        && key
+            .value
+            .contains(|c: char| c == '.' || c.is_ascii_uppercase())
+    {
+        let message = format!(
+            "CoreDNS cannot resolve the SRV target of {}, which has dots or capitals; use $hostlabel for the host",
+            quoted(&key.value)
+        );
+        report.warning(key.position, message);
+    }
     for name in ["key", "value"] {
         if let Some(setting) = get(name)
             && let Some(found) = find_placeholder(&setting.value)
         {
             let message = format!(
-                "{} in {name} of coreos.announce stays as it is written; only $hostname, $private_ipv4, $public_ipv4, \
-                 $private_ipv6 and $public_ipv6 are replaced",
+                "{} in {name} of coreos.announce stays as it is written; only $hostname, $hostlabel, $private_ipv4, \
+                 $public_ipv4, $private_ipv6 and $public_ipv6 are replaced",
                 quoted(found)
             );
             report.warning(setting.position, message);

@@ -88,7 +88,7 @@ fn path(entry: &FileEntry, report: &mut Report) -> Option<String> {
     Some(path)
 }
 
-fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>> {
+pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>> {
     let empty = Vec::new();
     let (written, position) = match &entry.content {
         Some(content) => (&content.value, content.position),

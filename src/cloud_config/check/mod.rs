@@ -16,6 +16,7 @@ mod variables;
 
 pub(super) use announce::{Announcement, announcements, is_service_name};
 pub use checked::Checked;
+pub(super) use files::content as decode_file;
 pub use files::{File, MODE};
 pub use hooks::HookChanges;
 pub use units::{DropIn, Unit, Verb};

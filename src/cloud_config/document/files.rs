@@ -22,7 +22,7 @@ pub struct FileEntry {
 
 const KEYS: &[&str] = &["content", "encoding", "owner", "path", "permissions"];
 
-pub(super) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
+pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
     const WHAT: &str = "a file";
     let mut file = FileEntry {
         position: node.position.without_column(),

@@ -15,6 +15,7 @@ pub use super::node::Located;
 pub(super) use announce::Announcement;
 use credentials::Credentials;
 pub use files::FileEntry;
+pub(super) use files::parse as parse_file;
 pub use hooks::{Hook, Setting};
 pub use units::{DropIn, Unit};
 pub use users::User;
@@ -142,7 +143,7 @@ impl Sections {
         Ok(Self(Some(chosen)))
     }
 
-    fn has_top(&self, name: &str) -> bool {
+    pub(super) fn has_top(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|chosen| {
             let covers = |one: &String| one.split('.').next() == Some(name);
             chosen.iter().any(covers)

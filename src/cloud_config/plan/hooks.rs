@@ -1,5 +1,7 @@
 //! The files of hooks, and the service that runs them.
 
+use std::collections::BTreeMap;
+
 use super::step::{Notify, Plan, Step};
 use crate::cloud_config::check::{HookChanges, Verb};
 use crate::cloud_config::hook_record::{self, HookFile};
@@ -12,14 +14,20 @@ impl Plan {
     /// Writes the hooks of the document and removes those that it no longer has.
     ///
     /// The record lists each file before it is written and until it is removed, so that an interrupted run
-    /// does not lose track of it.
-    pub(super) fn add_hooks(&mut self, hooks: &HookChanges) {
+    /// does not lose track of it. It keeps the `recorded` content until the file is replaced, which would otherwise look edited.
+    pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
-        if !hooks.write.is_empty() || !hooks.remove.is_empty() {
-            self.write_record(hooks.write.iter().chain(&hooks.remove));
+        let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
+        for hook in &mut before {
+            if let Some(content) = recorded.get(&hook.name) {
+                hook.content.clone_from(content);
+            }
+        }
+        if !before.is_empty() {
+            self.write_record(&before);
         }
         for hook in &hooks.write {
-            let content = hook.content.clone().into_bytes();
+            let content = [hook_record::HEADER, &hook.content].concat().into_bytes();
             self.write(paths::hook(&hook.name), content, notify());
         }
         for hook in &hooks.remove {
@@ -28,7 +36,7 @@ impl Plan {
             self.steps.push(Step::Remove { path, notify });
         }
         if !hooks.write.is_empty() {
-            if !hooks.remove.is_empty() {
+            if before != hooks.write {
                 self.write_record(&hooks.write);
             }
         } else if hooks.has_record {

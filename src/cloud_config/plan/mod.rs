@@ -2,6 +2,7 @@
 
 mod announce;
 mod credentials;
+mod edits;
 mod environment;
 mod files;
 mod hooks;
@@ -10,7 +11,7 @@ mod step;
 mod units;
 mod users;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use announce::Announcements;
 pub use environment::merge_environment;
@@ -23,7 +24,7 @@ use super::paths::HOOK_RECORD;
 
 /// Makes a plan of a checked document.
 pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
-    plan_with(checked, None, accounts)
+    plan_with(checked, None, accounts, &BTreeMap::new())
 }
 
 /// Makes a plan of a checked document and its announcements, unless those are to stay as they are.
@@ -31,6 +32,7 @@ pub(super) fn plan_with(
     checked: &Checked,
     announcements: Option<&Announcements<'_>>,
     accounts: &Accounts,
+    recorded_hooks: &BTreeMap<String, String>,
 ) -> Plan {
     let mut plan = Plan::default();
     plan.steps
@@ -50,7 +52,7 @@ pub(super) fn plan_with(
         plan.restart_if_changed(files::FLANNELD);
     }
     if let Some(hooks) = &checked.hooks {
-        plan.add_hooks(hooks);
+        plan.add_hooks(hooks, recorded_hooks);
     }
     if let Some(announcements) = announcements {
         plan.add_announcements(announcements, &checked.units);

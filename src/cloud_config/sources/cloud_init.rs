@@ -9,6 +9,8 @@ use super::error::SourceError;
 use super::loaded::{Loaded, read_if_exists};
 use super::metadata;
 use crate::cloud_config::form;
+use crate::cloud_config::paths::DOCUMENT;
+use crate::cloud_config::scalar::decode_base64;
 
 /// The directory where cloud-init stores the user-data of this boot.
 const DIRECTORY: &str = "var/lib/cloud/instance";
@@ -18,7 +20,7 @@ const DIRECTORY: &str = "var/lib/cloud/instance";
 ///
 /// # Errors
 ///
-/// - [`SourceError::Read`]: a file exists and cannot be read.
+/// - [`SourceError::Read`]: a file exists and cannot be read, or cloud-init has lost the embedded document.
 /// - [`SourceError::NoUserData`]: there is none.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = root.join(DIRECTORY);
@@ -31,6 +33,12 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         // cloud-init leaves that file empty if no part is a cloud-config.
         (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
             (path, is_meant_as_document(&given).then_some(given))
+        }
+        (Some((path, given)), Some((_, merged))) if has_lost_document(&given, &merged) => {
+            let error = std::io::Error::other(format!(
+                "cloud-init has dropped the item of {DOCUMENT}; see cloud-init status --long, and put all write_files into one part"
+            ));
+            return Err(SourceError::Read { path, error });
         }
         (Some((_, given)), Some((path, merged)))
             if !form::is_cloud_config(&given) && form::is_cloud_config(&merged) =>
@@ -62,7 +70,33 @@ fn is_meant_as_document(given: &[u8]) -> bool {
     let mut lines = text
         .split(|byte| *byte == b'\n')
         .take_while(|line| !is_script(line));
-    form::is_cloud_config(text) || lines.any(|line| line.starts_with(b"coreos:"))
+    form::is_cloud_config(text) || has_item(text) || lines.any(|line| line.starts_with(b"coreos:"))
+}
+
+/// Returns whether a template or a MIME message embeds a document that the merged cloud-config lacks. cloud-init skips a part
+/// that is not valid YAML, and the `write_files` of one part replaces that of the parts before it.
+fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
+    let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
+    let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");
+    let bodies = text
+        .split("\n--")
+        .filter_map(|part| part.split_once("\n\n"));
+    let mut parts = bodies.filter_map(|(_, body)| decode_base64(body).ok());
+    !form::is_cloud_config(given)
+        && !String::from_utf8_lossy(merged).contains(DOCUMENT)
+        && (has_item(text.as_bytes()) || parts.any(|part| has_item(&part)))
+}
+
+/// Returns whether a text has the path of the embedded document, outside a script and before any condition of a template.
+fn has_item(text: &[u8]) -> bool {
+    let lines = text
+        .split(|byte| *byte == b'\n')
+        .map(String::from_utf8_lossy);
+    let mut lines = lines.take_while(|line| !line.contains("{% if") && !line.contains("{%- if"));
+    let is_item = |line: &str| {
+        line.contains("path:") && line.contains(DOCUMENT) && !line.trim_start().starts_with('#')
+    };
+    !is_script(text) && lines.any(|line| is_item(&line))
 }
 
 fn is_script(text: &[u8]) -> bool {

@@ -2,6 +2,7 @@
 
 mod cloud_init;
 mod config_drive;
+mod credential;
 mod error;
 mod loaded;
 pub(super) mod metadata;
@@ -12,10 +13,7 @@ use std::path::Path;
 pub use error::SourceError;
 pub use loaded::Loaded;
 
-use loaded::{read, read_if_exists};
-
-/// The credential with a document.
-const CREDENTIAL: &str = "etcd.cloud-config";
+use loaded::read;
 
 /// The source of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,18 +52,7 @@ impl Source {
             }),
             Self::Url(url) => url::load(url),
             Self::CloudInit => cloud_init::load(root),
-            Self::Credentials => {
-                let directory = std::env::var_os("CREDENTIALS_DIRECTORY").unwrap_or_default();
-                let path = Path::new(&directory).join(CREDENTIAL);
-                match read_if_exists(&path)? {
-                    Some(bytes) => Ok(Loaded {
-                        name: format!("credential {CREDENTIAL}"),
-                        bytes: Some(bytes),
-                        ..Loaded::default()
-                    }),
-                    None => cloud_init::load(root),
-                }
-            }
+            Self::Credentials => credential::load(root),
             Self::ConfigDrive(directory) => config_drive::load(directory, root),
             Self::ProcCmdline => {
                 let path = root.join("proc/cmdline");

@@ -1,0 +1,264 @@
+//! The document that user-data embeds in `write_files`, since the schema of cloud-init has no `coreos` section; pure.
+
+use super::addresses::Addresses;
+use super::document::{self, FileEntry, Sections};
+use super::form::{self, Form};
+use super::node::{Node, Value};
+use super::paths::{self, DOCUMENT};
+use super::prepare::read_nodes;
+use super::report::{Position, Report, quoted};
+use super::{check, read, substitute};
+
+/// The keys that cloud-init takes in an item of `write_files`.
+const KEYS: &[&str] = &[
+    "append",
+    "content",
+    "defer",
+    "encoding",
+    "owner",
+    "path",
+    "permissions",
+    "source",
+];
+
+/// An embedded document.
+pub(super) struct Embedded {
+    /// The file as cloud-init writes it.
+    pub(super) content: Vec<u8>,
+    /// Whether the user-data has a top-level `coreos` section too.
+    pub(super) has_rival: bool,
+}
+
+/// Moves the `coreos` section of the embedded document to the top level of `outer`, the substituted nodes of `text`.
+pub(super) fn lift(
+    outer: &mut Node,
+    text: &str,
+    addresses: &Addresses,
+    sections: &Sections,
+    report: &mut Report,
+) {
+    let written = read::read_first(text).map_or_else(|_| outer.clone(), |(node, _)| node);
+    let item = find_item(&written);
+    if let Some(item) = item {
+        restore_variables(outer, item);
+    }
+    if !sections.has_top("coreos") {
+        return;
+    }
+    match (item, outer.get("coreos")) {
+        (None, Some(_)) => {}
+        (None, None) => report_misplaced(&written, &list_items(&written), report),
+        (Some(item), Some(_)) => report.warning(
+            item.position.without_column(),
+            format!("{DOCUMENT} overrides the top-level coreos section at each boot; keep only one of them"),
+        ),
+        (Some(item), None) => {
+            let inner = read_item(item, text, addresses, report);
+            if let (Some(inner), Value::Map(pairs)) = (inner, &mut outer.value) {
+                pairs.extend(select_sections(&inner, report));
+            }
+        }
+    }
+}
+
+/// Returns the document that user-data embeds.
+pub(super) fn extract(user_data: &[u8]) -> Option<Embedded> {
+    let Form::CloudConfig(text) = form::detect(user_data, &mut Report::default())? else {
+        return None;
+    };
+    let (node, _) = read::read_first(&text).ok()?;
+    Some(Embedded {
+        content: decode(find_item(&node)?),
+        has_rival: node.get("coreos").is_some(),
+    })
+}
+
+/// Returns whether a text has a line that begins a `coreos` section.
+pub(super) fn has_section(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text).replace(['"', '\'', ' '], "");
+    text.split(['\n', '{'])
+        .any(|line| line.starts_with("coreos:"))
+}
+
+fn list_items(document: &Node) -> Vec<&Node> {
+    let unused = &mut Report::default();
+    let entries = document.entries("", unused).into_iter();
+    let sections = entries.filter(|entry| entry.name == "write_files");
+    sections
+        .flat_map(|entry| entry.value.items("", unused))
+        .collect()
+}
+
+fn find_item(document: &Node) -> Option<&Node> {
+    list_items(document)
+        .into_iter()
+        .rfind(|item| has_path(item))
+}
+
+fn has_path(item: &Node) -> bool {
+    let path = item.get("path").and_then(Node::scalar).map(paths::clean);
+    // systemd also reads /run/credstore.
+    path.is_some_and(|path| path.replacen("/run/", "/etc/", 1) == DOCUMENT)
+}
+
+fn to_entry(item: &Node) -> FileEntry {
+    document::parse_file(item, &mut Report::default()).unwrap_or_default()
+}
+
+fn decode(item: &Node) -> Vec<u8> {
+    check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
+}
+
+/// Puts the item back as it was written: its addresses are replaced at each boot, when the file is read.
+fn restore_variables(outer: &mut Node, written: &Node) {
+    let Value::Map(pairs) = &mut outer.value else {
+        return;
+    };
+    for (_, section) in pairs {
+        if let Value::List(items) = &mut section.value {
+            for item in items.iter_mut().filter(|item| has_path(item)) {
+                item.clone_from(written);
+            }
+        }
+    }
+}
+
+/// Reports an embedded document that a typo keeps from its file. Without it, the host would start an open cluster of its own.
+fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
+    if let Value::List(children) = &node.value {
+        children
+            .iter()
+            .for_each(|child| report_misplaced(child, items, report));
+    }
+    for (_, child) in node.pairs() {
+        report_misplaced(child, items, report);
+    }
+    let content = decode(node);
+    let is_document = form::is_cloud_config(&content) && has_section(&content);
+    let has_name = |(_, value): &(Node, Node)| value.scalar() == Some(DOCUMENT);
+    if !is_document && !node.pairs().iter().any(has_name) {
+        return;
+    }
+    let is_item =
+        items.iter().any(|item| std::ptr::eq(*item, node)) && node.find_duplicate().is_none();
+    let path = to_entry(node)
+        .path
+        .filter(|path| is_item && path.value.contains('/'));
+    let Some(path) = path else {
+        let message = format!(
+            "this document is not applied; expected an item of write_files with path: {DOCUMENT}"
+        );
+        return report.error(node.position.without_column(), message);
+    };
+    let message = format!(
+        "the coreos section in {} is not applied; expected path: {DOCUMENT}",
+        quoted(&path.value)
+    );
+    if path.value.contains("credstore") || path.value.contains("etcd.cloud-config") {
+        report.error(path.position, message);
+    } else {
+        // It may be the user-data of other hosts.
+        report.note(path.position, message);
+    }
+}
+
+/// Checks the item, and reads its content into nodes that have their positions in `outer`.
+fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Report) -> Option<Node> {
+    let entry = to_entry(item);
+    for key in item
+        .other_keys(KEYS)
+        .filter(|key| key.plain() != Some("<<"))
+        .chain(item.find_duplicate())
+    {
+        let name = quoted(key.scalar().unwrap_or_default());
+        let message = format!(
+            "unexpected key {name} in the item of {DOCUMENT}; expected path, permissions and content, once each"
+        );
+        report.error(key.position.without_column(), message);
+    }
+    let mode = entry.permissions.as_ref();
+    // cloud-init prints an unquoted 0600 or 0400 in decimal when it merges user-data.
+    if !mode.is_some_and(|mode| {
+        mode.value.ends_with("00") || ["384", "256"].contains(&mode.value.as_str())
+    }) {
+        let message = format!("{DOCUMENT} may hold secrets; set permissions: \"0600\"");
+        report.warning(mode.map_or(entry.position, |mode| mode.position), message);
+    }
+    let start = item
+        .get("content")
+        .unwrap_or(item)
+        .position
+        .without_column();
+    let content = check::decode_file(&entry, report)?;
+    let Some(Form::CloudConfig(text)) = form::detect(&content, &mut Report::default()) else {
+        let message = format!(
+            "{DOCUMENT} is no cloud-config; expected content: | and below it the line #cloud-config"
+        );
+        return report.reject(start, message);
+    };
+    let read = |text: &str, report: &mut Report| {
+        read_nodes(text, &substitute::substitute(text, addresses), report)
+    };
+    let node = if let Some(aligned) = align(&text, outer, start.line) {
+        read(&aligned, report)?
+    } else {
+        let mut found = Report::default();
+        let node = read(&text, &mut found);
+        for finding in found.findings() {
+            report.error(start, format!("in this content: {}", finding.message));
+        }
+        let mut node = node?;
+        move_to(&mut node, start);
+        node
+    };
+    if node.get("coreos").is_none() {
+        report.error(start, format!("{DOCUMENT} has no coreos section"));
+    }
+    Some(node)
+}
+
+/// Pads a literal block to the lines and columns that it has below line `start` of `outer`. Returns none for other scalars.
+fn align(block: &str, outer: &str, start: usize) -> Option<String> {
+    let mut indent = outer
+        .lines()
+        .nth(start)?
+        .strip_suffix(block.lines().next()?)?;
+    if !indent.trim().is_empty() {
+        return None;
+    }
+    // A document marker must stay in the first column.
+    if block.contains("\n---") || block.contains("\n...") {
+        indent = "";
+    }
+    let lines = block.split_inclusive('\n').flat_map(|line| [indent, line]);
+    Some("\n".repeat(start) + &lines.collect::<String>())
+}
+
+fn move_to(node: &mut Node, position: Position) {
+    node.position = position;
+    if let Value::List(items) = &mut node.value {
+        items.iter_mut().for_each(|item| move_to(item, position));
+    } else if let Value::Map(pairs) = &mut node.value {
+        for (key, value) in pairs {
+            move_to(key, position);
+            move_to(value, position);
+        }
+    }
+}
+
+/// Returns `coreos` and the unknown keys, which are then checked like those of any document.
+fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
+    let mut pairs = inner.pairs().to_vec();
+    pairs.retain(|(key, _)| {
+        let Some(name) = key.scalar().filter(|name| *name != "coreos") else {
+            return true;
+        };
+        let message = format!(
+            "{} is ignored: only coreos is applied from {DOCUMENT}",
+            quoted(name)
+        );
+        report.warning(key.position.without_column(), message);
+        Sections::from_names([name]).is_err()
+    });
+    pairs
+}

@@ -1,0 +1,133 @@
+//! Protection of the hook files and templates that were edited on the host.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+
+use fancy_regex::{Regex, escape};
+
+use super::step::{Notify, Plan, Step};
+use crate::cloud_config::Context;
+use crate::cloud_config::addresses::Kind;
+use crate::cloud_config::check::Checked;
+use crate::cloud_config::hook_record::{HostHooks, strip_header};
+use crate::cloud_config::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
+use crate::cloud_config::report::{Position, Report};
+
+impl Plan {
+    /// Leaves out the writes that would undo an edit although the document has not changed that file.
+    pub(in crate::cloud_config) fn keep_edits(
+        &mut self,
+        checked: &Checked,
+        context: &Context,
+        read_file: &dyn Fn(&str) -> Option<String>,
+        report: &mut Report,
+    ) {
+        let hooks = &context.host.hooks;
+        let own = Vec::from_iter(
+            Kind::ALL
+                .into_iter()
+                .filter_map(|kind| context.addresses.get(kind)),
+        );
+        let earlier: BTreeMap<String, String> =
+            serde_json::from_str(&read_file(FILE_RECORD).unwrap_or_default()).unwrap_or_default();
+        let mut record = earlier.clone();
+        for step in std::mem::take(&mut self.steps) {
+            let Step::Write(mut file) = step else {
+                self.steps.push(step);
+                continue;
+            };
+            let path = file.path.clone();
+            let is_listed = checked.files.iter().any(|listed| listed.path == path);
+            if !(path.starts_with(HOOK_DIRECTORY)
+                || is_listed && is_template(&path, checked, hooks))
+            {
+                self.steps.push(Step::Write(file));
+                continue;
+            }
+            let text = String::from_utf8_lossy(&file.content).into_owned();
+            let new = strip_header(&text);
+            if is_listed {
+                record.insert(path.clone(), new.to_owned());
+            }
+            let generated = hooks
+                .recorded
+                .iter()
+                .find(|(name, _)| paths::hook(name) == path);
+            let written = generated.map(|(_, content)| content).or(earlier.get(&path));
+            match read_file(&path).as_deref().map(strip_header) {
+                None => {}
+                // At most the header is new, which is no reason to restart the hooks.
+                Some(current) if current == new => {
+                    if read_file(&path).as_ref() != Some(&text) {
+                        file.notify = Notify::Nothing;
+                    }
+                }
+                Some(current) if written.is_some_and(|written| written == current) => {}
+                // Releases before 0.3.0 kept no record of `write_files`.
+                Some(_) if written.map_or(is_listed, |written| is_same(written, new, &own)) => {
+                    let message = format!(
+                        "{path} was changed on this host, and is kept; remove it to get the document's version"
+                    );
+                    report.warning(Position::default(), message);
+                    continue;
+                }
+                Some(current) => {
+                    let copy = format!("{path}.edited");
+                    let message = format!(
+                        "{path} was changed on this host and in the document; the host's version is saved as {copy}"
+                    );
+                    report.warning(Position::default(), message);
+                    self.write_private(copy, current, Notify::Nothing);
+                }
+            }
+            self.steps.push(Step::Write(file));
+        }
+        if record != earlier {
+            let text = serde_json::json!(record).to_string();
+            self.write_private(FILE_RECORD.to_owned(), &text, Notify::Nothing);
+        }
+    }
+}
+
+/// Returns whether a hook of the document or of the host has this path as the `source` of a template.
+fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
+    let generated = checked.hooks.iter().flat_map(|hooks| &hooks.write);
+    let listed = checked
+        .files
+        .iter()
+        .filter(|file| file.path.starts_with(HOOK_DIRECTORY));
+    let texts = (generated.map(|hook| hook.content.as_bytes()))
+        .chain(listed.map(|file| file.content.as_slice()))
+        .chain(host.files.values().flatten().map(String::as_bytes));
+    let mut hooks = texts.filter_map(|text| serde_yaml::from_slice::<serde_yaml::Value>(text).ok());
+    hooks.any(|hook| {
+        let templates = hook["templates"].as_sequence().into_iter().flatten();
+        let mut sources = templates.filter_map(|template| template["source"].as_str());
+        sources.any(|source| {
+            paths::clean(&Path::new(HOOK_DIRECTORY).join(source).to_string_lossy()) == path
+        })
+    })
+}
+
+/// Returns whether two texts differ at most in the addresses of this host, which may change from boot to boot.
+fn is_same(old: &str, new: &str, own: &[IpAddr]) -> bool {
+    let is_same_line = |(old, new): (&str, &str)| {
+        old == new || {
+            let pattern = own
+                .iter()
+                .fold(escape(new).into_owned(), |pattern, address| {
+                    let any = if address.is_ipv4() {
+                        r"\d+(\.\d+){3}"
+                    } else {
+                        "[0-9a-f]*:[0-9a-f:]+"
+                    };
+                    pattern.replace(&*escape(&address.to_string()), any)
+                });
+            Regex::new(&format!("^{pattern}$"))
+                .is_ok_and(|pattern| pattern.is_match(old).unwrap_or(false))
+        }
+    };
+    let (old, new) = (old.split('\n'), new.split('\n'));
+    old.clone().count() == new.clone().count() && old.zip(new).all(is_same_line)
+}

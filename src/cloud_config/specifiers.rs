@@ -1,0 +1,55 @@
+//! `%H` and `%m` in the addresses of etcd, which coreos-cloudinit left to systemd. etcd itself expands those in its name.
+
+use super::node::{Node, Value};
+use super::report::Report;
+
+/// Replaces the specifiers in the addresses and URLs of `coreos.etcd` and `coreos.etcd2`.
+pub(super) fn expand(
+    document: &mut Node,
+    hostname: Option<&str>,
+    machine_id: Option<&str>,
+    report: &mut Report,
+) {
+    let is_address = |name: &str| {
+        ["addr", "urls", "cluster"]
+            .iter()
+            .any(|end| name.ends_with(end))
+    };
+    let options = select(document, |name| name == "coreos")
+        .flat_map(|coreos| select(coreos, |name| matches!(name, "etcd" | "etcd2")))
+        .flat_map(|etcd| select(etcd, is_address));
+    for Node { position, value } in options {
+        let Value::Scalar { text, .. } = value else {
+            continue;
+        };
+        for (specifier, value, what) in [
+            ("%H", hostname, "host name"),
+            ("%m", machine_id, "machine id"),
+        ] {
+            // In brackets, % begins the zone of an IPv6 address.
+            if !text.contains(specifier) || text.contains('[') {
+                continue;
+            }
+            match value {
+                Some(value) => *text = text.replace(specifier, value),
+                None => report.error(
+                    position.without_column(),
+                    format!("{specifier} is not known: this host has no {what} of its own; use $private_ipv4"),
+                ),
+            }
+        }
+    }
+}
+
+/// Returns the values of a mapping whose keys match.
+fn select(node: &mut Node, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = &mut Node> {
+    let pairs = if let Value::Map(pairs) = &mut node.value {
+        pairs.as_mut_slice()
+    } else {
+        &mut []
+    };
+    let wanted = pairs
+        .iter_mut()
+        .filter(move |(key, _)| key.scalar().is_some_and(is_wanted));
+    wanted.map(|(_, value)| value)
+}

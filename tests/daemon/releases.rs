@@ -18,8 +18,8 @@ use crate::v3_keys::{Keys, encode};
 type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-const WITH_V3: Release = ("cbf6df6", 3, 3);
-const RELEASES: [Release; 3] = [FIRST, ("7bf539a", 2, 1), WITH_V3];
+const WITH_V3: [Release; 2] = [("cbf6df6", 3, 3), ("65ddf17c", 4, 4)];
+const RELEASES: [Release; 4] = [FIRST, ("7bf539a", 2, 1), WITH_V3[0], WITH_V3[1]];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";
 
@@ -322,15 +322,16 @@ fn discovery_tokens_are_kept() {
     }
 }
 
+/// Pairs each release with its export and its backup.
+fn with_files(releases: &[Release]) -> impl Iterator<Item = (Release, &'static str)> {
+    let files = |release: &Release| [(*release, "export.json"), (*release, "backup.snap")];
+    releases.iter().flat_map(files)
+}
+
 #[test]
 fn exports_and_backups_are_imported() {
-    for (release, file) in [
-        (FIRST, "export.json"),
-        (RELEASES[1], "export.json"),
-        (RELEASES[1], "backup.snap"),
-        (WITH_V3, "export.json"),
-        (WITH_V3, "backup.snap"),
-    ] {
+    // The first release had no backups.
+    for (release, file) in with_files(&RELEASES[1..]).chain([(FIRST, "export.json")]) {
         let cluster = Cluster::start(1);
         unpack(release, "--exclude='*.etcd'", cluster.directory());
         succeed(
@@ -391,35 +392,40 @@ fn assert_v3_whole(fixture: &Fixture, has_history: bool) {
 
 #[test]
 fn v3_keys_leases_users_and_hooks_continue() {
-    let mut fixture = Fixture::new(WITH_V3, "v3", 1);
-    for _ in 0..2 {
-        fixture.restart_whole();
-        assert_v3_whole(&fixture, true);
+    for release in WITH_V3 {
+        let mut fixture = Fixture::new(release, "v3", 1);
+        for _ in 0..2 {
+            fixture.restart_whole();
+            assert_v3_whole(&fixture, true);
+        }
+        let line = "-u root:pw hook run --all --dir hooks.d --state-dir hooks";
+        let arguments: Vec<_> = line.split(' ').collect();
+        let client = fixture.cluster.members[0].client;
+        let _hooks = Watcher::start(fixture.cluster.directory(), &[client], &arguments);
+        wait_for_lines(&fixture.path("v2.log"), &["set /a/unhandled"]);
+        let missed = ["set /a/unhandled", "delete /a/handled"];
+        wait_for_lines(&fixture.path("v3.log"), &missed);
     }
-    let line = "-u root:pw hook run --all --dir hooks.d --state-dir hooks";
-    let arguments: Vec<_> = line.split(' ').collect();
-    let client = fixture.cluster.members[0].client;
-    let _hooks = Watcher::start(fixture.cluster.directory(), &[client], &arguments);
-    wait_for_lines(&fixture.path("v2.log"), &["set /a/unhandled"]);
-    let missed = ["set /a/unhandled", "delete /a/handled"];
-    wait_for_lines(&fixture.path("v3.log"), &missed);
 }
 
 #[test]
 fn a_backup_with_v3_keys_is_restored() {
-    let mut fixture = Fixture::new(WITH_V3, "v3", 1);
-    let restore = "rm -r m0.etcd; ctl snapshot restore backup.snap --name m0 --data-dir m0.etcd";
-    succeed(&fixture.cluster, restore);
-    fixture.cluster.members[0].start();
-    assert_v3_whole(&fixture, false);
+    for release in WITH_V3 {
+        let mut fixture = Fixture::new(release, "v3", 1);
+        let restore =
+            "rm -r m0.etcd; ctl snapshot restore backup.snap --name m0 --data-dir m0.etcd";
+        succeed(&fixture.cluster, restore);
+        fixture.cluster.members[0].start();
+        assert_v3_whole(&fixture, false);
+    }
 }
 
 #[test]
 fn v3_keys_and_leases_are_imported() {
-    for file in ["export.json", "backup.snap"] {
+    for (release, file) in with_files(&WITH_V3) {
         let cluster = Cluster::start(1);
         let only_files = "--strip-components=1 v3/export.json v3/backup.snap";
-        unpack(WITH_V3, only_files, cluster.directory());
+        unpack(release, only_files, cluster.directory());
         let script = format!("ctl import {file}; ctl export again.json");
         succeed(&cluster, &script);
         let content = |name| {
@@ -439,7 +445,7 @@ fn v3_keys_and_leases_are_imported() {
 
 #[test]
 fn the_log_of_a_release_is_protected_once_it_was_opened() {
-    let mut fixture = Fixture::new(WITH_V3, "cluster", 4);
+    let mut fixture = Fixture::new(WITH_V3[0], "cluster", 4);
     // Without a quorum it appends nothing.
     fixture.cluster.members[0].start();
     crate::healing::wait_for_witness(&fixture.cluster, 0);

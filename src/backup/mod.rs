@@ -18,7 +18,7 @@ use crate::host::Failure;
 use crate::store::image::{ImageError, Outline};
 use crate::store::lossy;
 use crate::store::{Listing, Path as Key, Store};
-use crate::wal::{InvalidSnapshot, SnapshotMeta};
+use crate::wal::{InvalidSnapshot, SNAPSHOT_VERSION, SnapshotMeta};
 pub(crate) use file::open;
 pub(crate) use v3::V3Summary;
 
@@ -73,6 +73,17 @@ impl BackupError {
     /// Whether the file is one of another kind, not a damaged backup.
     pub fn is_other_kind(&self) -> bool {
         matches!(self, Self::Invalid(_, InvalidSnapshot::NotASnapshot))
+    }
+
+    /// Returns the format of a backup whose checksum is right, but which only a later release can decode.
+    pub(crate) fn later_format(&self) -> Option<u32> {
+        match *self {
+            Self::Invalid(_, InvalidSnapshot::Newer(format)) => Some(format),
+            Self::Image(_, ImageError::Version(format)) if format > SNAPSHOT_VERSION => {
+                Some(format)
+            }
+            Self::Unreadable(..) | Self::Invalid(..) | Self::Image(..) => None,
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Backups: saved while clients write, checked, and restored.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -202,4 +204,61 @@ fn a_part_of_a_backup_is_imported_into_a_running_cluster() {
     let refused = etcdctl(Some(member), &["import", path]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused).contains("is damaged"), "{}", text(&refused));
+}
+
+/// Starts a server that responds to each request with this file.
+fn serve_backup(file: Vec<u8>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("bound");
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut head = BufReader::new(&stream).lines().map_while(Result::ok);
+            head.find(String::is_empty);
+            let length = file.len();
+            let head =
+                format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
+            let _ = stream.write_all(&[head.as_bytes(), &file].concat());
+        }
+    });
+    address
+}
+
+#[test]
+fn a_backup_of_a_later_release_is_kept_if_its_checksum_is_right() {
+    let cluster = Cluster::start(1);
+    let backup = cluster.directory().join("backup.snap");
+    let path = backup.to_str().expect("text");
+    etcdctl(Some(&cluster.members[0]), &["snapshot", "save", path]);
+    let read = || std::fs::read(&backup).expect("a backup");
+    let save = |file: &[u8]| {
+        let peers = format!("--peers={}", serve_backup(file.to_vec()));
+        etcdctl(None, &["--no-sync", &peers, "snapshot", "save", path])
+    };
+    let original = read();
+    // The file and the image each have a version after their magic.
+    for magic in [b"oxetcd.s", b"oxestore"] {
+        let (before, mut later) = (read(), original.clone());
+        let at = later.windows(8).position(|bytes| bytes == magic);
+        later[at.expect("the magic") + 8] = 99;
+        let refused = save(&later);
+        assert!(
+            !refused.status.success() && text(&refused).contains("checksum is wrong"),
+            "{refused:?}"
+        );
+        assert_eq!(read(), before);
+
+        let (content, sum) = later.split_last_chunk_mut().expect("a checksum");
+        *sum = crc32c::crc32c(content).to_le_bytes();
+        let saved = save(&later);
+        assert!(
+            saved.status.success() && text(&saved).contains("later release"),
+            "{saved:?}"
+        );
+        assert_eq!(read(), later);
+        let status = etcdctl(None, &["snapshot", "status", path]);
+        assert!(
+            !status.status.success() && text(&status).contains("format 99"),
+            "{status:?}"
+        );
+    }
 }

@@ -150,18 +150,10 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
     };
     let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
     download(session, next.file(), &complete, matches.get_flag("local")).await?;
-    let backup = Description::read_from(&complete, next.file());
-    let backup = backup.map_err(|error| Exit::usage(format!("not saved: {error}")))?;
-    let summary = &backup.summary;
+    let (content, mut json) = verify_download(&complete, next.file())?;
     next.commit().map_err(cannot_write(&complete))?;
-    let Summary { index, keys, .. } = *summary;
-    let (path, size) = (complete.display(), table::format_bytes(summary.bytes));
-    let text = format!(
-        "saved {path}: {} at index {index}, {size}{}\n",
-        counted(keys, "key", "keys"),
-        describe_v3(backup.v3)
-    );
-    let mut json = to_json(&backup);
+    let path = complete.display();
+    let text = format!("saved {path}: {content}\n");
     json["file"] = json!(complete);
     session.output.print_result(&text, &json)?;
     match args::read_number(matches, "keep") {
@@ -174,6 +166,32 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
         None => {}
     }
     Ok(())
+}
+
+/// Verifies a downloaded backup, and describes it as text and as JSON.
+///
+/// The checksum suffices for one of a later release, so that upgrading the members does not stop the backups of other hosts.
+fn verify_download(path: &Path, file: &File) -> Result<(String, Value), Exit> {
+    let bytes = file.metadata().map_err(cannot_write(path))?.len();
+    let size = table::format_bytes(bytes);
+    match Description::read_from(path, file) {
+        Ok(backup) => {
+            let Summary { index, keys, .. } = backup.summary;
+            let (keys, v3) = (counted(keys, "key", "keys"), describe_v3(backup.v3));
+            let text = format!("{keys} at index {index}, {size}{v3}");
+            Ok((text, to_json(&backup)))
+        }
+        Err(error) => {
+            let Some(format) = error.later_format() else {
+                return Err(Exit::usage(format!("not saved: {error}")));
+            };
+            stderr::line(format_args!(
+                "warning: the backup is of a later release, so only its checksum was verified; upgrade etcdctl to read or restore it"
+            ));
+            let text = format!("format {format}, {size}");
+            Ok((text, json!({"format": format, "bytes": bytes})))
+        }
+    }
 }
 
 /// Writes a member's snapshot to the file that will become `path`.

@@ -19,7 +19,7 @@ pub enum InvalidSnapshot {
     /// They do not begin like one.
     #[error("not a snapshot file of oxetcd")]
     NotASnapshot,
-    /// A later version of this format.
+    /// An intact file with a later version of this format.
     #[error(
         "written by a later version of oxetcd (format {0}, this version reads {SNAPSHOT_VERSION})"
     )]
@@ -113,9 +113,6 @@ fn check<E>(
     }
     let short = InvalidSnapshot::WrongLength;
     let version = fields.u32().ok_or(short)?;
-    if version > SNAPSHOT_VERSION {
-        return Err(InvalidSnapshot::Newer(version).into());
-    }
     let meta_bytes = fields.u32().ok_or(short)? as usize;
     let meta = fields.bytes(meta_bytes).ok_or(short)?;
     let start = FIXED_BYTES + meta_bytes;
@@ -130,8 +127,14 @@ fn check<E>(
     for chunk in read_chunks(input, 0..length - 4) {
         sum = crc32c::crc32c_append(sum, &chunk?);
     }
+    if trailer.u32() != Some(sum) {
+        return Err(InvalidSnapshot::Damaged.into());
+    }
+    // All versions have this layout, so a later one is known to be intact.
+    if version > SNAPSHOT_VERSION {
+        return Err(InvalidSnapshot::Newer(version).into());
+    }
     let meta = Fields::new(meta).snapshot_meta();
-    let meta = meta.filter(|_| trailer.u32() == Some(sum));
     Ok((meta.ok_or(InvalidSnapshot::Damaged)?, start))
 }
 

@@ -44,7 +44,7 @@ fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
     assert!(
         std::fs::read(snapshot)
             .expect("a file")
-            .starts_with(b"oxetcd.s\x04\0\0\0")
+            .starts_with(b"oxetcd.s\x05\0\0\0")
     );
 }
 

@@ -29,6 +29,11 @@ impl Permissions {
         self.read.is_empty() && self.write.is_empty()
     }
 
+    /// Returns each pattern once.
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &String> {
+        self.read.union(&self.write)
+    }
+
     /// Whether a key may be used in this way.
     pub(super) fn permits(&self, need: Need, key: &str) -> bool {
         match need {

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Principal, ROOT, Rules};
+use super::{Permissions, Principal, ROOT, Rules};
 
 /// A range of v3 keys, spelled as in requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +33,14 @@ impl KeyRange {
         Self {
             key: Bytes::copy_from_slice(key),
             end: end.into(),
+        }
+    }
+
+    /// Returns the range of the keys that a path of a role matches.
+    pub(crate) fn of_pattern(pattern: &str) -> Self {
+        match pattern.strip_suffix('*') {
+            Some(prefix) => Self::prefix(prefix.as_bytes()),
+            None => Self::single(Bytes::copy_from_slice(pattern.as_bytes())),
         }
     }
 
@@ -92,11 +100,18 @@ impl Permission {
             .into_iter()
             .find(|permission| *permission as i32 == number)
     }
+
+    fn includes(self, need: Self) -> bool {
+        self == need || self == Self::ReadWrite
+    }
 }
 
 /// The v3 ranges of each role that has any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Grants(pub(crate) BTreeMap<String, BTreeMap<KeyRange, Permission>>);
+
+/// New permissions for ranges of one role; `None` removes a range.
+pub(crate) type RangeChanges = BTreeMap<KeyRange, Option<Permission>>;
 
 /// The rights of one caller in the v3 keyspace.
 pub(crate) enum Rights<'a> {
@@ -120,6 +135,36 @@ impl Grants {
     pub(crate) fn of_role(&self, role: &str) -> impl Iterator<Item = (&KeyRange, Permission)> {
         let ranges = self.0.get(role).into_iter().flatten();
         ranges.map(|(range, permission)| (range, *permission))
+    }
+
+    /// Returns the changes that grant a role the keys of some paths, and then revoke those of others.
+    pub(crate) fn follow_paths(
+        &self,
+        role: &str,
+        grant: &Permissions,
+        revoke: &Permissions,
+    ) -> RangeChanges {
+        let change = |pattern: &String| {
+            let range = KeyRange::of_pattern(pattern);
+            let old = self.0.get(role).and_then(|all| all.get(&range)).copied();
+            let rights = [
+                (Permission::Read, &grant.read, &revoke.read),
+                (Permission::Write, &grant.write, &revoke.write),
+            ];
+            let [read, write] = rights.map(|(right, more, less)| {
+                let has = more.contains(pattern) || old.is_some_and(|old| old.includes(right));
+                (has && !less.contains(pattern)).then_some(right)
+            });
+            let new = read
+                .and(write)
+                .map_or(read.or(write), |_| Some(Permission::ReadWrite));
+            (new != old).then_some((range, new))
+        };
+        grant
+            .patterns()
+            .chain(revoke.patterns())
+            .filter_map(change)
+            .collect()
     }
 
     /// Returns the rights of `caller`.

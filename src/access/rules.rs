@@ -118,6 +118,26 @@ impl Rules {
         }
     }
 
+    /// Returns whether a change updates a role that has all the paths that it grants, and none that it revokes.
+    pub(crate) fn has_paths_of(&self, change: &Change) -> bool {
+        let Change::UpdateRole {
+            name,
+            grant,
+            revoke,
+        } = change
+        else {
+            return false;
+        };
+        self.roles
+            .get(name)
+            .is_some_and(|Permissions { read, write }| {
+                read.is_superset(&grant.read)
+                    && write.is_superset(&grant.write)
+                    && read.is_disjoint(&revoke.read)
+                    && write.is_disjoint(&revoke.write)
+            })
+    }
+
     /// Carry out a change by the rules of cluster version 1. Returns whether it created something.
     ///
     /// # Errors

@@ -1,9 +1,11 @@
 //! Operations for callers with [`Need::ChangeCluster`](crate::access::Need), which is checked when they are identified.
 
+use super::v3::V3Error;
 use super::{Refused, Service, ServiceError};
-use crate::access::{Change, Refusal, Rules};
-use crate::cluster::MemberId;
+use crate::access::{Change, Principal, Refusal};
+use crate::cluster::{ClusterVersion, MemberId};
 use crate::consensus::Backup;
+use crate::store::mvcc::Operation;
 use crate::store::{Alarm, AlarmChange, Command};
 
 impl Service {
@@ -15,16 +17,45 @@ impl Service {
                  to a role, or to guest",
             )));
         }
+        if self.applied().store.hosts().is_managed {
+            // The ranges that change depend on those that the role has now.
+            self.barrier().await?;
+        }
+        let store = self.applied().store.clone();
         // A trial gives the typed refusal; the store reports only its text.
-        let version = self.applied().store.version();
-        let created = Rules::clone(&self.rules())
-            .apply_at(version, &change)
-            .map_err(ServiceError::Access)?;
-        self.handle
-            .write_v2(Command::ChangeAccess(change))
-            .await?
-            .result?;
+        let created =
+            (store.clone().change_rules_and_ranges(&change)).map_err(ServiceError::Access)?;
+        if store.version() >= ClusterVersion::V5 || !store.access().has_paths_of(&change) {
+            let command = Command::ChangeAccess(change.clone());
+            self.handle.write_v2(command).await?.result?;
+        }
+        if store.version() < ClusterVersion::V5 {
+            self.change_ranges(&change).await?;
+        }
         Ok(created)
+    }
+
+    /// Commits the v3 part of a change of paths, with commands that cluster version 4 has. After a failure, the same request
+    /// completes it.
+    async fn change_ranges(&self, change: &Change) -> Result<(), ServiceError> {
+        let found = self.applied().store.find_range_changes(change);
+        let (role, ranges) = found.unwrap_or_default();
+        for (range, permission) in ranges {
+            let role = role.to_owned();
+            let operation = Operation::SetPermission {
+                role,
+                range,
+                permission,
+            };
+            let submitted = self.submit(&Principal::Root, &operation).await;
+            submitted.map_err(|error| match error {
+                V3Error::Unavailable(refused) => refused.into(),
+                V3Error::Store(_) | V3Error::LoginEnded(_) => ServiceError::Access(Refusal::Invalid(
+                    "the paths were changed, but not their v3 keys, because the role changed meanwhile: repeat the request",
+                )),
+            })?;
+        }
+        Ok(())
     }
 
     /// Ends alarms. A member raises its alarm again if the cause remains.

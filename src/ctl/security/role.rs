@@ -51,7 +51,7 @@ pub(crate) fn command() -> Command {
                 args::option(
                     "path",
                     "PATH",
-                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*.",
+                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*. With managed TLS, the same v3 keys too.",
                 ),
                 args::switch("read", "Permission to read."),
                 args::switch("write", "Permission to write."),
@@ -185,7 +185,11 @@ async fn change(
         [true, true] => json!({"read": [pattern], "write": [pattern]}),
     };
     let change = json!({"role": name, verb: {"kv": permissions}});
-    expect(&send(session, Method::PUT, path, Some(change)).await?)?;
+    let answer = send(session, Method::PUT, path, Some(change)).await?;
+    expect(&answer)?;
+    if verb == "revoke" && answer.is_oxetcd {
+        role_ranges::complete_revocation(session, name, pattern, read_rights(matches)?).await?;
+    }
     print_done(session, &format!("Role {name} updated"))
 }
 

@@ -5,9 +5,12 @@ use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
 use super::auth::fail;
+use super::host;
+use crate::access::ranges::KeyRange;
 use crate::client::v3::{self, prefix_end};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, args};
+use crate::host::stderr;
 use crate::proto::{
     AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
     Permission, PermissionType,
@@ -110,6 +113,38 @@ pub(super) async fn change(
     });
     let grant = AuthRoleGrantPermissionRequest { name: role, perm };
     session.client.call(&grant).await.map(drop).map_err(failed)
+}
+
+/// Warns of each range that still gives keys of a revoked path. With managed TLS, revokes the range of the path itself,
+/// which a member of release 0.2.0 keeps.
+pub(super) async fn complete_revocation(
+    session: &Session,
+    role: &str,
+    pattern: &str,
+    named: [bool; 2],
+) -> Result<(), Exit> {
+    let revoked = KeyRange::of_pattern(pattern);
+    for permission in list(session, role).await? {
+        let (key, end) = (permission.key.clone(), permission.range_end.clone());
+        let (range, has) = (KeyRange { key, end }, to_rights(&permission));
+        let overlaps = range.contains(&revoked.key) || revoked.contains(&range.key);
+        if !overlaps || !(0..2).any(|right| named[right] && has[right]) {
+            continue;
+        }
+        if range == revoked && has_enrolled_hosts(session).await {
+            change(session, role, (range.key, range.end), named, false).await?;
+        } else {
+            stderr::line(format_args!(
+                "warning: the role {role} keeps v3 keys of {pattern}, since it also has {}",
+                format_range(&permission)
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn has_enrolled_hosts(session: &Session) -> bool {
+    (host::list(session).await).is_ok_and(|list| !list.hosts.is_empty())
 }
 
 /// Returns whether a permission allows reading, and writing.

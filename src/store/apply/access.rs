@@ -3,26 +3,76 @@
 use std::sync::Arc;
 
 use super::super::{Action, Code, Error, Event, Store};
-use crate::access::Change;
+use crate::access::ranges::RangeChanges;
+use crate::access::{Change, GUEST, Permissions, ROOT, Refusal};
+use crate::cluster::ClusterVersion;
 
 impl Store {
     /// Change users and roles. The event is only the response: watchers and history do not show it, and the index stays.
     pub(super) fn change_access(&mut self, change: &Change) -> Result<Event, Error> {
-        let changed = Arc::make_mut(&mut self.access).apply_at(self.version, change);
+        let changed = if self.version >= ClusterVersion::V5 {
+            self.change_rules_and_ranges(change)
+        } else {
+            self.change_rules(change)
+        };
         // The member that received the request has checked it; it is refused here if another change came first.
         let created = changed.map_err(|refusal| Error {
             code: Code::TestFailed,
             cause: refusal.to_string(),
             index: self.index,
         })?;
-        if let Change::RemoveRole(role) = change {
-            self.v3.remove_role(role);
-        }
-        self.update_access_hash();
         Ok(self.answer_without_change(if created {
             Action::Create
         } else {
             Action::Update
         }))
+    }
+
+    /// Carries out a change in both keyspaces, or changes nothing. Returns whether it created something.
+    pub(crate) fn change_rules_and_ranges(&mut self, change: &Change) -> Result<bool, Refusal> {
+        let Some((role, ranges)) = self.find_range_changes(change) else {
+            return self.change_rules(change);
+        };
+        let mut changed = self.clone();
+        // Release 0.2.0 changed only the paths. Repeating such a change completes it.
+        let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
+        (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
+        *self = changed;
+        Ok(created)
+    }
+
+    /// Returns the role and the ranges that have to change together with its paths, if any. Only with managed TLS does a
+    /// path stand for v3 keys too.
+    pub(crate) fn find_range_changes<'a>(
+        &self,
+        change: &'a Change,
+    ) -> Option<(&'a str, RangeChanges)> {
+        let none = Permissions::default();
+        let (role, grant, revoke) = if let Change::CreateRole { name, permissions } = change {
+            (name, permissions, &none)
+        } else if let Change::UpdateRole {
+            name,
+            grant,
+            revoke,
+        } = change
+        {
+            (name, grant, revoke)
+        } else {
+            return None;
+        };
+        if !self.hosts.is_managed || role == GUEST || role == ROOT {
+            return None;
+        }
+        let ranges = self.v3.grants.follow_paths(role, grant, revoke);
+        (!ranges.is_empty()).then_some((role, ranges))
+    }
+
+    fn change_rules(&mut self, change: &Change) -> Result<bool, Refusal> {
+        let created = Arc::make_mut(&mut self.access).apply_at(self.version, change)?;
+        if let Change::RemoveRole(role) = change {
+            self.v3.remove_role(role);
+        }
+        self.update_access_hash();
+        Ok(created)
     }
 }

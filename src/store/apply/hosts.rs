@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::access::hosts::{HostChange, HostRefusal};
-use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Change, GUEST, NO_PASSWORD, Permissions, ROOT};
 use crate::cluster::ClusterVersion;
 use crate::store::{Action, Code, Error, Event, Store};
@@ -107,19 +104,9 @@ impl Store {
     }
 
     /// Grants a role the v3 keys that its patterns match.
-    fn grant_as_ranges(&mut self, role: &str, Permissions { read, write }: &Permissions) {
-        for pattern in read.union(write) {
-            let range = match pattern.strip_suffix('*') {
-                Some(prefix) => KeyRange::prefix(prefix.as_bytes()),
-                None => KeyRange::single(Bytes::copy_from_slice(pattern.as_bytes())),
-            };
-            let permission = match (read.contains(pattern), write.contains(pattern)) {
-                (true, true) => Permission::ReadWrite,
-                (true, false) => Permission::Read,
-                (false, _) => Permission::Write,
-            };
-            // The file of roles has lower limits than ranges have.
-            let _ = self.set_permission(role, &range, Some(permission));
-        }
+    fn grant_as_ranges(&mut self, role: &str, paths: &Permissions) {
+        let ranges = (self.v3.grants).follow_paths(role, paths, &Permissions::default());
+        // The file of roles has lower limits than ranges have.
+        let _ = self.set_permissions(role, ranges);
     }
 }

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{
-    Error, KeyRange, LeaseId, Op, OpResult, Operation, Permission, Reply, Revision, Submission,
-};
+use super::{Error, LeaseId, Op, OpResult, Operation, Reply, Revision, Submission};
+use crate::access::ranges::RangeChanges;
 use crate::access::{GUEST, Principal, ROOT};
 use crate::cluster::ClusterVersion;
 use crate::store::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
@@ -78,7 +77,7 @@ impl Store {
                 role,
                 range,
                 permission,
-            } => self.set_permission(role, range, *permission)?,
+            } => self.set_permissions(role, [(range.detached(), *permission)].into())?,
             Operation::Announce { member, url } => {
                 match url.as_ref().filter(|_| self.members.get(*member).is_some()) {
                     Some(url) => self.v3.urls.insert(*member, url.clone()),
@@ -135,22 +134,26 @@ impl Store {
         }
     }
 
-    pub(in crate::store) fn set_permission(
+    /// Changes ranges of a role: all of them, or none.
+    pub(in crate::store) fn set_permissions(
         &mut self,
         role: &str,
-        range: &KeyRange,
-        permission: Option<Permission>,
+        changes: RangeChanges,
     ) -> Result<(), Error> {
         if role != ROOT && !self.access.roles.contains_key(role) {
             return Err(Error::RoleNotFound);
         }
         let mut ranges = self.v3.grants.0.get(role).cloned().unwrap_or_default();
-        match permission {
-            Some(_) if role == GUEST => return Err(Error::GuestRole),
-            Some(permission) => ranges.insert(range.detached(), permission),
-            None => Some(ranges.remove(range).ok_or(Error::PermissionNotGranted)?),
-        };
-        if ranges.len() > GRANTS_MAX || range.key.len().max(range.end.len()) > GRANT_KEY_BYTES_MAX {
+        let mut longest = 0;
+        for (range, permission) in changes {
+            longest = longest.max(range.key.len()).max(range.end.len());
+            match permission {
+                Some(_) if role == GUEST => return Err(Error::GuestRole),
+                Some(permission) => ranges.insert(range, permission),
+                None => Some(ranges.remove(&range).ok_or(Error::PermissionNotGranted)?),
+            };
+        }
+        if ranges.len() > GRANTS_MAX || longest > GRANT_KEY_BYTES_MAX {
             return Err(Error::TooManyGrants);
         }
         self.v3.remove_role(role);

@@ -38,6 +38,19 @@ pub(crate) enum Principal {
     Host(Arc<HostIdentity>),
 }
 
+/// A caller with the name that `${host}` stands for in its role. Without one, that text is literal.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject<'a> {
+    pub(crate) caller: &'a Principal,
+    pub(crate) host: Option<&'a str>,
+}
+
+impl<'a> From<&'a Principal> for Subject<'a> {
+    fn from(caller: &'a Principal) -> Self {
+        Self { caller, host: None }
+    }
+}
+
 /// The password number of a caller who has shown no password. Those of users begin at 1.
 const NO_PASSWORD_NUMBER: u64 = 0;
 

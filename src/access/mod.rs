@@ -5,6 +5,7 @@
 
 mod caller;
 mod change;
+pub(crate) mod host_variable;
 pub(crate) mod hosts;
 mod need;
 mod permissions;
@@ -14,7 +15,7 @@ mod rules;
 mod tests;
 
 pub use crate::compat::caller::Caller;
-pub(crate) use caller::Principal;
+pub(crate) use caller::{Principal, Subject};
 pub use change::{Change, Refusal};
 pub use need::Need;
 pub use permissions::Permissions;

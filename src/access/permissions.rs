@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Need;
+use super::{Need, host_variable};
 
 /// Patterns of keys. A pattern that ends in `*` matches every key that begins with the text before it; any other
 /// pattern matches one key.
@@ -34,24 +34,25 @@ impl Permissions {
         self.read.union(&self.write)
     }
 
-    /// Whether a key may be used in this way.
-    pub(super) fn permits(&self, need: Need, key: &str) -> bool {
+    /// Whether a key may be used in this way, by the host with this name if the caller is one.
+    pub(super) fn permits(&self, need: Need, key: &str, host: Option<&str>) -> bool {
+        let is_match = |pattern: &String| matches(pattern, key, host);
         match need {
             Need::Nothing => true,
-            Need::Read => self.read.iter().any(|pattern| matches(pattern, key)),
-            Need::Write => self.write.iter().any(|pattern| matches(pattern, key)),
-            Need::WriteBelow => self.write.iter().any(|pattern| {
-                let prefix = pattern.strip_suffix('*');
-                prefix.is_some_and(|prefix| key.starts_with(prefix))
-            }),
+            Need::Read => self.read.iter().any(is_match),
+            Need::Write => self.write.iter().any(is_match),
+            Need::WriteBelow => (self.write.iter()).any(|one| one.ends_with('*') && is_match(one)),
             Need::ChangeCluster => false,
         }
     }
 }
 
-fn matches(pattern: &str, key: &str) -> bool {
-    match pattern.strip_suffix('*') {
-        Some(prefix) => key.starts_with(prefix),
-        None => key == pattern,
-    }
+fn matches(pattern: &str, key: &str, host: Option<&str>) -> bool {
+    let prefix = pattern.strip_suffix('*');
+    let (text, key) = (prefix.unwrap_or(pattern).as_bytes(), key.as_bytes());
+    let rest = match host.filter(|_| host_variable::is_template(text, prefix.is_some())) {
+        Some(host) => host_variable::strip(text, host, key),
+        None => key.strip_prefix(text),
+    };
+    rest.is_some_and(|rest| prefix.is_some() || rest.is_empty())
 }

@@ -1,11 +1,12 @@
 //! Ranges of v3 keys, and the ranges that roles may use.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Permissions, Principal, ROOT, Rules};
+use super::{Permissions, Principal, ROOT, Rules, host_variable};
 
 /// A range of v3 keys, spelled as in requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +43,51 @@ impl KeyRange {
             Some(prefix) => Self::prefix(prefix.as_bytes()),
             None => Self::single(Bytes::copy_from_slice(pattern.as_bytes())),
         }
+    }
+
+    /// Returns whether a bound has the text `${host}`.
+    pub(crate) fn mentions_host(&self) -> bool {
+        host_variable::is_in(&self.key) || host_variable::is_in(&self.end)
+    }
+
+    /// Returns whether the range is one key or a prefix with `${host}`, and has other keys for each host.
+    pub(crate) fn is_template(&self) -> bool {
+        host_variable::is_template(&self.key, !self.end.is_empty())
+            && (self.key.split_last().zip(self.end.split_last())).is_none_or(
+                |((last, key), (next, end))| key == end && last.checked_add(1) == Some(*next),
+            )
+    }
+
+    /// Returns whether this range of a role has `key` for a host.
+    fn contains_for(&self, host: &str, key: &[u8]) -> bool {
+        if !self.is_template() {
+            return self.contains(key);
+        }
+        let rest = host_variable::strip(&self.key, host, key);
+        rest.is_some_and(|rest| rest.is_empty() || !self.end.is_empty())
+    }
+
+    /// Returns whether this range of a role alone has all keys of `wanted` for a host. `wanted` has more than one.
+    fn covers_for(&self, host: &str, wanted: &Self) -> bool {
+        let reaches_end = || {
+            if self.is_template() {
+                self.contains_for(host, &wanted.end)
+                    || host_variable::strip(&self.end, host, &wanted.end)
+                        .is_some_and(<[u8]>::is_empty)
+            } else {
+                self.is_open() || !wanted.is_open() && wanted.end <= self.end
+            }
+        };
+        self.contains_for(host, &wanted.key) && reaches_end()
+    }
+
+    /// Returns what this range of a role is for a host.
+    fn expand(&self, host: &str) -> Cow<'_, Self> {
+        if !self.is_template() {
+            return Cow::Borrowed(self);
+        }
+        let [key, end] = [&self.key, &self.end].map(|bound| host_variable::expand(bound, host));
+        Cow::Owned(Self { key, end })
     }
 
     /// Returns a copy that does not keep the buffer of a request in memory.
@@ -119,6 +165,8 @@ pub(crate) enum Rights<'a> {
     All,
     /// The ranges of the caller's roles, ordered by their first key.
     Ranges(Vec<(&'a KeyRange, Permission)>),
+    /// The name of a host, and the ranges of its role.
+    Host(&'a str, &'a BTreeMap<KeyRange, Permission>),
 }
 
 /// The reason why a caller has no rights at all.
@@ -167,14 +215,22 @@ impl Grants {
             .collect()
     }
 
-    /// Returns the rights of `caller`.
-    pub(crate) fn rights(&self, rules: &Rules, caller: &Principal) -> Result<Rights<'_>, NoRights> {
+    /// Returns the rights of `caller`, for whom `${host}` stands for `host_name`.
+    pub(crate) fn rights<'a>(
+        &'a self,
+        rules: &Rules,
+        caller: &Principal,
+        host_name: Option<&'a str>,
+    ) -> Result<Rights<'a>, NoRights> {
         let roles = match caller {
             _ if !rules.enabled => return Ok(Rights::All),
             Principal::Root => return Ok(Rights::All),
             Principal::Anonymous => return Err(NoRights::Anonymous),
             Principal::Host(host) => {
-                return Ok(self.rights_of_roles(std::slice::from_ref(&host.role)));
+                return Ok(match host_name.zip(self.0.get(&host.role)) {
+                    Some((name, ranges)) if host.role != ROOT => Rights::Host(name, ranges),
+                    Some(_) | None => self.rights_of_roles(std::slice::from_ref(&host.role)),
+                });
             }
             Principal::User { name, .. } => {
                 let user = rules.users.get(name).filter(|_| !rules.is_outdated(caller));
@@ -207,13 +263,25 @@ impl Rights<'_> {
 
     /// Returns whether one key may be read, or written.
     pub(crate) fn permits_key(&self, need: Permission, key: &[u8]) -> bool {
-        self.is_all() || self.granted(need).any(|range| range.contains(key))
+        match self {
+            Self::All => true,
+            Self::Ranges(_) => self.granted(need).any(|range| range.contains(key)),
+            Self::Host(name, ranges) => {
+                select(ranges, need).any(|range| range.contains_for(name, key))
+            }
+        }
     }
 
     /// Returns whether all keys of `wanted` may be read, or written. Several ranges may cover it together.
     pub(crate) fn permits(&self, need: Permission, wanted: &KeyRange) -> bool {
         if self.is_all() || wanted.end.is_empty() || wanted.is_empty() {
             return self.permits_key(need, &wanted.key);
+        }
+        // The usual case needs no expanded copy of the ranges.
+        if let Self::Host(name, ranges) = self
+            && select(ranges, need).any(|range| range.covers_for(name, wanted))
+        {
+            return true;
         }
         let mut uncovered = wanted.key.clone();
         for range in self.granted(need) {
@@ -228,15 +296,27 @@ impl Rights<'_> {
         !wanted.contains(&uncovered)
     }
 
-    /// Returns the ranges that are granted for a use; none for [`Rights::All`].
-    pub(crate) fn granted(&self, need: Permission) -> impl Iterator<Item = &KeyRange> {
-        let ranges = match self {
-            Self::All => &[][..],
-            Self::Ranges(ranges) => ranges,
+    /// Returns the ranges that are granted for a use, ordered by their first key; none for [`Rights::All`].
+    pub(crate) fn granted(&self, need: Permission) -> impl Iterator<Item = Cow<'_, KeyRange>> {
+        let (literal, mut expanded) = match self {
+            Self::All => (&[][..], Vec::new()),
+            Self::Ranges(ranges) => (&ranges[..], Vec::new()),
+            Self::Host(name, ranges) => {
+                let expanded = select(ranges, need).map(|range| range.expand(name));
+                (&[][..], expanded.collect())
+            }
         };
-        let is_enough = move |has| has == need || has == Permission::ReadWrite;
-        ranges
-            .iter()
-            .filter_map(move |&(range, has)| is_enough(has).then_some(range))
+        expanded.sort();
+        let literal = literal.iter().filter(move |(_, has)| has.includes(need));
+        literal
+            .map(|(range, _)| Cow::Borrowed(*range))
+            .chain(expanded)
     }
+}
+
+fn select(
+    ranges: &BTreeMap<KeyRange, Permission>,
+    need: Permission,
+) -> impl Iterator<Item = &KeyRange> {
+    (ranges.iter()).filter_map(move |(range, has)| has.includes(need).then_some(range))
 }

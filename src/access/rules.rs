@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Change, GUEST, Need, Permissions, Principal, ROOT, Refusal};
+use super::{Change, GUEST, Need, Permissions, Principal, ROOT, Refusal, Subject};
 use crate::cluster::ClusterVersion;
 
 /// The largest number of users, of roles, and of what one user or role has; every member checks them the same way.
@@ -41,7 +41,8 @@ impl Rules {
     /// Whether `caller` may do what has this `need`; `key` is the key for needs that concern one.
     ///
     /// While access control is disabled, everyone may read and write keys, and only root may do more.
-    pub(crate) fn allows(&self, caller: &Principal, need: Need, key: &str) -> bool {
+    pub(crate) fn allows<'a>(&self, caller: impl Into<Subject<'a>>, need: Need, key: &str) -> bool {
+        let Subject { caller, host: name } = caller.into();
         if need == Need::Nothing {
             return true;
         }
@@ -51,11 +52,11 @@ impl Rules {
             _ if !self.enabled => is_about_key,
             Principal::Anonymous => {
                 let guest = self.roles.get(GUEST);
-                guest.is_some_and(|role| role.permits(need, key))
+                guest.is_some_and(|role| role.permits(need, key, None))
             }
             Principal::Host(host) => {
                 let role = self.roles.get(&host.role);
-                host.role == ROOT || role.is_some_and(|role| role.permits(need, key))
+                host.role == ROOT || role.is_some_and(|role| role.permits(need, key, name))
             }
             Principal::User { name, password } => {
                 let user = self.users.get(name);
@@ -66,7 +67,12 @@ impl Rules {
     }
 
     /// Whether `caller` may do what has this `need` with all keys below `directory`, but not necessarily with itself.
-    pub(crate) fn allows_below(&self, caller: &Principal, need: Need, directory: &str) -> bool {
+    pub(crate) fn allows_below<'a>(
+        &self,
+        caller: impl Into<Subject<'a>>,
+        need: Need,
+        directory: &str,
+    ) -> bool {
         self.allows(caller, need, &format!("{directory}/"))
     }
 
@@ -86,7 +92,7 @@ impl Rules {
                 .roles
                 .iter()
                 .filter_map(|name| self.roles.get(name))
-                .any(|role| role.permits(need, key))
+                .any(|role| role.permits(need, key, None))
     }
 
     /// All that `caller` may read and write.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::access::{Change, Permissions, Rules};
+use crate::access::ranges::KeyRange;
+use crate::access::{Change, Permissions, Rules, host_variable};
 use crate::yaml::node::{Entry, Node};
 use crate::yaml::report::{Report, quoted};
 
@@ -49,6 +50,10 @@ fn read_role(role: &Entry<'_>, report: &mut Report) -> Permissions {
                     pattern.position,
                     format!("{} is not a pattern: expected {expected}", quoted(&text)),
                 );
+            }
+            let range = KeyRange::of_pattern(&text);
+            if range.mentions_host() && !range.is_template() {
+                report.error(pattern.position, host_variable::AMBIGUOUS.to_string());
             }
             permissions
                 .write

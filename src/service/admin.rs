@@ -22,6 +22,14 @@ impl Service {
             self.barrier().await?;
         }
         let store = self.applied().store.clone();
+        if let Change::CreateRole {
+            permissions: grant, ..
+        }
+        | Change::UpdateRole { grant, .. } = &change
+            && store.hosts().is_managed
+        {
+            store.check_paths(grant).map_err(ServiceError::Access)?;
+        }
         // A trial gives the typed refusal; the store reports only its text.
         let created =
             (store.clone().change_rules_and_ranges(&change)).map_err(ServiceError::Access)?;

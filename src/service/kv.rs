@@ -31,7 +31,9 @@ impl Service {
             return Err(ServiceError::Denied);
         }
         Ok(Response {
-            value: store.get(path)?.visible_to(caller, store.access()),
+            value: store
+                .get(path)?
+                .visible_to(store.subject(caller), store.access()),
             position: applied.position(),
             clock: Clock::read(&applied),
         })
@@ -67,7 +69,9 @@ impl Service {
                 position,
                 is_duplicate,
             } = self.handle.write_encoded(encoded).await?;
-            match redaction.redact(result, caller, || self.rules()) {
+            let may_read =
+                |path: &Path| rights::may_read(&self.applied().store, caller, path, Scope::Key);
+            match redaction.redact(result, may_read) {
                 Ok(value) => {
                     return Ok(Response {
                         value,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::access::{Need, Principal, Rules};
+use crate::access::{Need, Principal, Rules, Subject};
 use crate::store::transaction::Operation as Step;
 use crate::store::{
     Absent, Check, Code, Command, Content, Error, Event, Outcome, Path, Store, Transaction,
@@ -32,9 +32,10 @@ pub(super) enum Redaction {
 
 /// Authorizes a read or a watch of `path`. The keys of a listing and the events are filtered separately.
 pub(super) fn may_read(store: &Store, caller: &Principal, path: &Path, scope: Scope) -> bool {
+    let subject = store.subject(caller);
     store.hosts().admits(caller)
-        && (store.access().allows(caller, Need::Read, path.text())
-            || scope == Scope::Directory && may_use_directory(store, caller, Need::Read, path))
+        && (store.access().allows(subject, Need::Read, path.text())
+            || scope == Scope::Directory && may_use_directory(store, subject, Need::Read, path))
 }
 
 /// Authorizes a write. Returns the check to repeat at apply time and the redaction of the result; `None` if denied.
@@ -55,6 +56,7 @@ pub(super) fn authorize_write(
     if !rules.enabled {
         return Some((check(Absent::Nothing), Redaction::None));
     }
+    let caller = store.subject(caller);
     if let Command::Transaction(transaction) = command {
         return may_transact(rules, caller, transaction)
             .then(|| (check(Absent::Nothing), Redaction::Unreadable));
@@ -84,13 +86,13 @@ pub(super) fn authorize_write(
     Some((check(absent), redaction))
 }
 
-fn may_use_directory(store: &Store, caller: &Principal, need: Need, path: &Path) -> bool {
+fn may_use_directory(store: &Store, caller: Subject<'_>, need: Need, path: &Path) -> bool {
     let has_value = store.get(path).is_ok_and(|found| !found.is_directory());
     !has_value && store.access().allows_below(caller, need, path.text())
 }
 
 /// Authorizes all comparisons and both branches.
-fn may_transact(rules: &Rules, caller: &Principal, transaction: &Transaction) -> bool {
+fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -> bool {
     let may = |need, path: &Path| rules.allows(caller, need, path.text());
     let need = |step: &Step| match step {
         Step::Get(_) => Need::Read,
@@ -172,16 +174,14 @@ impl Redaction {
     pub(super) fn redact(
         self,
         result: Result<Outcome, Error>,
-        caller: &Principal,
-        rules: impl FnOnce() -> Arc<Rules>,
+        may_read: impl Fn(&Path) -> bool,
     ) -> Result<Outcome, Error> {
         match result {
             _ if self == Self::None => result,
             Ok(Outcome::Event(event)) => Ok(Outcome::Event(self.redact_event(&event))),
             Ok(Outcome::Transaction(transaction)) => {
-                let rules = rules();
                 let results = transaction.results.iter().map(|event| {
-                    if rules.allows(caller, Need::Read, event.node.path.text()) {
+                    if may_read(&event.node.path) {
                         event.clone()
                     } else {
                         self.redact_event(event)

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::rights::{self, Scope};
 use super::{Position, Service, ServiceError};
-use crate::access::{Principal, Rules};
+use crate::access::{Principal, Rules, Subject, host_variable};
 use crate::consensus::WatchRest;
 use crate::consensus::input::WatchNotice;
 use crate::store::{Event, Interest};
@@ -38,6 +38,8 @@ pub(crate) enum WatchStart {
 pub(crate) struct Watch {
     service: Arc<Service>,
     caller: Principal,
+    /// The name that `${host}` stands for.
+    host: Option<Box<str>>,
     /// The rules that authorize it.
     rules: Arc<Rules>,
     interest: Interest,
@@ -59,15 +61,21 @@ impl Service {
             stream,
             since,
         } = request;
-        let rules = {
+        let allowed = {
             let store = &self.applied().store;
-            rights::may_read(store, &caller, &interest.path, scope).then(|| store.access().clone())
+            rights::may_read(store, &caller, &interest.path, scope).then(|| {
+                (
+                    store.access().clone(),
+                    store.subject(&caller).host.map(Box::from),
+                )
+            })
         };
-        let rules = rules.ok_or(ServiceError::Denied)?;
+        let (rules, host) = allowed.ok_or(ServiceError::Denied)?;
         self.watches.fetch_add(1, Ordering::Relaxed);
         let mut watch = Watch {
             service: self.clone(),
             caller,
+            host,
             rules,
             interest,
             stream,
@@ -108,12 +116,11 @@ impl Watch {
                 WatchRest::Done => break,
                 WatchRest::MoreHistory(since) => *since,
                 WatchRest::Live(live) => match live.next_notice().await {
-                    Some(WatchNotice::Event(event))
-                        if self
-                            .interest
-                            .is_visible_to(&self.caller, &self.rules, &event) =>
-                    {
-                        return self.confirm_rights().then_some(event);
+                    Some(WatchNotice::Event(event)) => {
+                        if self.is_visible(&event) {
+                            return self.confirm_rights().then_some(event);
+                        }
+                        continue;
                     }
                     Some(_) => continue,
                     None if self.stream => break,
@@ -136,12 +143,15 @@ impl Watch {
             .handle
             .watch(self.interest.clone(), every, since)
             .await?;
-        (self.past, self.rest) = (started.past?.into(), started.rest);
-        self.past.retain(|event| {
-            self.interest
-                .is_visible_to(&self.caller, &self.rules, event)
-        });
+        let mut past = started.past?;
+        past.retain(|event| self.is_visible(event));
+        (self.past, self.rest) = (past.into(), started.rest);
         Ok(started.position)
+    }
+
+    fn is_visible(&self, event: &Event) -> bool {
+        let (caller, host) = (&self.caller, self.host.as_deref());
+        (self.interest).is_visible_to(Subject { caller, host }, &self.rules, event)
     }
 
     /// Returns whether the caller's rights are still those with which the watch began.
@@ -150,6 +160,15 @@ impl Watch {
             let store = &self.service.applied().store;
             if !store.hosts().admits(&self.caller) {
                 return false;
+            }
+            // A host gets its name when the cluster version is raised.
+            let host = store.subject(&self.caller).host;
+            if host != self.host.as_deref() {
+                let paths = self.rules.permissions(&self.caller).read;
+                if paths.iter().any(|path| path.contains(host_variable::HOST)) {
+                    return false;
+                }
+                self.host = host.map(Box::from);
             }
             if Arc::ptr_eq(store.access(), &self.rules) {
                 return true;

@@ -22,6 +22,7 @@ mod load;
 #[doc(hidden)]
 pub mod mvcc;
 mod recovery;
+mod roles;
 mod state;
 #[cfg(test)]
 mod tests;

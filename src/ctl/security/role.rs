@@ -51,7 +51,8 @@ pub(crate) fn command() -> Command {
                 args::option(
                     "path",
                     "PATH",
-                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*. With managed TLS, the same v3 keys too.",
+                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*. With managed TLS, the same v3 keys too, and \
+                     ${host} stands for the name of the enrolled host that calls.",
                 ),
                 args::switch("read", "Permission to read."),
                 args::switch("write", "Permission to write."),

@@ -1,5 +1,6 @@
 //! The status of this member, and that of the whole cluster as this member sees it.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -160,7 +161,10 @@ fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
         };
     };
     let all = rights.is_all().then(|| KeyRange::prefix(b""));
-    let readable = all.iter().chain(rights.granted(Permission::Read));
+    let readable = all
+        .iter()
+        .map(Cow::Borrowed)
+        .chain(rights.granted(Permission::Read));
     let mut may_read: Vec<_> = readable
         .map(|range| EncodedRange {
             key: STANDARD.encode(&range.key),

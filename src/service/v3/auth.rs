@@ -236,6 +236,14 @@ impl Service {
         if permission.is_some() && (range.key.is_empty() || range.is_empty()) {
             return Err(AdminError::InvalidAuthManagement);
         }
+        if permission.is_some() {
+            let store = &self.applied().store;
+            // A grant is also the way to take one right from a range.
+            let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
+            if is_new && store.hosts().is_managed {
+                (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
+            }
+        }
         let operation = Operation::SetPermission {
             role,
             range,

@@ -22,7 +22,8 @@ impl Store {
         if !self.hosts.admits(caller) {
             return Err(Error::PermissionDenied);
         }
-        let rights = |caller: &Principal| Ok(self.v3.grants.rights(&self.access, caller)?);
+        let host = self.find_host_name(caller);
+        let rights = |caller: &Principal| Ok(self.v3.grants.rights(&self.access, caller, host)?);
         let Some(name) = caller.certified_name() else {
             return rights(caller);
         };

@@ -6,7 +6,7 @@ use imbl::OrdMap;
 
 use super::node::Node;
 use super::walk::Shown;
-use crate::access::{Principal, Rules};
+use crate::access::{Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path, Step, Walk};
 
 /// The node that a read found: a cheap handle, which is created under the lock and listed after it is released.
@@ -49,7 +49,13 @@ impl FoundNode {
 
     /// The same node, with only those keys in its listing that `caller` may read; nothing below others is shown.
     #[must_use]
-    pub(crate) fn visible_to(mut self, caller: &Principal, rules: &Arc<Rules>) -> Self {
+    pub(crate) fn visible_to<'a>(
+        mut self,
+        caller: impl Into<Subject<'a>>,
+        rules: &Arc<Rules>,
+    ) -> Self {
+        let Subject { caller, host } = caller.into();
+        self.shown.host = host.filter(|_| self.is_directory()).map(Box::from);
         self.shown.caller = rules.enabled.then(|| (rules.clone(), caller.clone()));
         self
     }

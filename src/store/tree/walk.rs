@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::children_after;
 use super::node::Node;
-use crate::access::{Need, Principal, Rules};
+use crate::access::{Need, Principal, Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path};
 
 /// Number of a directory's nodes that are looked up at once.
@@ -20,6 +20,8 @@ pub(crate) struct Shown {
     pub(crate) hidden: bool,
     /// Only those that this caller may read.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
+    /// The name that `${host}` stands for.
+    pub(crate) host: Option<Box<str>>,
 }
 
 /// One step of a listing. The nodes below a node come between its beginning and its end.
@@ -172,7 +174,8 @@ impl Shown {
     /// Whether a listing shows the node at `path`, and what is below it.
     fn includes(&self, path: &Path) -> bool {
         let may_read = |(rules, caller): &(Arc<Rules>, Principal)| {
-            rules.allows(caller, Need::Read, path.text())
+            let host = self.host.as_deref();
+            rules.allows(Subject { caller, host }, Need::Read, path.text())
         };
         (self.hidden || !path.is_hidden()) && self.caller.as_ref().is_none_or(may_read)
     }

@@ -1,6 +1,6 @@
 //! The events that a watcher waits for.
 
-use crate::access::{Need, Principal, Rules};
+use crate::access::{Need, Rules, Subject};
 use crate::store::{Event, Path};
 
 /// The events that a watcher waits for.
@@ -25,7 +25,13 @@ impl Interest {
     /// Whether `caller` may see an event that matches. The rights for the keys below a directory are enough for an event of
     /// that directory, unless it replaced a key: then the event has the key's value. A watched key that was removed together
     /// with a directory above is an event of that directory.
-    pub(crate) fn is_visible_to(&self, caller: &Principal, rules: &Rules, event: &Event) -> bool {
+    pub(crate) fn is_visible_to<'a>(
+        &self,
+        caller: impl Into<Subject<'a>>,
+        rules: &Rules,
+        event: &Event,
+    ) -> bool {
+        let caller: Subject<'_> = caller.into();
         let may_read = |path: &Path| rules.allows(caller, Need::Read, path.text());
         let may_list =
             |path: &Path| may_read(path) || rules.allows_below(caller, Need::Read, path.text());

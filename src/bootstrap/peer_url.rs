@@ -108,7 +108,8 @@ async fn fetch_record(
 
 /// Returns whether the peer port has a listener with TLS, or one without.
 pub(super) fn has_listener(config: &MemberConfig, with_tls: bool) -> bool {
-    let has_tls = config.peer_tls.is_some() || config.etcd3.peer_tls.is_generated;
+    let has_tls =
+        config.managed.is_on || config.peer_tls.is_some() || config.etcd3.peer_tls.is_generated;
     with_tls == has_tls || !with_tls && !config.etcd3.plain_peers.is_empty()
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::access::Permissions;
 use crate::access::hosts::{HostChange, HostRefusal};
+use crate::access::ranges::Grants;
+use crate::access::{GUEST, Permissions};
 use crate::bootstrap::PreparedMember;
-use crate::cluster::Refusal;
 use crate::cluster::join_token::JoinToken;
+use crate::cluster::{Address, Refusal};
 use crate::config::{MemberConfig, hostname, roles};
 use crate::host::{Failure, systemd};
 use crate::membership::Secrets;
@@ -19,6 +20,7 @@ use crate::membership::secrets::read_private;
 use crate::net::managed::MemberTls;
 use crate::service::Service;
 use crate::service::hosts::HostError;
+use crate::store::Store;
 use crate::store::codec::is_host_change;
 use crate::user_file;
 use crate::wal::{ENROLMENT_FILE, EntryKind};
@@ -49,9 +51,15 @@ impl ManagedTls {
             ));
         }
         let ports = [&config.client, &config.peer].into_iter().chain(&config.v3);
+        let further = config
+            .etcd3
+            .client_urls
+            .iter()
+            .flat_map(|url| Address::parse(url));
         let hosts = ports
             .map(|port| port.advertised.host.clone())
             .chain(["localhost", "127.0.0.1", "::1"].map(String::from))
+            .chain(further.map(|address| address.host))
             .chain(hostname())
             .chain(config.allowed_hosts.iter().cloned());
         let roles = config.managed.roles_file.as_deref().map(read_roles);
@@ -68,12 +76,13 @@ impl ManagedTls {
         while !is_secured() {
             systemd::status("waiting for a leader, to turn on access control");
             if service.barrier().await.is_ok() && !is_secured() {
+                let missing = self.check_missing_roles(&service.applied().store)?;
                 match service
                     .change_hosts(&HostChange::Secure((*self.roles).clone()))
                     .await
                 {
                     Ok(()) => info!(
-                        roles = self.roles.len(),
+                        roles = missing,
                         "managed TLS turned on, with access control"
                     ),
                     Err(HostError::Refused(HostRefusal::NotManaged)) => {
@@ -87,6 +96,49 @@ impl ManagedTls {
             }
         }
         Ok(())
+    }
+
+    /// Checks the roles of the file that the cluster is about to get, and counts them.
+    fn check_missing_roles(&self, store: &Store) -> Result<usize, Failure> {
+        let mut count = 0;
+        for (name, paths) in &*self.roles {
+            if name == GUEST || !store.access().roles.contains_key(name) {
+                let failed = |why| Failure::Options(format!("-roles-file: the role {name}: {why}"));
+                store.check_paths(paths).map_err(failed)?;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Warns of each role that does not give what its text says, once this member has the current rules.
+    pub(super) async fn warn_of_roles(self, service: Arc<Service>) {
+        let is_secured = || service.applied().store.is_secured();
+        while !is_secured() || service.barrier().await.is_err() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        let store = service.applied().store.clone();
+        let (roles, grants) = (&store.access().roles, store.grants());
+        for (role, paths) in &*self.roles {
+            let expected = Grants::default().follow_paths(role, paths, &Permissions::default());
+            let ranges = grants
+                .of_role(role)
+                .map(|(range, has)| (range.clone(), Some(has)));
+            let why = match roles.get(role) {
+                Some(own) if own == paths && (role == GUEST || ranges.eq(expected)) => continue,
+                Some(_) => "the cluster has it with other rights, which stay; see etcdctl role get",
+                None => "the cluster takes the file only once; create it with etcdctl role add",
+            };
+            warn!(role, "role of -roles-file skipped: {why}");
+        }
+        for (role, paths) in roles {
+            let ranges = grants
+                .of_role(role)
+                .try_for_each(|(range, _)| store.check_range(range));
+            if let Err(why) = ranges.and(store.check_paths(paths)) {
+                warn!(role, "role has ${{host}} as literal text: {why}");
+            }
+        }
     }
 }
 

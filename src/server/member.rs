@@ -173,6 +173,9 @@ impl Member {
         tasks.spawn(service.clone().follow_withdrawals());
         tasks.spawn(service.clone().relay_check_ins());
         tasks.spawn(service.clone().record_uses());
+        if let Some(managed) = &managed {
+            tasks.spawn(managed.clone().warn_of_roles(service.clone()));
+        }
         if let Some(rule) = config.etcd3.auto_compaction {
             tasks.spawn(service.clone().compact_automatically(rule));
         }

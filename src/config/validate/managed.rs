@@ -2,6 +2,7 @@
 
 use super::Merged;
 use super::member::MemberConfig;
+use crate::config::data_dir::has_snapshot;
 use crate::config::errors::ConfigError;
 use crate::config::sources::protection;
 use crate::config::table::{ETCD_OPTIONS, OptionId};
@@ -74,10 +75,24 @@ impl Merged {
                 one,
             ),
             (
-                is_member && config.is_etcd3,
+                is_member && config.etcd_files.is_some() && !has_snapshot(&config.data_dir),
                 tls,
-                "is not available with the URL options or the data directory of etcd 3",
-                "-addr and -peer-addr, or certificates from files",
+                "cannot be turned on before the data of etcd is taken over",
+                "a start with etcd's options on all hosts first; then follow \"After a switch from etcd\" in docs/security.md",
+            ),
+            (
+                is_member
+                    && (config.etcd3.client_tls.is_generated || config.etcd3.peer_tls.is_generated),
+                tls,
+                "cannot be combined with auto-tls or peer-auto-tls",
+                one,
+            ),
+            (
+                is_member && config.is_etcd3 && has_plain_url(config),
+                tls,
+                "cannot be combined with an http URL",
+                "only https in listen-client-urls, advertise-client-urls, listen-peer-urls, initial-advertise-peer-urls and \
+                 initial-cluster; see \"After a switch from etcd\" in docs/security.md",
             ),
             (
                 (*is_on || has_token)
@@ -110,4 +125,12 @@ impl Merged {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether one of etcd's URL options asks for a listener without TLS, or advertises one.
+fn has_plain_url(config: &MemberConfig) -> bool {
+    let etcd3 = &config.etcd3;
+    !(etcd3.plain_clients.is_empty() && etcd3.plain_peers.is_empty())
+        || !(config.client.advertised.tls && config.peer.advertised.tls)
+        || etcd3.client_urls.iter().any(|url| url.starts_with("http:"))
 }

@@ -300,12 +300,14 @@ impl Translation {
             settings.client_urls = urls.iter().map(Address::url).collect();
             settings.client_urls.sort();
         }
+        let is_managed = config.managed.is_on && config.proxy.is_none();
         let has_client_files = config.client_tls.is_some();
         let metrics = self.read("listen-metrics-urls", parse_listen_urls)?;
         let has_metrics_https = (metrics.iter()).any(|(_, urls)| urls.iter().any(|url| url.tls));
         if let Some(urls) = &self.addresses.client {
             if urls.has_https() || !has_metrics_https {
-                urls.check_schemes(has_client_files, settings.client_tls.is_generated, "")?;
+                let is_generated = is_managed || settings.client_tls.is_generated;
+                urls.check_schemes(has_client_files, is_generated, "")?;
             }
             (config.client, settings.plain_clients) = urls.to_port();
         }
@@ -317,7 +319,7 @@ impl Translation {
         {
             urls.check_schemes(
                 config.peer_tls.is_some(),
-                settings.peer_tls.is_generated,
+                is_managed || settings.peer_tls.is_generated,
                 "peer-",
             )?;
             (config.peer, settings.plain_peers) = urls.to_port();

@@ -1,6 +1,7 @@
 #!/usr/bin/env -S python3 -B
 """Measures managed TLS: many workers that enrol at once, and requests through a worker beside one with a password.
 
+With --roles it compares a role with ${host} and a plain one instead.
 Takes about a minute, and needs root and a host that is otherwise idle.
 """
 
@@ -28,12 +29,15 @@ WORKLOADS, CLIENTS = ("get", "put"), 64
 def parse_arguments():
     parser = prepare_parser(__doc__)
     add = parser.add_argument
+    add("--roles", action="store_true", help="compare a role with ${host} and a plain one")
     add("--workers", type=int, default=200, help="simulated workers that enrol at once")
-    add("--rounds", type=int, default=7, help="turns of each side for each load")
-    add("--duration", type=float, default=2, help="seconds of a turn")
+    add("--rounds", type=int, help="turns of each side for each load: 7, or 11 with --roles")
+    add("--duration", type=float, help="seconds of a turn: 2, or 1 with --roles")
     args = parse(parser)
-    if args.write and args.duration < 2:
-        parser.error("--write needs turns of at least 2 s")
+    rounds, duration = (11, 1) if args.roles else (7, 2)
+    args.rounds, args.duration = args.rounds or rounds, args.duration or duration
+    if args.write and args.duration < duration:
+        parser.error(f"--write needs turns of at least {duration} s")
     return args
 
 
@@ -95,10 +99,10 @@ def measure_enrolments(fleet, count):
     return seconds
 
 
-def measure_rates(args, fleet, sides, workload):
+def measure_rates(args, fleet, sides, workload, *options):
     """Return the cells of a load: the rate of each side, and the ratios of neighbouring turns."""
     rates = [[], []]
-    load = ["--workload", workload, "--clients", str(CLIENTS), "--duration", str(args.duration)]
+    load = ["--workload", workload, "--clients", str(CLIENTS), "--duration", str(args.duration), *options]
     for turn in range(args.rounds):
         # Alternating, because the speed of a host varies.
         for side in (turn % 2, 1 - turn % 2):
@@ -109,21 +113,41 @@ def measure_rates(args, fleet, sides, workload):
     return [f"{workload}: requests/s", *map(median_with_spread, [*rates, ratios])]
 
 
-def main():
-    args = parse_arguments()
+def compare_roles(args):
+    """Both sides are clients of the same member, so that no worker's cost hides a difference."""
+    roles = {"named": "${host}", "plain": "named"}
+    paths = ["/locks/*", "/services/db/{}", "/services/web/{}", "/services/web/{}/*"]
+    with prepare_fleet(args) as fleet:
+        rights = {role: {"write": [path.format(name) for path in paths]} for role, name in roles.items()}
+        write_private(fleet.roles_file, json.dumps(rights))
+        for member in fleet.members:
+            fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3")
+        fleet.wait_for_voters()
+        sides = [fleet.members[0].to_client_options(fleet.add_client(role, role)) for role in roles]
+        options = ["--below", "/services/web/named", "--keys", "100"]
+        rows = [measure_rates(args, fleet, sides, workload, *options) for workload in WORKLOADS]
+    return [table([f"{CLIENTS} clients at a member", "role with `${host}`", "plain role", "ratio"], rows)]
+
+
+def compare_workers(args):
     with prepare_fleet(args) as managed, prepare_fleet(args) as other:
         sides = [start_managed(managed), start_with_password(other)]
         rows = [measure_rates(args, managed, sides, workload) for workload in WORKLOADS]
         seconds = measure_enrolments(managed, args.workers)
-    parts = [
+    return [
         table([f"{CLIENTS} clients at a worker's socket", "enrolled", "with a password", "ratio"], rows),
         f"{args.workers} workers enrol at three members in {seconds:.2f} s.",
-        f"{describe_run(args)} {args.rounds} interleaved turns of {args.duration:g} s for each side.",
     ]
+
+
+def main():
+    args = parse_arguments()
+    parts = compare_roles(args) if args.roles else compare_workers(args)
+    parts.append(f"{describe_run(args)} {args.rounds} interleaved turns of {args.duration:g} s for each side.")
     report = "\n\n".join(parts)
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "enrolment.py", report)
+        page.replace(ROOT / "docs", "enrolment.py --roles" if args.roles else "enrolment.py", report)
 
 
 if __name__ == "__main__":

@@ -139,6 +139,12 @@ pub fn command() -> Command {
                 .value_name("N")
                 .default_value("1000")
                 .help("Number of keys; each request uses a random one."),
+            Arg::new("below")
+                .long("below")
+                .value_name("DIRECTORY")
+                .value_parser(parse_parent)
+                .default_value("/")
+                .help("Directory in which the run creates and removes its own, for a role that may not write elsewhere."),
         ])
 }
 
@@ -173,7 +179,11 @@ impl Plan {
             limit,
             value_size: size("value-size"),
             keys: number("keys").unwrap_or(1),
-            directory: directory(),
+            directory: directory(
+                matches
+                    .get_one::<String>("below")
+                    .map_or("", String::as_str),
+            ),
         })
     }
 }
@@ -189,10 +199,18 @@ fn duration(matches: &ArgMatches) -> Result<Duration, Exit> {
     }
 }
 
+/// Accepts a directory that requests can name without escapes.
+fn parse_parent(text: &str) -> Result<String, &'static str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.@".contains(c);
+    (text.starts_with('/') && text.chars().all(is_plain))
+        .then(|| text.trim_end_matches('/').to_owned())
+        .ok_or("expected an absolute path of ASCII letters, digits and - _ . @")
+}
+
 /// A directory that no other run uses.
-fn directory() -> String {
+fn directory(parent: &str) -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |age| age.as_nanos());
-    format!("/etcdctl-bench-{}-{now:x}", std::process::id())
+    format!("{parent}/etcdctl-bench-{}-{now:x}", std::process::id())
 }

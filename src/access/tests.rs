@@ -220,3 +220,70 @@ fn root_stays_root() {
     assert_eq!(rules.apply(&update_user(ROOT, &[], &[ROOT])), Ok(false));
     assert!(rules.may(&user(&rules, ROOT), Need::ChangeCluster, ""));
 }
+
+#[test]
+fn a_role_with_the_host_variable_equals_one_with_the_name() {
+    use ranges::{KeyRange, Permission::Read, Rights};
+
+    let patterns = [
+        "/${host}",
+        "/${host}/*",
+        "/${host}.d/${host}:*",
+        "/w10*",
+        "/w1.*",
+        "/a",
+        "*",
+    ];
+    let keys = [
+        "\0",
+        "/",
+        "/${host}",
+        "/${host}/",
+        "/a",
+        "/w1",
+        "/w1\0",
+        "/w1.",
+        "/w1.d/w1:",
+        "/w1.d/w1;",
+        "/w1.d/w2:",
+        "/w1/",
+        "/w1/a",
+        "/w10",
+        "/w10/a",
+        "/w11",
+    ];
+    for subset in 0..1 << patterns.len() {
+        let chosen = (patterns.iter().enumerate()).filter(|(bit, _)| subset >> bit & 1 == 1);
+        let [named, plain] = ["${host}", "w1"].map(|name| Permissions {
+            read: chosen
+                .clone()
+                .map(|(_, one)| one.replace("${host}", name))
+                .collect(),
+            ..Permissions::default()
+        });
+        let [templates, expanded] = [&named, &plain].map(|paths| {
+            let ranges = paths
+                .patterns()
+                .map(|one| (KeyRange::of_pattern(one), Read));
+            ranges.collect::<std::collections::BTreeMap<_, _>>()
+        });
+        let actual = Rights::Host("w1", &templates);
+        let expected = Rights::Ranges(expanded.keys().map(|range| (range, Read)).collect());
+        for key in keys {
+            assert_eq!(
+                named.permits(Need::Read, key, Some("w1")),
+                plain.permits(Need::Read, key, None),
+                "{named:?} {key}"
+            );
+            for end in keys.into_iter().chain([""]) {
+                let (key, end) = (key.into(), end.into());
+                let range = KeyRange { key, end };
+                assert_eq!(
+                    actual.permits(Read, &range),
+                    expected.permits(Read, &range),
+                    "{named:?} {range:?}"
+                );
+            }
+        }
+    }
+}

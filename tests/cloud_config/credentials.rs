@@ -51,7 +51,7 @@ fn a_secret_goes_to_the_store_and_a_reboot_keeps_its_replacement() {
     let [old, new] = [(); 2].map(|()| etcdctl(&["secret", "new"]));
     let member = |secret: &str| {
         format!(
-            "etcd: {{peers: [10.0.0.1:7001], tls: managed, secret: {secret}}}, etcd-roles: {{web-1: {{write: [/a/*]}}}}"
+            "etcd: {{peers: [10.0.0.1:7001], tls: managed, secret: {secret}}}, etcd-roles: {{web-1: {{write: ['/a/${{host}}/*']}}}}"
         )
     };
     assert_eq!(apply(&host, &member(&old), &old), "");
@@ -61,7 +61,7 @@ fn a_secret_goes_to_the_store_and_a_reboot_keeps_its_replacement() {
         serde_json::from_str(&read("/etc/credstore/etcd.roles")).expect("JSON");
     assert_eq!(
         roles,
-        serde_json::json!({"web-1": {"read": ["/a/*"], "write": ["/a/*"]}})
+        serde_json::json!({"web-1": {"read": ["/a/${host}/*"], "write": ["/a/${host}/*"]}})
     );
 
     fs::write(host.path(SECRET), &new).expect("replaced");

@@ -127,6 +127,7 @@ case_fleet() {
   host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
   is "h4 worker h5 worker h6 worker" host_run h1 "etcdctl host list --enrolled | awk 'NR > 1 { print \$1, \$2 }' | xargs"
   fleet_check_rights
+  host_run h5 etcdctl set /services/web/h4 127.0.0.1:1 2>/dev/null && fail "a worker has changed the service of another"
   fleet_check_hidden h1 etcd.peer-secret
   fleet_check_hidden h4 etcd.join-token
   fleet_replace_secret

@@ -113,6 +113,7 @@ def test_options_that_cannot_be_honoured_stop_the_start(programs, processes):
         ([*member, "-roles-file", file("worker: {reads: [/a]}")], "expected read or write"),
         ([*member, "-roles-file", file("worker: {read: /a}")], "a list"),
         ([*member, "-roles-file", file("worker: {read: [/a/*/b]}")], "is not a pattern"),
+        ([*member, "-roles-file", file("worker: {read: ['/a/${host}*']}")], "w1 would get the keys of w10"),
         ([*member, "-roles-file", file("root: {read: [/a]}")], "the role root cannot be changed"),
         ([*member, "-roles-file", file("")], "no part may be wrong or ignored"),
         ([*member, "-tls-max-version", "TLS1.2"], "needs TLS 1.3"),

@@ -8,6 +8,7 @@ mod membership;
 mod model;
 mod permits;
 mod records;
+mod roles;
 mod transactions;
 mod verbs;
 mod versions;

@@ -17,8 +17,9 @@ write_files:
           tls: managed
           secret: "@SECRET@"
         # The roles that join tokens can name. They are created once; later, use etcdctl role.
+        # ${host} is the name of the calling host, so no worker can change the service of another.
         etcd-roles:
-          worker: {read: [/services/*], write: [/services/web/*, /locks/*, /coreos.com/updateengine/rebootlock/*]}
+          worker: {read: [/services/*], write: ["/services/web/${host}", /locks/*, /coreos.com/updateengine/rebootlock/*]}
           balancer: {read: [/services/*]}
         units:
           - name: etcd.service

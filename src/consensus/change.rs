@@ -147,6 +147,13 @@ fn decide_admission(
     store: &Store,
     liveness: &Liveness,
 ) -> Result<Admission, Refusal> {
+    // A member that has such a name already must still be able to move, and to be replaced.
+    let name = &request.member.name;
+    if store.hosts().get(name).is_some() && !store.has_member_named(name) {
+        return Err(Refusal::conflict(format!(
+            "the name {name} belongs to an enrolled host: choose another with -name, or if that host is gone, run etcdctl host forget {name}"
+        )));
+    }
     let members: Vec<Member> = store.members().cloned().collect();
     let removed_ids: BTreeSet<MemberId> = store.removed_ids().collect();
     let mut settings = read_settings(store);

@@ -146,7 +146,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_guest_may_write", Gauge, Count, &[], "Whether access control is enabled and clients without a user may write keys of the v2 tree."),
     row("oxetcd_joining_blocked", Gauge, Count, &[], "Whether access control is enabled and this member has no secret or other proof by which a new host could join."),
     row("oxetcd_hosts", Gauge, Count, &["state"], "Number of hosts that this member knows, by state: reporting, silent, unknown or revoked."),
-    row("oxetcd_hosts_failing", Gauge, Count, &["check"], "Number of hosts with a problem, by check: hook, service, lock, backup, certificate, rollout, report, or silent without a drain."),
+    row("oxetcd_hosts_failing", Gauge, Count, &["check"], "Number of hosts with a problem, by check: hook, service, lock, backup, certificate, rollout, name, report, or silent without a drain."),
 
     row("etcd_network_peer_round_trip_time_seconds", Histogram, Seconds, &["To"], "Time from a heartbeat to its answer, by follower."),
     row("etcd_network_peer_sent_bytes_total", Counter, Bytes, &["To"], "Bytes of messages sent, by peer."),

@@ -3,6 +3,7 @@
 //! Hooks, announcers, locks and backups push [`Items`] to the daemon of their host (`local`), which makes a [`Report`] of
 //! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
 
+pub(crate) mod instance;
 mod local;
 pub(crate) mod own;
 pub(crate) mod table;
@@ -49,6 +50,9 @@ pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 /// The largest lengths of a name or key, and of a detail.
 const NAME_BYTES_MAX: usize = 253;
 const DETAIL_BYTES_MAX: usize = 400;
+
+/// The largest number of refused hosts in a report. A further one displaces the one that was refused longest ago.
+const REFUSED_MAX: usize = 16;
 
 /// The severity of a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -120,6 +124,12 @@ pub(crate) struct Report {
     pub(crate) version: String,
     /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
     pub(crate) started: i64,
+    /// The id of its [`instance::Instance`], which does so if they started in the same millisecond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) instance: Option<u64>,
+    /// The digest of the machine id, by which locksmith holds the reboot lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) machine: Option<u64>,
     /// Whether the daemon has started so recently that statuses may still be missing.
     #[serde(default)]
     pub(crate) is_starting: bool,
@@ -128,8 +138,20 @@ pub(crate) struct Report {
     /// The reason for which this member has just refused the report of another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) refusal: Option<String>,
+    /// The hosts that this member has just refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) refused: Vec<RefusedHost>,
     #[serde(flatten)]
     pub(crate) items: Items,
+}
+
+/// A worker whose enrolment a member refuses, or a standby whose name it does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RefusedHost {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) address: Option<String>,
+    pub(crate) reason: String,
 }
 
 /// A worker's statement that it runs, and that its report has this digest.
@@ -241,6 +263,15 @@ impl Report {
         for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
             clean(text, NAME_BYTES_MAX);
         }
+        self.refused.truncate(if self.role == Role::Member {
+            REFUSED_MAX
+        } else {
+            0
+        });
+        for host in &mut self.refused {
+            clean(&mut host.name, NAME_BYTES_MAX);
+            clean(&mut host.reason, DETAIL_BYTES_MAX);
+        }
         self.items.bound();
     }
 
@@ -282,6 +313,11 @@ pub(crate) fn digest(json: &[u8]) -> u64 {
     let hash = ring::digest::digest(&ring::digest::SHA256, json);
     let start = hash.as_ref().first_chunk();
     start.map_or(0, |start| u64::from_be_bytes(*start))
+}
+
+/// Returns the digest of a machine id, which itself is confidential.
+pub(crate) fn digest_machine_id(id: &str) -> u64 {
+    digest(format!("oxetcd machine {}", id.trim()).as_bytes())
 }
 
 /// Encodes one of the types of this module, which cannot fail.

@@ -1,5 +1,6 @@
 //! The report of this host.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::local::Statuses;
 use super::table::SILENCE;
-use super::{Items, Level, Push, Report, Role, UNKNOWN, to_json};
+use super::{Items, Level, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, to_json};
 
 /// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
 const STARTING_FOR: Duration = Duration::from_secs(60);
@@ -31,6 +32,8 @@ struct State {
     earlier: Items,
     /// The time and the reason of the last refusal of another host's report.
     refusal: Option<(Instant, String)>,
+    /// The refused hosts, each with the time of its last attempt.
+    refused: BTreeMap<u64, (Instant, RefusedHost)>,
     on_push: Box<dyn Fn() + Send>,
 }
 
@@ -53,6 +56,7 @@ impl Reporter {
                 statuses: Statuses::default(),
                 earlier: Items::default(),
                 refusal: None,
+                refused: BTreeMap::new(),
                 on_push: Box::new(|| {}),
             }),
             find_expiry: Box::new(find_expiry),
@@ -83,12 +87,31 @@ impl Reporter {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
+    /// Records that this member has refused the host with this id or, with none, has accepted it.
+    pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
+        let refused = &mut self.state().refused;
+        refused.remove(&id);
+        refused.extend(host.map(|host| (id, (Instant::now(), host))));
+        if refused.len() > REFUSED_MAX {
+            let oldest = refused.values().map(|(time, _)| *time).min();
+            refused.retain(|_, (time, _)| Some(*time) != oldest);
+        }
+    }
+
     /// Returns the current report.
     pub(crate) fn report(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
         state.refusal.take_if(|(time, _)| time.elapsed() >= SILENCE);
+        state
+            .refused
+            .retain(|_, (time, _)| time.elapsed() < SILENCE);
         let mut report = Report {
+            refused: state
+                .refused
+                .values()
+                .map(|(_, host)| host.clone())
+                .collect(),
             certificate_expiry,
             refusal: state.refusal.clone().map(|(_, reason)| reason),
             is_starting: self.created.elapsed() < STARTING_FOR,

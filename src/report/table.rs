@@ -13,6 +13,9 @@ use super::{Heartbeat, Report, Role, is_valid_name, to_json};
 /// The time without a report after which a host is silent.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);
 
+/// The time for which a host stays marked after two daemons have used its name.
+const CONTESTED_FOR: Duration = Duration::from_secs(30);
+
 /// The time after which the report of a silent host is dropped.
 pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -38,7 +41,9 @@ pub(super) struct Entry {
     /// The time of the last report or heartbeat, or at which the host was forgotten.
     pub(super) heard: Instant,
     /// The last time at which two daemons used this name.
-    pub(super) contested: Option<Instant>,
+    contested: Option<Instant>,
+    /// The time at which the report came here from its host; none if it came from another member.
+    received: Option<Instant>,
     /// The report with its digest; none for a host that was forgotten.
     pub(super) report: Option<(u64, Report)>,
     bytes: usize,
@@ -51,6 +56,9 @@ pub(crate) struct SharedEntry {
     age: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contested: Option<u64>,
+    /// The start of the daemon, as in its report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started: Option<i64>,
     /// None for a host that was forgotten.
     digest: Option<u64>,
     /// The report, if it was asked for.
@@ -71,11 +79,38 @@ impl Table {
         let name = report.name.clone();
         // After a restart only the later daemon reports.
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
-            let is_later = |(_, other): &(u64, Report)| other.started > report.started;
+            let is_later = |(_, other): &(u64, Report)| {
+                let instances = other.instance.zip(report.instance);
+                other.started > report.started
+                    || other.started == report.started
+                        && instances.is_some_and(|(one, other)| one != other)
+            };
             now - entry.heard < SILENCE && entry.report.as_ref().is_some_and(is_later)
         });
         let contested = is_contested.then_some(now);
-        self.insert(name, now, contested, Some((digest, report)))
+        self.insert(name.clone(), now, contested, Some((digest, report)))?;
+        self.entries
+            .entry(name)
+            .and_modify(|entry| entry.received = Some(now));
+        Ok(())
+    }
+
+    /// Returns whether two daemons have recently used a name.
+    pub(crate) fn is_contested(&self, name: &str, now: Instant) -> bool {
+        self.entries
+            .get(name)
+            .is_some_and(|entry| entry.is_contested(now))
+    }
+
+    /// Returns whether a standby has reported under a name within this time. A member that was just removed becomes one.
+    pub(crate) fn has_standby(&self, name: &str, within: Duration, now: Instant) -> bool {
+        self.entries.get(name).is_some_and(|entry| {
+            match entry.report.as_ref().map(|(_, report)| report.role) {
+                Some(Role::Standby) => now - entry.heard < within,
+                Some(Role::Member) => now - entry.heard < SILENCE,
+                Some(Role::Worker) | None => false,
+            }
+        })
     }
 
     /// Drops the report of a host, also at the members that ask this one.
@@ -117,7 +152,13 @@ impl Table {
         let heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
         let contested = shared.contested.and_then(to_time);
         if let Some(own) = self.entries.get_mut(&shared.name) {
-            own.contested = own.contested.max(contested);
+            // An earlier daemon has reported there after a later one did here.
+            let is_copy = shared
+                .started
+                .is_some_and(|other| Some(other) < own.started())
+                && own.received.is_some_and(|received| received < heard)
+                && heard - own.heard < SILENCE;
+            own.contested = own.contested.max(contested).max(is_copy.then_some(heard));
             if own.heard >= heard || own.digest() == shared.digest {
                 own.heard = own.heard.max(heard);
                 return None;
@@ -161,6 +202,7 @@ impl Table {
         let entry = Entry {
             heard,
             contested: contested.max(old.and_then(|old| old.contested)),
+            received: None,
             report,
             bytes,
         };
@@ -171,6 +213,15 @@ impl Table {
 }
 
 impl Entry {
+    pub(super) fn is_contested(&self, now: Instant) -> bool {
+        self.contested
+            .is_some_and(|time| now - time < CONTESTED_FOR)
+    }
+
+    fn started(&self) -> Option<i64> {
+        self.report.as_ref().map(|(_, report)| report.started)
+    }
+
     fn digest(&self) -> Option<u64> {
         self.report.as_ref().map(|(digest, _)| *digest)
     }
@@ -183,6 +234,7 @@ impl Entry {
             name: name.to_owned(),
             age: to_age(self.heard),
             contested: self.contested.map(to_age),
+            started: self.started(),
             digest: self.digest(),
             report: None,
         }

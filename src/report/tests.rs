@@ -29,6 +29,9 @@ fn report(name: &str, items: Items) -> Report {
         is_starting: false,
         certificate_expiry: None,
         refusal: None,
+        instance: None,
+        machine: None,
+        refused: Vec::new(),
         items,
     }
 }
@@ -310,7 +313,7 @@ fn a_second_daemon_is_noticed_and_a_restart_is_not() {
     store(&mut table, first, now);
     let mut other = Table::default();
     gather(&mut other, &table, now);
-    assert_eq!(list(&[], &other, now)[0].problems[0].check, Check::Report);
+    assert_eq!(list(&[], &other, now)[0].problems[0].check, Check::Name);
 }
 
 #[test]
@@ -374,4 +377,21 @@ fn a_full_table_takes_only_known_hosts_and_members() {
         ..report("n1", Items::default())
     };
     store(&mut table, member, now);
+}
+
+#[test]
+fn copies_that_report_to_different_members_are_found_and_a_restart_is_not() {
+    let (mut first, mut second, now) = (Table::default(), Table::default(), Instant::now());
+    let mut daemon = report("w1", Items::default());
+    let earlier = store(&mut first, daemon.clone(), now);
+    daemon.started += 1;
+    let later = store(&mut second, daemon, now + SECOND);
+    gather(&mut second, &first, now + 2 * SECOND);
+    assert!(!second.is_contested("w1", now + 2 * SECOND));
+    assert!(first.confirm(&earlier, now + 3 * SECOND) && second.confirm(&later, now + 4 * SECOND));
+    gather(&mut second, &first, now + 4 * SECOND);
+    assert_eq!(
+        list(&[], &second, now + 5 * SECOND)[0].level,
+        Level::Problem
+    );
 }

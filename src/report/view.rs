@@ -1,18 +1,17 @@
 //! The view of all hosts: what the cluster has recorded about them, what they report, and what is wrong with them.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::table::{Entry, SILENCE, Table};
-use super::{DETAIL_BYTES_MAX, Item, Items, Level, Report, UNKNOWN, clean};
+use super::{
+    DETAIL_BYTES_MAX, Item, Items, Level, RefusedHost, Report, UNKNOWN, clean, digest_machine_id,
+};
 use crate::plural::counted;
 use crate::rollout::{Overview, Phase};
-
-/// The time for which a host stays marked after two daemons have used its name.
-const CONTESTED_FOR: Duration = Duration::from_secs(30);
 
 const DAY: i64 = 24 * 3600;
 
@@ -29,6 +28,21 @@ pub(crate) struct View {
     pub(crate) unreached: Vec<String>,
     /// The members, the standbys and the workers, each by name.
     pub(crate) hosts: Vec<Host>,
+    #[serde(default, rename = "rebootHolders")]
+    pub(crate) reboot_holders: Vec<RebootHolder>,
+}
+
+/// A holder of the reboot lock.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RebootHolder {
+    pub(crate) machine_id: String,
+    /// Its name, if that is known.
+    pub(crate) host: Option<String>,
+    /// None for locksmith's default group.
+    pub(crate) group: Option<String>,
+    #[serde(skip)]
+    pub(crate) is_worker: bool,
 }
 
 /// One host in the view.
@@ -54,6 +68,9 @@ pub(crate) struct Host {
     /// Its part in the rollouts that it has registered for.
     pub(crate) rollouts: Vec<Item>,
     pub(crate) problems: Vec<Problem>,
+    /// The digest of its machine id.
+    #[serde(skip)]
+    machine: Option<u64>,
 }
 
 /// The role of a host in its cluster.
@@ -115,12 +132,25 @@ pub(crate) enum Check {
     Backup,
     Certificate,
     Rollout,
+    /// Several hosts have one name.
+    Name,
+    Enrolment,
     /// The report itself, or a subject of a later release.
     #[serde(other)]
     Report,
 }
 
 impl View {
+    /// Returns the name of a holder: that in the lock, or else that of the only host with its machine id.
+    pub(crate) fn name_holder<'a>(&'a self, holder: &'a RebootHolder) -> Option<&'a str> {
+        holder.host.as_deref().or_else(|| {
+            let machine = Some(digest_machine_id(&holder.machine_id));
+            let mut hosts = self.hosts.iter().filter(|host| host.machine == machine);
+            let only = hosts.next().filter(|_| hosts.next().is_none())?;
+            Some(only.name.as_str())
+        })
+    }
+
     /// Returns the host with this name.
     pub(crate) fn host(&self, name: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.name == name)
@@ -158,7 +188,8 @@ impl State {
 }
 
 impl Check {
-    pub(crate) const ALL: [Self; 8] = [
+    /// The checks in the metrics. A refused enrolment is only a warning.
+    pub(crate) const ALL: [Self; 9] = [
         Self::Silent,
         Self::Hook,
         Self::Service,
@@ -166,6 +197,7 @@ impl Check {
         Self::Backup,
         Self::Certificate,
         Self::Rollout,
+        Self::Name,
         Self::Report,
     ];
 
@@ -178,6 +210,8 @@ impl Check {
             Self::Backup => "backup",
             Self::Certificate => "certificate",
             Self::Rollout => "rollout",
+            Self::Name => "name",
+            Self::Enrolment => "enrolment",
             Self::Report => "report",
         }
     }
@@ -201,6 +235,7 @@ impl Host {
             drain: None,
             rollouts: Vec::new(),
             problems: Vec::new(),
+            machine: None,
         }
     }
 
@@ -229,6 +264,30 @@ impl Host {
         })
     }
 
+    /// Adds the problem of a member whose name an enrolled host has too.
+    pub(crate) fn note_enrolled_namesake(&mut self) {
+        let text = format!(
+            "an enrolled host has the name of this member, and gets no turns or drains; etcdctl host forget {} removes that host",
+            self.name
+        );
+        self.add_problem(Level::Problem, Check::Name, text);
+    }
+
+    fn add_refused(&mut self, host: &RefusedHost) {
+        let (level, check, what) = if host.role == super::Role::Standby {
+            (Level::Problem, Check::Name, "the standby")
+        } else {
+            // Anybody who reaches a port can cause that, and so does each reinstallation for a minute.
+            (Level::Warning, Check::Enrolment, "the enrolment of")
+        };
+        let address = host.address.as_deref().unwrap_or("this host");
+        let text = format!(
+            "refuses {what} {} from {address}: {}",
+            host.name, host.reason
+        );
+        self.add_problem(level, check, text);
+    }
+
     fn add_report(&mut self, entry: &Entry, report: &Report, now: Instant) {
         let age = now - entry.heard;
         if self.state == State::Silent && age < SILENCE {
@@ -239,6 +298,7 @@ impl Host {
         self.address = report.address.clone().or(self.address.take());
         self.version = Some(report.version.clone());
         self.certificate_expiry = report.certificate_expiry;
+        self.machine = report.machine;
         self.items = report.items.clone();
         if self.state != State::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
@@ -248,9 +308,12 @@ impl Host {
             let text = format!("refuses the report of a host: {reason}");
             self.add_problem(Level::Warning, Check::Report, text);
         }
-        if (entry.contested).is_some_and(|time| now - time < CONTESTED_FOR) {
+        for host in report.refused.iter().filter(|_| age < SILENCE) {
+            self.add_refused(host);
+        }
+        if entry.is_contested(now) {
             let text = "two daemons report under this name";
-            self.add_problem(Level::Warning, Check::Report, text);
+            self.add_problem(Level::Problem, Check::Name, text);
         }
     }
 

@@ -2,12 +2,13 @@
 //!
 //! - `step`: the messages between a host and the cluster.
 //! - `turns`: the rules of one rollout. `records`: all rollouts and drains, and their changes in the log.
-//! - `overview`: the records as the API shows them.
+//! - `overview`: the records as the API shows them. `semaphore`: the value of the reboot lock.
 //! - `machine`: the host's side, which a hook drives. `status`: its situation, for people.
 
 mod machine;
 mod overview;
 mod records;
+pub(crate) mod semaphore;
 mod status;
 mod step;
 #[cfg(test)]

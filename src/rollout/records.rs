@@ -38,6 +38,8 @@ pub(crate) enum Change {
     Step {
         group: Group,
         host: String,
+        /// The run of the host's daemon that sent it. From cluster version 5 on.
+        instance: Option<u64>,
         request: Request,
     },
     Resume {
@@ -84,6 +86,10 @@ pub(crate) enum Refusal {
     Unreadable(String, String),
     #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
     Unknown,
+    #[error(
+        "several daemons run under the name {0}, and would go down together: give each host its own -name"
+    )]
+    Copied(String),
 }
 
 impl Default for Records {
@@ -111,8 +117,9 @@ impl Records {
             Change::Step {
                 group,
                 host,
+                instance,
                 request,
-            } => return self.step(group, host, request, next),
+            } => return self.step(group, (host, *instance), request, next),
             Change::Resume { group, seen } => {
                 let rollout = self.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
                 rollout.resume(*seen)
@@ -170,7 +177,7 @@ impl Records {
     fn step(
         &mut self,
         group: &Group,
-        host: &str,
+        (host, instance): (&str, Option<u64>),
         request: &Request,
         next: u64,
     ) -> Result<Verdict, Refusal> {
@@ -195,7 +202,7 @@ impl Records {
         }
         let is_rebooting = self.drains.contains_key(&(host.to_owned(), Cause::Reboot));
         let rollout = self.rollouts.entry(group.clone()).or_default();
-        let obstacle = rollout.step(host, request, is_rebooting, next);
+        let obstacle = rollout.step((host, instance), request, is_rebooting, next);
         if (rollout.hosts.get(host)).is_some_and(|own| own.revision == next) {
             self.revision = next;
         }

@@ -257,7 +257,12 @@ pub(crate) enum Obstacle {
     /// The state has failed on this host.
     Halted { host: String, reason: String },
     /// All turns are taken, one by this host.
-    Busy { host: String },
+    Busy {
+        host: String,
+        /// Whether that is the name of the host that asks, under which another daemon has the turn.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        namesake: bool,
+    },
     /// This host goes first.
     Precedence { host: String },
     /// The hook is recursive on this host, and not on the one that asks, which sees other keys.
@@ -270,7 +275,14 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Halted { host, reason } => write!(f, "the change failed on {host} ({reason})"),
-            Self::Busy { host } => write!(f, "{host} has the turn"),
+            Self::Busy {
+                host,
+                namesake: true,
+            } => write!(
+                f,
+                "another daemon named {host} has the turn: a copy of this host, or its etcd before a restart"
+            ),
+            Self::Busy { host, .. } => write!(f, "{host} has the turn"),
             Self::Precedence { host } => write!(f, "{host} goes first"),
             Self::Recursive { host } => write!(
                 f,

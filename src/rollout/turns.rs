@@ -31,6 +31,8 @@ pub(crate) struct Registration {
     pub(crate) applied: Option<u64>,
     /// The revision at which it got the turn that it holds.
     pub(crate) turn: Option<u64>,
+    /// The instance of the host's daemon that holds the turn, if that is known. From cluster version 5 on.
+    pub(crate) holder: Option<u64>,
     pub(crate) rank: Rank,
 }
 
@@ -103,7 +105,7 @@ impl Rollout {
     /// Carries out a step. If anything changes, the host's record gets `revision`. Returns why the host may not begin.
     pub(super) fn step(
         &mut self,
-        host: &str,
+        (host, instance): (&str, Option<u64>),
         request: &Request,
         is_rebooting: bool,
         revision: u64,
@@ -119,6 +121,7 @@ impl Rollout {
             reason: String::new(),
             applied: None,
             turn: None,
+            holder: None,
             rank: Rank::Normal,
         });
         (own.at_once, own.recursive) = (request.at_once, request.recursive);
@@ -192,6 +195,7 @@ impl Rollout {
             }
             Step::Leave => {}
         }
+        own.holder = own.turn.and(instance);
         if before.as_ref() != Some(&own) || halt != self.halt {
             own.revision = revision;
             self.hosts.insert(host.to_owned(), own);
@@ -216,6 +220,7 @@ impl Rollout {
         let is_meant = since.is_some_and(|since| since <= seen);
         if is_meant {
             (own.turn, own.rank, own.revision) = (None, Rank::Last, revision);
+            own.holder = None;
             // Only a backup has this phase with a turn, and the host may have other files by now.
             if own.phase == Phase::Applied {
                 own.phase = Phase::Waiting;
@@ -232,6 +237,7 @@ impl Rollout {
         }
         for (name, mut own) in self.hosts.clone() {
             own.reclaim_turn(revision);
+            own.holder = None;
             self.hosts.insert(name, own);
         }
     }
@@ -240,7 +246,8 @@ impl Rollout {
         self.hosts.iter().filter(move |(name, _)| *name != host)
     }
 
-    fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
+    /// Returns the halt that keeps a host from a view.
+    pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         let halt = self.halt.as_ref()?;
         (halt.covers(view) && !halt.exempts(host, view)).then(|| Obstacle::Halted {
             host: halt.host.clone(),
@@ -263,7 +270,10 @@ impl Rollout {
         let turns = (self.others(host)).fold(at_once, |least, (_, one)| least.min(one.at_once));
         let mut holders = self.others(host).filter(|(_, one)| one.turn.is_some());
         let (last, _) = holders.nth(usize::try_from(turns.saturating_sub(1)).ok()?)?;
-        Some(Obstacle::Busy { host: last.clone() })
+        Some(Obstacle::Busy {
+            host: last.clone(),
+            namesake: false,
+        })
     }
 
     /// Returns a host that goes before one of this rank.

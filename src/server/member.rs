@@ -171,6 +171,7 @@ impl Member {
         let policy = super::connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
         tasks.spawn(service.clone().follow_withdrawals());
+        tasks.spawn(service.clone().keep_evicting());
         tasks.spawn(service.clone().relay_check_ins());
         tasks.spawn(service.clone().record_uses());
         if let Some(managed) = &managed {

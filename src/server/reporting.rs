@@ -19,9 +19,10 @@ use crate::cluster::{Address, ClusterVersion, Member, peer_address};
 use crate::config::{MemberConfig, hostname};
 use crate::consensus::Handle;
 use crate::host::log_limit::RepeatFilter;
-use crate::http::proxy::Upstream;
+use crate::http::proxy::{Upstream, mark_instance};
 use crate::membership::enrolment::Verdict;
 use crate::net::tls::{Acceptor, Connector};
+use crate::report::instance::Instance;
 use crate::report::own::{Reporter, summarize};
 use crate::report::{
     self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
@@ -44,9 +45,14 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         address: None,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started: Timestamp::now().as_millisecond(),
+        instance: Some(Instance::own().id),
+        machine: std::fs::read_to_string("/etc/machine-id")
+            .ok()
+            .map(|id| report::digest_machine_id(&id)),
         is_starting: true,
         certificate_expiry: None,
         refusal: None,
+        refused: Vec::new(),
         items: Items::default(),
     };
     let tls = tls.clone();
@@ -115,6 +121,7 @@ impl WorkerReports {
         };
         let mut request = Request::default();
         *request.uri_mut() = Uri::from_static("/v2/leader");
+        mark_instance(request.headers_mut());
         if let Ok(value) = HeaderValue::try_from(heartbeat.to_string()) {
             request.headers_mut().insert(HEARTBEAT_HEADER, value);
         }
@@ -208,6 +215,7 @@ fn make_put(report: &Report) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::from(to_json(report)));
     *request.method_mut() = Method::PUT;
     *request.uri_mut() = Uri::from_static(FLEET_PATH);
+    mark_instance(request.headers_mut());
     request
 }
 

@@ -22,6 +22,8 @@ impl Service {
         public_key: Option<P256Key>,
         ttl: Option<u64>,
     ) -> Result<Issued, HostError> {
+        let reports = &self.registrar()?.administration.reports;
+        self.check_name_is_free(reports, name).await?;
         let (tls, hosts, time) = (&self.registrar()?.tls, self.hosts(), unix_time());
         let key = public_key.as_ref().map(KeyId::from);
         let key = key.or_else(|| Some(hosts.get(name)?.enrolment.identity.key));

@@ -25,7 +25,7 @@ use crate::net::tls;
 use crate::store::codec::encode_host_change;
 
 /// The time for which the leader must have heard nothing from a host before another key gets its name.
-const SILENCE: Duration = Duration::from_secs(60);
+pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
 /// The interval at which a follower passes check-ins on to the leader.
 const RELAY_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ const CLOSE_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct Registrar {
     pub(super) tls: Arc<MemberTls>,
     pub(super) uses: Uses,
-    administration: Administration,
+    pub(super) administration: Administration,
     activity: Mutex<Activity>,
     /// The counts of withdrawals and of replaced secrets, whether access control is on, and the expired keys: at a change,
     /// connections are checked again.
@@ -403,6 +403,9 @@ impl Service {
         if !self.has_access_control() {
             return Err(HostError::Unprotected);
         }
+        let reports = &self.registrar()?.administration.reports;
+        reports.wait_for_standbys().await;
+        self.check_name_is_free(reports, name).await?;
         if let Some(holder) = replaces
             && !self.is_silent(holder).await?
         {

@@ -7,16 +7,21 @@
 //! - `clients`: the certificates of enrolled clients.
 //! - `last_use`: the time at which each enrolled key was last connected.
 //! - `passwords`: hashing, and the cache of verified passwords.
-//! - `records`: rollouts and drains.
+//! - `records`: rollouts and drains. `bystanders`: the clients that take no part in them. `reboot_lock`: its holders.
+//! - `names`: hosts that share a name. `eviction`: what a forgotten or revoked host loses.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
 mod admin;
+mod bystanders;
 mod clients;
+mod eviction;
 pub(crate) mod hosts;
 mod kv;
 mod last_use;
+pub(crate) mod names;
 pub(crate) mod passwords;
+mod reboot_lock;
 pub(crate) mod records;
 mod rights;
 pub(crate) mod v3;
@@ -50,6 +55,7 @@ pub(crate) struct Service {
     pub(crate) passwords: passwords::Passwords,
     /// Held by the request that polls for a change of the drains.
     drain_poller: tokio::sync::Mutex<()>,
+    bystanders: bystanders::Bystanders,
     /// None without `-tls managed`.
     registrar: Option<hosts::Registrar>,
 }
@@ -119,6 +125,7 @@ impl Service {
             limits,
             watches: AtomicU64::new(0),
             drain_poller: tokio::sync::Mutex::default(),
+            bystanders: bystanders::Bystanders::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
             passwords: passwords::Passwords::default(),
         })

@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use super::bystanders::is_bystander;
+use super::names::{OwnHost, fence_copies};
 use super::rights::may_read;
 use super::{Refused, Scope, Service};
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
+use crate::cluster::ClusterVersion;
+use crate::membership::reports::Reports;
 use crate::rollout::{
     Cause, Change, DrainOrder, Gap, Group, HostDrains, HostStep, Overview, OwnRecords, REBOOT_LOCK,
     Refusal, Response, Step, Verdict,
@@ -25,6 +29,8 @@ pub(crate) enum RecordError {
     Denied,
     #[error(transparent)]
     Refused(#[from] Refusal),
+    #[error("cannot free the reboot lock: {0}; repeat the command")]
+    RebootLock(String),
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
 }
@@ -107,7 +113,8 @@ impl Service {
     pub(crate) async fn take_step(
         &self,
         caller: &Principal,
-        host: String,
+        reports: &Reports,
+        mut host: OwnHost,
         HostStep { group, mut request }: HostStep,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
@@ -125,9 +132,21 @@ impl Service {
                 check_gap(&store, &group, gap)?;
             }
         }
+        if is_bystander(&store, &host.name) {
+            return Ok(self
+                .bystanders
+                .take_step(&store, (group, host.name), request)?);
+        }
+        host.instance
+            .take_if(|_| store.version() < ClusterVersion::V5);
+        if let Some(verdict) = fence_copies(&store, reports, &host, (&group, &request)).await? {
+            let revision = store.records().revision;
+            return Ok(Response { revision, verdict });
+        }
         let change = Change::Step {
             group,
-            host,
+            host: host.name,
+            instance: host.instance.map(|own| own.id),
             request,
         };
         self.change_records(&change).await
@@ -137,6 +156,7 @@ impl Service {
     pub(crate) async fn drain_own_host(
         &self,
         caller: &Principal,
+        reports: &Reports,
         host: String,
         order: DrainOrder,
     ) -> Result<Response, RecordError> {
@@ -146,6 +166,11 @@ impl Service {
         let is_allowed = order.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
         if !is_allowed || !store.hosts().admits(caller) {
             return Err(RecordError::Denied);
+        }
+        // Copies that share a machine id would all take the reboot lock for their own.
+        let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
+        if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
+            return Err(Refusal::Copied(host).into());
         }
         self.drain(host, order).await
     }
@@ -166,7 +191,7 @@ impl Service {
     }
 
     /// Removes the registrations and drains of a host. Returns whether it had any.
-    pub(crate) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
+    pub(super) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
         let own = self.applied().store.records().own(host);
         let has_records = !own.rollouts.is_empty() || !own.drains.is_empty();
         if has_records {
@@ -174,12 +199,6 @@ impl Service {
                 .await?;
         }
         Ok(has_records)
-    }
-
-    /// Returns whether a name is that of a member or an enrolled host, which a proxy cannot just claim.
-    pub(crate) fn is_proved_name(&self, name: &str) -> bool {
-        let store = &self.applied().store;
-        store.hosts().get(name).is_some() || store.members().any(|member| member.name == name)
     }
 
     /// Returns the revision of the records as this member has applied them.

@@ -282,6 +282,21 @@ impl Store {
         found.map(|node| FoundNode::new(path, node, self.tree.nodes()))
     }
 
+    /// Returns the node at a key, without counting a read.
+    pub(crate) fn peek(&self, key: &str) -> Option<FoundNode> {
+        let path = Path::parse(key).ok()?;
+        Some(FoundNode::new(
+            &path,
+            self.tree.get(&path)?,
+            self.tree.nodes(),
+        ))
+    }
+
+    /// Returns whether a member has this name.
+    pub(crate) fn has_member_named(&self, name: &str) -> bool {
+        self.members().any(|member| member.name == name)
+    }
+
     /// Returns whether there is a node at `path`, without counting a read.
     pub(crate) fn contains(&self, path: &Path) -> bool {
         self.tree.get(path).is_some()

@@ -89,7 +89,7 @@ fn list_notes(host: &Host) -> Vec<String> {
         }
     }
     let others = host.problems.iter().filter(|problem| {
-        problem.check == Check::Certificate
+        matches!(problem.check, Check::Certificate | Check::Name)
             || problem.check == Check::Report && host.state == State::Reporting
     });
     notes.extend(others.map(|problem| problem.text.clone()));

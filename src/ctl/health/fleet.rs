@@ -1,6 +1,7 @@
 //! The check of `doctor` for what all hosts report.
 
 use super::finding::{Finding, Level, finding};
+use super::reboot_lock;
 use super::survey::Survey;
 use crate::client::FleetError;
 use crate::client::report::read_own_report;
@@ -18,11 +19,7 @@ const FINDINGS_MAX: usize = 20;
 pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding> {
     let mut answers = (survey.members.iter()).filter_map(|one| one.answer.as_ref().ok());
     let has_reports = answers.any(|one| one.metrics.all("oxetcd_hosts").next().is_some());
-    let View {
-        member,
-        unreached,
-        mut hosts,
-    } = match session.client.read_fleet().await {
+    let view = match session.client.read_fleet().await {
         Ok(view) => view,
         Err(FleetError::Unsupported) if !has_reports => return Vec::new(),
         Err(error) => {
@@ -36,6 +33,13 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             return vec![finding(Level::Warning, CHECK, text, error.to_string())];
         }
     };
+    let holders = reboot_lock::diagnose(&view);
+    let View {
+        member,
+        unreached,
+        mut hosts,
+        ..
+    } = view;
     hosts.retain(|host| host.state != State::Revoked);
     let mut findings = Vec::new();
     for host in &hosts {
@@ -81,6 +85,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         let text = format!("{hosts} no failing hook, service or backup");
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
+    findings.extend(holders);
     findings
 }
 
@@ -120,6 +125,8 @@ fn to_finding(host: &Host, problem: &Problem) -> Finding {
         }
         Check::Certificate => format!("renew it, then on {name}: systemctl restart etcd"),
         Check::Rollout => "see etcdctl rollout status".to_owned(),
+        Check::Name => "give each host its own -name; a worker then needs a join token".to_owned(),
+        Check::Enrolment => "correct that host, or stop its etcd".to_owned(),
         Check::Report if host.state == State::Unknown => format!("upgrade {name}"),
         Check::Lock | Check::Report => format!("see etcdctl host show {name}"),
     };

@@ -11,5 +11,6 @@ mod finding;
 mod fleet;
 pub(super) mod host;
 pub(super) mod metrics;
+mod reboot_lock;
 pub(super) mod status;
 pub(super) mod survey;

@@ -4,25 +4,15 @@
 //! One transaction changes both.
 
 use hyper::Method;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::plan::{Claim, Holder};
-use super::semaphore::Semaphore;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::{Answer, Client, Error, Get, Node, Request};
 use crate::ctl::Exit;
 use crate::rollout::REBOOT_LOCK;
-
-const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
-
-/// The description of a holder.
-#[derive(Serialize, Deserialize)]
-struct Note {
-    name: String,
-    worker: bool,
-}
+use crate::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 
 /// The lock at one moment. A change succeeds only if the lock is still the same.
 pub(super) struct Lock {
@@ -46,10 +36,10 @@ impl Lock {
         };
         let mut holders = Vec::new();
         for id in semaphore.holders() {
-            let value = get(client, &note_key(id))
+            let value = get(client, &Note::key(id))
                 .await?
                 .and_then(|node| node.value);
-            let note = value.and_then(|value| serde_json::from_str::<Note>(&value).ok());
+            let note = value.and_then(|value| Note::parse(value.as_bytes()));
             holders.push(Holder {
                 id: id.clone(),
                 is_worker: note.as_ref().is_some_and(|note| note.worker),
@@ -78,7 +68,7 @@ impl Lock {
             name: own.label().to_owned(),
             worker: own.is_worker,
         });
-        let set = json!({"action": "set", "key": note_key(&own.id), "value": note.to_string()});
+        let set = json!({"action": "set", "key": Note::key(&own.id), "value": note.to_string()});
         self.write(client, Some(set)).await
     }
 
@@ -88,7 +78,7 @@ impl Lock {
         if is_held {
             self.semaphore.remove(&holder.id);
         }
-        let delete = json!({"action": "delete", "key": note_key(&holder.id)});
+        let delete = json!({"action": "delete", "key": Note::key(&holder.id)});
         self.write(client, (is_held && holder.name.is_some()).then_some(delete))
             .await
     }
@@ -103,8 +93,7 @@ impl Lock {
             Some(index) => json!({"key": REBOOT_LOCK, "index": index}),
             None => json!({"key": REBOOT_LOCK, "exists": false}),
         };
-        // Numbers and strings always have a JSON form.
-        let value = serde_json::to_string(&self.semaphore).unwrap_or_default();
+        let value = self.semaphore.to_json();
         let set = json!({"action": "set", "key": REBOOT_LOCK, "value": value});
         let then = Vec::from_iter([set].into_iter().chain(note));
         let body = json!({"compare": [compare], "then": then});
@@ -117,10 +106,6 @@ impl Lock {
             Err(Failure::Conflict)
         }
     }
-}
-
-fn note_key(id: &str) -> String {
-    format!("{DIRECTORY}/hosts/{id}")
 }
 
 async fn get(client: &Client, key: &str) -> Result<Option<Node>, Failure> {

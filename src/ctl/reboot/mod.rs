@@ -9,7 +9,6 @@ mod lock;
 mod operator;
 mod pending;
 mod plan;
-mod semaphore;
 mod system;
 
 use std::time::Duration;

@@ -42,7 +42,7 @@ pub(crate) enum Denied {
          at its socket or a loopback address"
     )]
     Hostless,
-    /// A proxy that is not enrolled has the name of a member, or of an enrolled host.
+    /// The caller's host has the name of a member, or of another host that is enrolled.
     #[error("{0} is the name of a member or an enrolled host: give this worker another -name")]
     OtherHost(String),
 }

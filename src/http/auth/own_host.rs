@@ -8,6 +8,7 @@ use super::caller::{is_from_here, is_via_proxy};
 use super::denied::Denied;
 use super::enrolled::EnrolledHost;
 use crate::http::{ApiState, Source};
+use crate::report::instance::{INSTANCE_HEADER, Instance};
 
 /// The header in which a worker or standby gives its name, percent-encoded, to the requests of its own host.
 const OWN_HOST: HeaderName = HeaderName::from_static("x-oxetcd-host");
@@ -20,7 +21,20 @@ pub(in crate::http) fn mark(name: &str, source: &Source, sent: &HeaderMap, out: 
         && is_local(source, sent)
     {
         out.insert(OWN_HOST, name);
+        mark_instance(out);
     }
+}
+
+/// Names this run of the daemon in a request to a member.
+pub(crate) fn mark_instance(headers: &mut HeaderMap) {
+    if let Ok(value) = HeaderValue::try_from(Instance::own().to_string()) {
+        headers.insert(INSTANCE_HEADER, value);
+    }
+}
+
+/// Returns the run of the daemon that has sent a request.
+pub(in crate::http) fn read_instance(headers: &HeaderMap) -> Option<Instance> {
+    Instance::parse(headers.get(INSTANCE_HEADER)?.to_str().ok()?)
 }
 
 /// Returns the name of the host that a request comes from.
@@ -36,8 +50,12 @@ pub(in crate::http) fn identify<B>(
         return Err(Denied::Hostless);
     }
     if let Some(host) = request.extensions().get::<EnrolledHost>() {
-        let found = api.service.find_host(host.identity.key);
-        return (found.map(|(name, _)| name)).map_err(|error| Denied::Enrolment(error.to_string()));
+        return match api.service.find_host(host.identity.key) {
+            // 0.2.0 admitted a member under the name of a host, and a restore can give it one.
+            Ok((name, _)) if api.service.is_member_name(&name) => Err(Denied::OtherHost(name)),
+            Ok((name, _)) => Ok(name),
+            Err(error) => Err(Denied::Enrolment(error.to_string())),
+        };
     }
     match claimed {
         Some(name) if api.service.is_proved_name(&name) => Err(Denied::OtherHost(name.into())),

@@ -24,6 +24,7 @@ use super::v2::params::Rejection;
 use super::v2::records::{self, RecordRoute};
 use super::{ConnectionPolicy, Source};
 use forward::{forward, is_read, rewrite};
+pub(crate) use own_host::mark_instance;
 pub(crate) use upstream::{Route, Upstream};
 
 /// The endpoints of a proxy.

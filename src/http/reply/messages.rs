@@ -138,7 +138,10 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
         E::Denied => return denied_message(&Denied::Credentials),
         E::Refused(R::Unsupported) => StatusCode::NOT_IMPLEMENTED,
         E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep) => StatusCode::BAD_REQUEST,
-        E::Refused(R::TooMany | R::Unreadable(..) | R::Unknown) => StatusCode::CONFLICT,
+        E::RebootLock(_)
+        | E::Refused(R::TooMany | R::Unreadable(..) | R::Unknown | R::Copied(_)) => {
+            StatusCode::CONFLICT
+        }
     };
     message(status, error)
 }

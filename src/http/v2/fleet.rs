@@ -10,11 +10,15 @@ use crate::access::{Need, Principal};
 use crate::http::auth::caller::is_via_proxy;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
+use crate::http::auth::own_host::read_instance;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
 use crate::membership::reports::{Proof, ReportRefusal};
-use crate::report::{self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, Report, WANTED};
+use crate::report::{
+    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
+};
+use crate::service::hosts::{Application, HostError};
 
 /// The limits of a report, and of the status of one process.
 pub(in crate::http) const LIMITS: Limits = Limits {
@@ -29,7 +33,9 @@ pub(crate) async fn view(api: &ApiState, caller: &Principal) -> Reply {
     if rules.enabled && !rules.allows(caller, Need::ChangeCluster, "") {
         return reply::denied_message(&Denied::Credentials);
     }
-    let mut json = report::to_json(&api.administration.reports.gather_view().await);
+    let mut view = api.administration.reports.gather_view().await;
+    view.reboot_holders = api.service.list_reboot_holders(&view);
+    let mut json = report::to_json(&view);
     json.push(b'\n');
     reply::json(json)
 }
@@ -48,13 +54,11 @@ pub(crate) async fn store(
         Ok(report) => report,
         Err(error) => return reply::invalid_message(&format!("not a report: {error}")),
     };
-    report.address = match source {
-        Source::Tcp { client, .. } => Some(client.ip().to_canonical().to_string()),
-        Source::Unix { .. } | Source::Internal => None,
-    };
+    report.address = to_address(source);
+    let instance = read_instance(request.headers());
     let reports = &api.administration.reports;
     let stored = find_proof(source, request)
-        .and_then(|proof| reports.store(report::digest(&json), report, proof));
+        .and_then(|proof| reports.store(report::digest(&json), report, instance, proof));
     match stored {
         Ok(()) => reply::done(),
         Err(refusal) => reply::forbidden_message(refusal),
@@ -73,16 +77,43 @@ pub(crate) fn confirm<B>(
         return reply;
     };
     let reports = &api.administration.reports;
-    let result =
-        match find_proof(source, request).and_then(|proof| reports.confirm(&heartbeat, proof)) {
-            Ok(true) => Some(HeaderValue::from_static(KNOWN)),
-            Ok(false) => Some(HeaderValue::from_static(WANTED)),
-            Err(refusal) => HeaderValue::try_from(refusal.to_string()).ok(),
-        };
+    let instance = read_instance(request.headers());
+    let result = match find_proof(source, request)
+        .and_then(|proof| reports.confirm(&heartbeat, instance, proof))
+    {
+        Ok(true) => Some(HeaderValue::from_static(KNOWN)),
+        Ok(false) => Some(HeaderValue::from_static(WANTED)),
+        Err(refusal) => HeaderValue::try_from(refusal.to_string()).ok(),
+    };
     if let Some(result) = result {
         reply.headers_mut().insert(HEARTBEAT_HEADER, result);
     }
     reply
+}
+
+/// Shows the refusal of a worker's check-in in the view, or ends that.
+pub(super) fn note_check_in(
+    api: &ApiState,
+    source: &Source,
+    application: &Application,
+    error: Option<&HostError>,
+) {
+    let is_refusal =
+        |error: &&HostError| !matches!(error, HostError::Unavailable(_) | HostError::TooFast);
+    let refused = error.filter(is_refusal).map(|error| RefusedHost {
+        name: application.name.clone(),
+        role: Role::Worker,
+        address: to_address(source),
+        reason: error.to_string(),
+    });
+    (api.administration.reports).set_refused(report::digest(&application.key.0), refused);
+}
+
+fn to_address(source: &Source) -> Option<String> {
+    match source {
+        Source::Tcp { client, .. } => Some(client.ip().to_canonical().to_string()),
+        Source::Unix { .. } | Source::Internal => None,
+    }
 }
 
 fn find_proof<B>(source: &Source, request: &Request<B>) -> Result<Proof, ReportRefusal> {

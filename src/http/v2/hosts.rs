@@ -89,7 +89,13 @@ pub(crate) async fn handle(
         return reply::refused_host(&error);
     }
     match route {
-        HostRoute::Revocation(name) => info!(name, "host revoked"),
+        HostRoute::Revocation(name) => {
+            info!(name, "host revoked");
+            let view = api.administration.reports.local_view();
+            if let Err(error) = api.service.evict(name, &view).await {
+                return reply::refused_record(&error);
+            }
+        }
         HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
         HostRoute::List | HostRoute::Ca | HostRoute::Host(_) => {}
     }
@@ -100,7 +106,7 @@ pub(crate) async fn handle(
 async fn forget(api: &ApiState, name: &str) -> Reply {
     let reports = &api.administration.reports;
     let view = reports.gather_view().await;
-    let had_records = match api.service.forget_records(name).await {
+    let had_records = match api.service.evict(name, &view).await {
         Ok(had_records) => had_records,
         Err(error) => return reply::refused_record(&error),
     };
@@ -152,7 +158,9 @@ pub(crate) async fn check_in(
     let Some(application) = body.ok().and_then(|body| parse_check_in(key, &body)) else {
         return reply::invalid_message("expected a JSON object with name, token and cas");
     };
-    match api.service.check_in(&application).await {
+    let result = api.service.check_in(&application).await;
+    super::fleet::note_check_in(api, source, &application, result.as_ref().err());
+    match result {
         Ok(warning) => respond(&Verdict {
             cas: api.service.cas().iter().map(P256Key::to_string).collect(),
             message: warning.as_ref().map(HostError::to_string),

@@ -19,6 +19,7 @@ use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
 use crate::rollout::{Change, DrainOrder, Order, OwnName, Verdict};
+use crate::service::names::OwnHost;
 use crate::service::records::RecordError;
 
 /// The limits of a request, which may need no rights.
@@ -137,7 +138,7 @@ async fn respond(
     (source, caller): (&Source, &Principal),
     request: &mut Request<Incoming>,
 ) -> Result<Reply, Failure> {
-    let service = &api.service;
+    let (service, reports) = (&api.service, &api.administration.reports);
     let own_host = |request: &Request<Incoming>| {
         own_host::identify(api, source, request).map_err(Failure::Denied)
     };
@@ -147,13 +148,16 @@ async fn respond(
         RecordRoute::OwnName => return Ok(reply_name(own_host(request)?)),
         RecordRoute::OwnStep => {
             let step = parse(request).await?;
-            let host = own_host(request)?;
-            service.take_step(caller, host, step).await?
+            let host = OwnHost {
+                name: own_host(request)?,
+                instance: own_host::read_instance(request.headers()),
+            };
+            service.take_step(caller, reports, host, step).await?
         }
         RecordRoute::OwnDrain => {
             let order = parse(request).await?;
             let host = own_host(request)?;
-            service.drain_own_host(caller, host, order).await?
+            service.drain_own_host(caller, reports, host, order).await?
         }
         RecordRoute::Drain(host) if request.method() != Method::PUT => {
             return Ok(reply::json(encode(

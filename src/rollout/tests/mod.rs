@@ -56,6 +56,7 @@ fn change(host: &str, seen: u64, step: Step) -> Change {
     Change::Step {
         group,
         host,
+        instance: None,
         request,
     }
 }
@@ -70,7 +71,7 @@ impl Records {
             Verdict::Accepted => "ok".to_owned(),
             Verdict::Outdated => "outdated".to_owned(),
             Verdict::Wait(Obstacle::Halted { host, .. }) => format!("halted {host}"),
-            Verdict::Wait(Obstacle::Busy { host }) => format!("busy {host}"),
+            Verdict::Wait(Obstacle::Busy { host, .. }) => format!("busy {host}"),
             Verdict::Wait(Obstacle::Precedence { host }) => format!("after {host}"),
             Verdict::Wait(Obstacle::Recursive { host }) => format!("unlike {host}"),
             Verdict::Wait(Obstacle::Rebooting) => "rebooting".to_owned(),

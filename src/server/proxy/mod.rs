@@ -84,7 +84,9 @@ impl Proxy {
         let (stop, stopped) = watch::channel(false);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client)]);
         let api = Arc::new(ProxyApi {
-            name: config.name.clone(),
+            name: (enrolment.as_ref())
+                .map_or(&*config.name, Enrolment::name)
+                .to_owned(),
             url: client.url(&config.client)?,
             is_read_only: config.proxy == Some(ProxyMode::ReadOnly),
             request_bytes: config.etcd3.limits.request_bytes,

@@ -18,8 +18,10 @@ impl Store {
 
     /// Applies a change of the records from the log; the index stays. The result tells only whether it was accepted.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
-        let verdict = (self.check_records()).and_then(|()| self.records.apply(change));
-        if verdict == Ok(Verdict::Accepted) {
+        let has_instance = matches!(change, Change::Step { instance, .. } if instance.is_some());
+        let is_supported =
+            self.check_records().is_ok() && (!has_instance || self.version >= ClusterVersion::V5);
+        if is_supported && self.records.apply(change) == Ok(Verdict::Accepted) {
             return Ok(self.answer_without_change(Action::Update));
         }
         Err(Error {

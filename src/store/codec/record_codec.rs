@@ -19,6 +19,7 @@ mod kind {
     pub(super) const RELEASE: u8 = 3;
     pub(super) const DRAIN: u8 = 4;
     pub(super) const FORGET: u8 = 5;
+    pub(super) const STEP_OF_INSTANCE: u8 = 6;
 
     pub(super) const APPLIED: u8 = 1;
     pub(super) const ASK: u8 = 2;
@@ -49,9 +50,13 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
         Change::Step {
             group,
             host,
+            instance,
             request,
         } => {
-            out.push(kind::STEP);
+            out.push(instance.map_or(kind::STEP, |_| kind::STEP_OF_INSTANCE));
+            if let Some(instance) = instance {
+                put_number(out, *instance);
+            }
             put_group(out, group);
             put_text(out, host);
             put_number(out, request.seen);
@@ -95,7 +100,8 @@ pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
     let change = match reader.byte()? {
-        kind::STEP => Change::Step {
+        first @ (kind::STEP | kind::STEP_OF_INSTANCE) => Change::Step {
+            instance: (first != kind::STEP).then(|| reader.number()).transpose()?,
             group: group(reader)?,
             host: text(reader)?,
             request: Request {
@@ -231,11 +237,15 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    put_optional(out, host.turn, put_number);
+    // Without a holder, the count is the flag of cluster version 4.
+    let turn = host.turn.into_iter().chain(host.holder);
+    put_length(out, turn.clone().count());
+    turn.for_each(|number| put_number(out, number));
     put_variant(out, RANKS, &host.rank);
 }
 
 fn registration(reader: &mut Reader<'_>) -> Result<Registration, Malformed> {
+    let has_holder;
     Ok(Registration {
         revision: reader.number()?,
         at_once: at_once(reader)?,
@@ -244,7 +254,12 @@ fn registration(reader: &mut Reader<'_>) -> Result<Registration, Malformed> {
         view: view(reader)?,
         reason: text(reader)?,
         applied: optional(reader, Reader::number)?,
-        turn: optional(reader, Reader::number)?,
+        turn: {
+            let count = variant(reader, &[0, 1, 2])?;
+            has_holder = count == 2;
+            (count > 0).then(|| reader.number()).transpose()?
+        },
+        holder: has_holder.then(|| reader.number()).transpose()?,
         rank: variant(reader, RANKS)?,
     })
 }

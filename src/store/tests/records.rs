@@ -23,6 +23,7 @@ fn all_changes() -> Vec<Change> {
     let step = |seen, host: &str, step| Change::Step {
         group: group(),
         host: host.to_owned(),
+        instance: None,
         request: Request {
             seen,
             at_once: 2,
@@ -116,5 +117,28 @@ fn records_are_in_the_hash_keep_their_bytes_and_move_no_index() {
     assert_eq!(
         text,
         include_str!("../../../tests/data/cluster-version-4/records.hex")
+    );
+}
+
+#[test]
+fn a_turn_has_a_holder_from_cluster_version_5_on() {
+    let mut changes = all_changes();
+    if let Change::Step { instance, .. } = &mut changes[1] {
+        *instance = Some(0x1234);
+    }
+    let mut store = Store::new(HistoryLimits::default());
+    store.upgrade(crate::cluster::ClusterVersion::V4);
+    assert!(apply(&mut store, &changes[0]) && !apply(&mut store, &changes[1]));
+    let mut store = store.at_latest_version();
+    assert!(apply(&mut store, &changes[1]));
+    let image = image::encode(&store).collect::<Vec<_>>().concat();
+    let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
+    assert_eq!(decoded.records(), store.records());
+    let mut records = Vec::new();
+    codec::record_codec::put_records(&mut records, store.records());
+    let parts = [codec::encode_record_change(&changes[1]).to_vec(), records];
+    assert_eq!(
+        parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").concat(),
+        include_str!("../../../tests/data/cluster-version-5/turn.hex")
     );
 }

@@ -113,6 +113,7 @@ impl World {
                     Change::Step {
                         group,
                         host,
+                        instance: None,
                         request,
                     },
                     waiter,

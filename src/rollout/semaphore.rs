@@ -2,13 +2,34 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The directory of the lock, of the notes, and of locksmith's other groups.
+pub(crate) const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
+
+/// The description of a holder, which locksmith does not write.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Note {
+    pub(crate) name: String,
+    pub(crate) worker: bool,
+}
+
+impl Note {
+    /// Returns the key of the note for a machine id.
+    pub(crate) fn key(id: &str) -> String {
+        format!("{DIRECTORY}/hosts/{id}")
+    }
+
+    pub(crate) fn parse(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
+}
+
 /// A counting semaphore without a TTL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Semaphore {
+pub(crate) struct Semaphore {
     /// The free slots; negative if the maximum was lowered below the number of holders.
     #[serde(rename = "semaphore")]
     free: i64,
-    pub(super) max: i64,
+    pub(crate) max: i64,
     /// Machine ids, sorted for locksmith's binary search; `null` in a new lock.
     holders: Option<Vec<String>>,
 }
@@ -24,17 +45,26 @@ impl Default for Semaphore {
 }
 
 impl Semaphore {
-    pub(super) fn holders(&self) -> &[String] {
+    pub(crate) fn parse(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        // Numbers and strings always have a JSON form.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    pub(crate) fn holders(&self) -> &[String] {
         self.holders.as_deref().unwrap_or_default()
     }
 
     /// Returns the number of further holders that it admits. The lower count wins if an edit has left two.
-    pub(super) fn available(&self) -> i64 {
+    pub(crate) fn available(&self) -> i64 {
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }
 
     /// Adds a holder, unless it is one.
-    pub(super) fn add(&mut self, id: &str) {
+    pub(crate) fn add(&mut self, id: &str) {
         let holders = self.holders.get_or_insert_default();
         if !holders.iter().any(|holder| holder == id) {
             holders.push(id.to_owned());
@@ -44,7 +74,7 @@ impl Semaphore {
     }
 
     /// Removes a holder, if it is one.
-    pub(super) fn remove(&mut self, id: &str) {
+    pub(crate) fn remove(&mut self, id: &str) {
         if let Some(holders) = &mut self.holders
             && let Some(position) = holders.iter().position(|holder| holder == id)
         {
@@ -54,7 +84,7 @@ impl Semaphore {
     }
 
     /// Sets the maximum, and counts the free slots again. The holders stay.
-    pub(super) fn set_max(&mut self, max: i64) {
+    pub(crate) fn set_max(&mut self, max: i64) {
         (self.max, self.free) = (max, max.saturating_sub(self.count()));
     }
 

@@ -3,14 +3,17 @@
 //! A worker reports to the member that it polls. Each member asks all others on links, every few seconds and before it
 //! serves the view: first for the age and the digest of each report, and then for the reports that it lacks.
 
+mod names;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use jiff::Timestamp;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -19,10 +22,11 @@ use crate::access::hosts::KeyId;
 use crate::access::{Need, Principal};
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address};
 use crate::consensus::Handle;
+use crate::report::instance::{Instance, Sightings};
 use crate::report::own::Reporter;
 use crate::report::table::{Full, SharedEntry, Table};
 use crate::report::view::{self, Enrolment, Host, Role, State, View};
-use crate::report::{self, Heartbeat, Report, to_json};
+use crate::report::{self, Heartbeat, RefusedHost, Report, to_json};
 use crate::transport::timeouts::scaled;
 use crate::transport::{Local, Purpose, dial};
 
@@ -53,6 +57,9 @@ pub(crate) struct Reports {
     /// None for a member that is embedded in another service.
     own: Option<Arc<Reporter>>,
     table: Mutex<Table>,
+    sightings: Mutex<Sightings>,
+    /// The time at which this member first had a leader.
+    led_since: OnceLock<Instant>,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
 }
 
@@ -73,6 +80,8 @@ enum Query {
     After(String),
     /// The entries with these sorted names and their reports, as far as they fit.
     Reports(Vec<String>),
+    /// The milliseconds since this instance of a host's daemon was heard, if it was. From cluster version 5 on.
+    Instance(String, u64),
 }
 
 /// The proof with which a worker or standby reports.
@@ -110,6 +119,8 @@ impl Reports {
             local,
             own,
             table: Mutex::default(),
+            sightings: Mutex::default(),
+            led_since: OnceLock::new(),
             peers: Mutex::default(),
         })
     }
@@ -118,9 +129,11 @@ impl Reports {
     pub(crate) fn confirm(
         &self,
         heartbeat: &Heartbeat,
+        instance: Option<Instance>,
         proof: Proof,
     ) -> Result<bool, ReportRefusal> {
         self.authorize(&heartbeat.name, proof)?;
+        self.hear(&heartbeat.name, instance);
         Ok(self.lock_table().confirm(heartbeat, Instant::now()))
     }
 
@@ -129,9 +142,24 @@ impl Reports {
         &self,
         digest: u64,
         report: Report,
+        instance: Option<Instance>,
         proof: Proof,
     ) -> Result<(), ReportRefusal> {
-        self.authorize(&report.name, proof)?;
+        let authorized = self.authorize(&report.name, proof);
+        // A standby has the name of a member while it joins.
+        if let (Err(ReportRefusal::NameTaken), report::Role::Standby) = (&authorized, report.role)
+            && !self.handle.applied().store.has_member_named(&report.name)
+        {
+            let standby = RefusedHost {
+                name: report.name.clone(),
+                role: report.role,
+                address: report.address.clone(),
+                reason: "an enrolled host has its name, so it cannot become a member".to_owned(),
+            };
+            self.set_refused(report::digest(report.name.as_bytes()), Some(standby));
+        }
+        authorized?;
+        self.hear(&report.name, instance);
         let is_own_role = match report.role {
             report::Role::Member => false,
             report::Role::Standby => !matches!(proof, Proof::Enrolment(_)),
@@ -171,7 +199,7 @@ impl Reports {
             Proof::None | Proof::Certificate if store.hosts().get(name).is_some() => {
                 Err(ReportRefusal::NameTaken)
             }
-            _ if store.members().any(|member| member.name == name) => Err(ReportRefusal::NameTaken),
+            _ if store.has_member_named(name) => Err(ReportRefusal::NameTaken),
             Proof::None | Proof::Certificate | Proof::Enrolment(_) => Ok(()),
         }
     }
@@ -185,6 +213,15 @@ impl Reports {
     pub(crate) async fn gather_view(&self) -> View {
         View {
             unreached: self.gather().await,
+            ..self.local_view()
+        }
+    }
+
+    /// Returns the view without asking the other members.
+    pub(crate) fn local_view(&self) -> View {
+        View {
+            unreached: Vec::new(),
+            reboot_holders: Vec::new(),
             member: self.local.name.clone(),
             hosts: self.list_hosts(),
         }
@@ -234,6 +271,13 @@ impl Reports {
             if self.peer(member.id).is_outdated.load(Ordering::Relaxed) {
                 host.state = State::Unknown;
             }
+            if store
+                .hosts()
+                .get(&member.name)
+                .is_some_and(|other| !other.is_revoked)
+            {
+                host.note_enrolled_namesake();
+            }
             hosts.insert(member.name, host);
         }
         view::add_records(&mut hosts, store.records().overview());
@@ -242,11 +286,16 @@ impl Reports {
 
     /// Keeps the table current for the metrics, and for the time after another member has failed. Never returns.
     pub(crate) async fn follow(self: Arc<Self>) {
+        tokio::join!(self.note_first_leader(), self.keep_gathering());
+    }
+
+    async fn keep_gathering(&self) {
         let mut pause = INTERVAL;
         loop {
             sleep(pause).await;
             let started = Instant::now();
             self.lock_table().expire(started);
+            lock(&self.sightings).expire(started);
             self.gather().await;
             pause = INTERVAL.saturating_sub(started.elapsed());
         }
@@ -255,8 +304,7 @@ impl Reports {
     /// Asks all other members. Returns the names of those that did not send all their reports.
     async fn gather(&self) -> Vec<String> {
         let now = Instant::now();
-        let mut others: Vec<Member> = self.handle.applied().store.members().cloned().collect();
-        others.retain(|member| member.id != self.local.id);
+        let others = self.list_others();
         lock(&self.peers).retain(|id, _| others.iter().any(|member| member.id == *id));
         let exchanges = others.into_iter().map(async |member| {
             let peer = self.peer(member.id);
@@ -279,15 +327,23 @@ impl Reports {
         join_all(exchanges).await.into_iter().flatten().collect()
     }
 
+    fn list_others(&self) -> Vec<Member> {
+        let mut others: Vec<Member> = self.handle.applied().store.members().cloned().collect();
+        others.retain(|member| member.id != self.local.id);
+        others
+    }
+
     async fn exchange(&self, member: &Member) -> Result<(), ExchangeError> {
         let mut after = String::new();
         loop {
-            let (entries, asked) = self.ask(member, &Query::After(after)).await?;
+            let (entries, asked): (Vec<SharedEntry>, _) =
+                self.ask(member, &Query::After(after)).await?;
             let last = entries.get(ENTRIES_MAX - 1).map(|last| last.name.clone());
             let mut wanted = self.merge(entries, asked);
             while !wanted.is_empty() {
                 let names = wanted.iter().take(NAMES_MAX).cloned().collect();
-                let (entries, asked) = self.ask(member, &Query::Reports(names)).await?;
+                let (entries, asked): (Vec<SharedEntry>, _) =
+                    self.ask(member, &Query::Reports(names)).await?;
                 wanted.retain(|name| entries.last().is_some_and(|last| *name > last.name));
                 self.merge(entries, asked);
             }
@@ -306,11 +362,11 @@ impl Reports {
     }
 
     /// Returns the response to a query, and the time at which that was sent.
-    async fn ask(
+    async fn ask<T: DeserializeOwned>(
         &self,
         member: &Member,
         query: &Query,
-    ) -> Result<(Vec<SharedEntry>, Instant), ExchangeError> {
+    ) -> Result<(T, Instant), ExchangeError> {
         use ExchangeError::{Outdated, Unreachable};
         let address = peer_address(&member.peer_url).map_err(|_| Unreachable)?;
         let expected = Some((member.id, member.key));
@@ -341,6 +397,12 @@ impl Reports {
                 let entries = Vec::from_iter(table.list(&name, Instant::now()).take(ENTRIES_MAX));
                 drop(table);
                 to_json(&entries)
+            }
+            Query::Instance(host, id) => {
+                drop(table);
+                let heard = lock(&self.sightings).find_heard(&host, id);
+                // Rounded up, so that it never gets younger by passing between members.
+                to_json(&heard.map(|time| time.elapsed().as_millis() + 1))
             }
             Query::Reports(names) => {
                 // Locked for one entry at a time, so that no heartbeat waits for the encoding.

@@ -1,0 +1,150 @@
+//! The running daemons of hosts. Copies of a disk share a name, a key and a machine id, so only a number that a daemon draws at
+//! its start tells them apart; and only the time tells a copy from a restart.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use super::table::{HOSTS_MAX, SILENCE};
+
+/// The header with the [`Instance`] in the reports of a worker or standby, and in the requests about its own host.
+pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
+
+/// The time for which a silent instance is remembered, and so keeps its turn from its copies: enough for a reboot.
+const RETENTION: Duration = Duration::from_secs(15 * 60);
+
+/// The time by which the last request of a daemon may arrive after the start of the next one.
+const LATENCY: Duration = Duration::from_secs(1);
+
+/// The largest number of instances of one host. A further one displaces the one that has been silent longest.
+const INSTANCES_MAX: usize = 256;
+
+/// One run of a daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Instance {
+    pub(crate) id: u64,
+    pub(crate) uptime: Duration,
+}
+
+/// The instances that one member knows of, by host and id. Beyond [`HOSTS_MAX`], a host displaces another.
+#[derive(Default)]
+pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
+
+#[derive(Clone, Copy)]
+enum Sighting {
+    Heard(Instant),
+    /// No member has heard it, and this one has looked for it since then.
+    Missed(Instant),
+}
+
+impl Instance {
+    /// Returns the instance of this process. Its uptime counts from the first call.
+    pub(crate) fn own() -> Self {
+        static OWN: LazyLock<(u64, Instant)> =
+            LazyLock::new(|| (RandomState::new().hash_one(()), Instant::now()));
+        let (id, uptime) = (OWN.0, OWN.1.elapsed());
+        Self { id, uptime }
+    }
+
+    /// Parses the value of [`INSTANCE_HEADER`].
+    pub(crate) fn parse(value: &str) -> Option<Self> {
+        let (id, uptime) = value.split_once('+')?;
+        Some(Self {
+            id: u64::from_str_radix(id, 16).ok()?,
+            uptime: Duration::from_millis(uptime.parse().ok()?),
+        })
+    }
+}
+
+impl fmt::Display for Instance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}+{}", self.id, self.uptime.as_millis())
+    }
+}
+
+impl Sighting {
+    fn time(self) -> Instant {
+        let (Self::Heard(time) | Self::Missed(time)) = self;
+        time
+    }
+}
+
+impl Sightings {
+    /// Records that an instance ran at this time.
+    pub(crate) fn hear(&mut self, host: &str, id: u64, time: Instant) {
+        let last = self.find_heard(host, id).map_or(time, |old| old.max(time));
+        *self.entry(host, id, last) = Sighting::Heard(last);
+    }
+
+    /// Returns the last time at which an instance is known to have run.
+    pub(crate) fn find_heard(&self, host: &str, id: u64) -> Option<Instant> {
+        match self.0.get(host)?.get(&id)? {
+            Sighting::Heard(time) => Some(*time),
+            Sighting::Missed(_) => None,
+        }
+    }
+
+    /// Returns whether an instance is silent, and was so already when another one with this uptime started.
+    pub(crate) fn has_ended(
+        &mut self,
+        host: &str,
+        id: u64,
+        uptime: Duration,
+        now: Instant,
+    ) -> bool {
+        match *self.entry(host, id, now) {
+            Sighting::Heard(time) => {
+                now - time >= uptime.saturating_sub(LATENCY).clamp(SILENCE, RETENTION)
+            }
+            Sighting::Missed(time) => now - time >= SILENCE,
+        }
+    }
+
+    /// Drops the instances that have been silent for too long.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, instances| {
+            instances.retain(|_, sighting| now - sighting.time() < RETENTION);
+            !instances.is_empty()
+        });
+    }
+
+    fn entry(&mut self, host: &str, id: u64, now: Instant) -> &mut Sighting {
+        if self.0.len() >= HOSTS_MAX && !self.0.contains_key(host) {
+            self.0.pop_last();
+        }
+        let instances = self.0.entry(host.to_owned()).or_default();
+        if instances.len() >= INSTANCES_MAX && !instances.contains_key(&id) {
+            let oldest = instances.values().map(|one| one.time()).min();
+            instances.retain(|_, one| Some(one.time()) != oldest);
+        }
+        instances.entry(id).or_insert(Sighting::Missed(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_follows_a_silent_instance_long_before_a_copy_does() {
+        let (mut all, start, seconds) = (Sightings::default(), Instant::now(), Duration::from_secs);
+        all.hear("w1", 1, start + seconds(100));
+        all.hear("w1", 1, start);
+        for (id, started, now, expected, case) in [
+            (1, 101, 109, false, "it may still run"),
+            (1, 101, 110, true, "a restart"),
+            (1, 99, 110, true, "its last request was late"),
+            (1, 200, 200, true, "a reboot"),
+            (1, 98, 999, false, "a copy"),
+            (1, 98, 1000, true, "it has not come back"),
+            (2, 0, 500, false, "the members have restarted"),
+            (2, 0, 510, true, "and it has not reported since"),
+        ] {
+            let has_ended = all.has_ended("w1", id, seconds(now - started), start + seconds(now));
+            assert_eq!(has_ended, expected, "{case}");
+        }
+        assert_eq!(all.find_heard("w1", 2), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! Removal of what a host holds once it is forgotten or revoked: turns, registrations, drains and the reboot lock.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::Service;
+use super::bystanders::is_bystander;
+use super::records::RecordError;
+use crate::consensus::Role;
+use crate::host::log_limit::RepeatFilter;
+use crate::report::view::{RebootHolder, View};
+use crate::rollout::{Cause, Change, DrainOrder, Request, Step};
+use crate::store::Store;
+
+/// The interval at which the leader looks for what hosts must not hold.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Service {
+    /// Removes all that the host with this name or machine id holds. Returns whether it held anything.
+    pub(crate) async fn evict(&self, name: &str, view: &View) -> Result<bool, RecordError> {
+        if self.is_member_name(name) && self.hosts().get(name).is_some() {
+            return self.evict_namesake(name, view).await.map(|()| true);
+        }
+        let had_records = self.forget_records(name).await?;
+        let is_own =
+            |one: &RebootHolder| one.machine_id == name || view.name_holder(one) == Some(name);
+        Ok(self.free_reboot_lock(is_own).await? || had_records)
+    }
+
+    /// Ends the reboot of a worker that has the name of a member. All other records are the member's.
+    async fn evict_namesake(&self, name: &str, view: &View) -> Result<(), RecordError> {
+        let has_name = |one: &RebootHolder| one.host.as_deref() == Some(name);
+        self.free_reboot_lock(|one| one.is_worker && has_name(one))
+            .await?;
+        if !self.list_reboot_holders(view).iter().any(has_name) {
+            let end = DrainOrder {
+                cause: Cause::Reboot,
+                reason: None,
+                seen: None,
+            };
+            self.drain(name.to_owned(), end).await?;
+        }
+        Ok(())
+    }
+
+    /// Evicts, while this member leads, what a revocation has missed: it may have been interrupted, have passed a host's last
+    /// request, or have been made by 0.2.0, where clients registered too. Ends at once without managed TLS.
+    pub(crate) async fn keep_evicting(self: Arc<Self>) {
+        let mut failures = RepeatFilter::default();
+        while self.registrar.is_some() {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            if self.applied().raft_status.role != Role::Leader {
+                continue;
+            }
+            match self.sweep().await {
+                Err(RecordError::Unavailable(_)) => {}
+                Err(error) if failures.is_new(&error.to_string()) => {
+                    warn!(%error, "revoked host not evicted");
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn sweep(&self) -> Result<(), RecordError> {
+        let store = self.applied().store.clone();
+        let (seen, mut changes, mut revoked) =
+            (store.records().revision, Vec::new(), BTreeSet::new());
+        for (group, rollout) in &store.records().rollouts {
+            let halt = rollout.halt.as_ref().filter(|halt| halt.ended.is_none());
+            let mut hosts = rollout.hosts.iter();
+            if halt.is_some_and(|halt| is_bystander(&store, &halt.host))
+                && hosts.all(|(name, one)| !one.phase.is_failure() || is_bystander(&store, name))
+            {
+                let group = group.clone();
+                changes.push(Change::Resume { group, seen });
+            }
+            for host in rollout.hosts.keys() {
+                if is_revoked(&store, host) {
+                    revoked.insert(host.clone());
+                } else if is_bystander(&store, host) {
+                    changes.push(Change::Step {
+                        group: group.clone(),
+                        host: host.clone(),
+                        instance: None,
+                        request: Request {
+                            seen,
+                            at_once: 1,
+                            recursive: false,
+                            step: Step::Leave,
+                        },
+                    });
+                }
+            }
+        }
+        changes.extend(revoked.into_iter().map(Change::Forget));
+        for change in &changes {
+            self.change_records(change).await?;
+        }
+        // Only a worker's name in the lock is that of its enrolment.
+        let is_barred = |one: &RebootHolder| {
+            one.is_worker
+                && one
+                    .host
+                    .as_ref()
+                    .is_some_and(|name| is_revoked(&store, name))
+        };
+        let has_freed_lock = self.free_reboot_lock(is_barred).await?;
+        if has_freed_lock || !changes.is_empty() {
+            info!(
+                records = changes.len(),
+                has_freed_lock, "revoked hosts and clients evicted"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn is_revoked(store: &Store, name: &str) -> bool {
+    store.hosts().get(name).is_some_and(|host| host.is_revoked) && !store.has_member_named(name)
+}

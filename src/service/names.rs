@@ -1,0 +1,93 @@
+//! One name, one host: who may enrol under a name, and which of the daemons that share one may act in a rollout.
+
+use std::time::Duration;
+
+use super::Service;
+use super::hosts::{HostError, SILENCE};
+use crate::access::hosts::HostRefusal;
+use crate::membership::reports::Reports;
+use crate::report::instance::Instance;
+use crate::rollout::{Condition, Group, Obstacle, Refusal, Request, Step, Verdict};
+use crate::store::Store;
+
+/// The host that a request comes from.
+pub(crate) struct OwnHost {
+    pub(crate) name: String,
+    /// None for a member, which has no copies; for a client; and for a daemon of 0.2.0.
+    pub(crate) instance: Option<Instance>,
+}
+
+impl Service {
+    /// Returns whether a member has this name.
+    pub(crate) fn is_member_name(&self, name: &str) -> bool {
+        self.applied().store.has_member_named(name)
+    }
+
+    /// Returns whether a name is that of a member or an enrolled host, which a proxy cannot just claim.
+    pub(crate) fn is_proved_name(&self, name: &str) -> bool {
+        self.is_member_name(name) || self.hosts().get(name).is_some()
+    }
+
+    /// Fails if a member or a standby has the name under which a host wants to enrol.
+    pub(super) async fn check_name_is_free(
+        &self,
+        reports: &Reports,
+        name: &str,
+    ) -> Result<(), HostError> {
+        if self.is_member_name(name) {
+            return Err(HostRefusal::Member(name.to_owned()).into());
+        }
+        if self.hosts().get(name).is_none() && reports.has_standby(name, SILENCE).await {
+            return Err(HostError::NameInUse(name.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the verdict for a step that must have no effect, since another daemon under the same name may be in its turn.
+///
+/// The result holds until the step is applied: a turn that is granted meanwhile outdates the step.
+pub(super) async fn fence_copies(
+    store: &Store,
+    reports: &Reports,
+    host: &OwnHost,
+    (group, request): (&Group, &Request),
+) -> Result<Option<Verdict>, Refusal> {
+    let (name, records) = (&host.name, store.records());
+    if store.has_member_named(name) {
+        return Ok(None);
+    }
+    if request.seen > records.revision {
+        return Ok(Some(Verdict::Outdated));
+    }
+    reports.hear(name, host.instance);
+    let own = (records.rollouts.get(group)).and_then(|rollout| rollout.hosts.get(name));
+    let condition = match request.step {
+        Step::Ask { condition, .. } => Some(condition),
+        Step::Applied { .. } | Step::Failed { .. } | Step::Leave => None,
+    };
+    let is_untied = host.instance.is_none()
+        || own.is_some_and(|own| own.turn.is_some() && own.holder.is_none());
+    if is_untied && condition == Some(Condition::Working) && reports.is_contested(name) {
+        return Err(Refusal::Copied(name.clone()));
+    }
+    let is_other = |holder: &u64| host.instance.is_none_or(|own| own.id != *holder);
+    let Some(holder) = own.and_then(|own| own.holder).filter(is_other) else {
+        return Ok(None);
+    };
+    // The disk of a host with an unfinished change has had the turn, whenever its daemon started.
+    let instance = host
+        .instance
+        .filter(|_| condition != Some(Condition::Unfinished));
+    let uptime = instance.map_or(Duration::ZERO, |own| own.uptime);
+    if reports.has_ended(name, holder, uptime).await {
+        return Ok(None);
+    }
+    // A hook pauses before it repeats an outdated report, and expects an obstacle only when it asks.
+    Ok(Some(condition.map_or(Verdict::Outdated, |_| {
+        Verdict::Wait(Obstacle::Busy {
+            host: name.clone(),
+            namesake: true,
+        })
+    })))
+}

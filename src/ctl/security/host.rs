@@ -47,14 +47,14 @@ pub(crate) fn command() -> Command {
                 .about("Print the CA certificates of -tls managed.")
                 .after_help("Example: etcdctl host ca > etcd.ca"),
             Command::new("revoke")
-                .about("End the connections of a host, and refuse its name and its key.")
+                .about("End the connections, turns and reboot lock of a host, and refuse its name and its key.")
                 .after_help(
                     "Example: etcdctl host revoke w1\n\
                      Its token can still enrol another name: see etcdctl token revoke.",
                 )
                 .arg(name()),
             Command::new("forget")
-                .about("Remove a host that is gone: its report, its records and its enrolment.")
+                .about("Remove a host that is gone: its report, its records, its reboot lock and its enrolment.")
                 .after_help("Example: etcdctl host forget w1\nA host that still runs is listed again; with -tls managed it needs a valid token. A revoked key stays refused.")
                 .arg(args::switch("force", "Forget a revoked host although its token is valid, or the cluster version is below 5."))
                 .arg(name()),

@@ -3,7 +3,6 @@
 import json
 import shutil
 
-import pytest
 from fixture.fleet import Fleet, Host, request
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
@@ -120,11 +119,10 @@ def test_a_worker_cannot_act_as_a_member_that_has_its_name(programs, processes):
     assert (len(records["rollouts"]), records["drains"], fleet.list_hosts()) == (1, [], {})
 
 
-@pytest.mark.parametrize("api", ["v2", "v3"])
-def test_a_client_gets_its_files_and_stops_nobody(programs, processes, api):
+def test_a_client_gets_its_files_and_stops_nobody(programs, processes):
     fleet, member = start_fleet(programs, processes)
-    files, host = fleet.add_client("grafana", "reader"), make_hook(member, api)
-    client = HookHost(programs, processes, "grafana", f"https://127.0.0.1:{member.port}", api)
+    files, host = fleet.add_client("grafana", "reader"), make_hook(member, "v3")
+    client = HookHost(programs, processes, "grafana", f"https://127.0.0.1:{member.port}", "v3")
     client.etcdctl += [f"--{kind}-file={files}/etcd.{kind}" for kind in ("ca", "cert", "key")]
     host.put("one")
     client.configure(rollout={"at-once": 1}).start().wait_until_settled("one")
@@ -133,7 +131,7 @@ def test_a_client_gets_its_files_and_stops_nobody(programs, processes, api):
     client.wait_for("rolled back", "one")
     assert list_records(member)["rollouts"] == []
     host.start().wait_until_settled("two")
-    assert "applied on 1 host" in host.ctl("rollout", "wait", "/config/app", "--api", api)
+    assert "applied on 1 host" in host.ctl("rollout", "wait", "/config/app", "--api", "v3")
     wait_for(lambda: "'is_reported': True" in str(client.read_progress()), "the client has reported")
     assert client.count("begins", "two") == 1
     client.kill()

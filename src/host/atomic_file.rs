@@ -13,6 +13,8 @@ use std::time::Duration;
 use nix::fcntl::OFlag;
 use tempfile::{Builder, NamedTempFile, TempPath};
 
+use super::extended_attributes::ExtendedAttributes;
+
 /// The mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
 
@@ -179,13 +181,36 @@ pub(crate) fn reserve(temporary: PathBuf) -> io::Result<TempPath> {
 /// Creates and syncs a file that is private until it is complete. Returns whether it has its owner. An existing entry is
 /// an error, and nothing is left after another one.
 pub(crate) fn create(path: &Path, content: impl Read, attributes: Attributes) -> io::Result<bool> {
+    create_with(path, content, attributes, None)
+}
+
+/// Does the same as [`create`]. With `extended`, the file gets these attributes instead of those of a new file.
+pub(crate) fn create_with(
+    path: &Path,
+    content: impl Read,
+    attributes: Attributes,
+    extended: Option<&ExtendedAttributes>,
+) -> io::Result<bool> {
     let mut options = OpenOptions::new();
     let file = options
         .write(true)
         .create_new(true)
         .mode(PRIVATE)
         .open(path)?;
-    fill(&file, content, attributes).inspect_err(|_| drop(fs::remove_file(path)))
+    let write = || {
+        if let Some(extended) = extended {
+            // The ACL opens the file to its group, so that must be the final one.
+            Attributes {
+                mode: PRIVATE,
+                ..attributes
+            }
+            .apply(&file)?;
+            extended.apply(&file)?;
+            attributes.apply(&file)?;
+        }
+        fill(&file, content, attributes)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(path)))
 }
 
 /// Renames a synced file over its target, and syncs the directory.

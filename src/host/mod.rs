@@ -15,6 +15,7 @@
 pub mod atomic_file;
 pub mod block_device;
 pub mod exit;
+pub(crate) mod extended_attributes;
 pub mod log_limit;
 pub mod logging;
 pub mod memory;

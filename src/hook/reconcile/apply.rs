@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::backup;
 use super::digest::digest;
 use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
 use super::plan::{FilePlan, StatePlan};
@@ -90,7 +91,8 @@ impl ApplyError {
         match self {
             Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
             Self::Prepare(_) => String::from("template not rendered"),
-            Self::Write(_) | Self::Record(_) | Self::Lost(_) => String::from("file not written"),
+            Self::Write(error) => format!("file not written: {error}"),
+            Self::Record(_) | Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) => format!("check: {}", outcome.summary()),
             Self::Command(_, outcome) => outcome.summary(),
@@ -160,7 +162,8 @@ impl Attempt {
             (file.dest.clone(), content)
         });
         let digests: BTreeMap<_, _> = digests.collect();
-        let differing = in_thread(move || write_new(files)).await?;
+        let plan = Arc::clone(&self.plan);
+        let differing = in_thread(move || write_new(&plan, files)).await?;
         let Differing { files, new } = differing;
         let changed = files
             .iter()
@@ -206,7 +209,18 @@ impl Attempt {
             // A process that ends before the command has succeeded runs it at its next start.
             self.save().await?;
         }
-        in_thread(move || replace_all(&new)).await?;
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || {
+            // Another program may have removed the old file during the checks.
+            for file in new
+                .iter()
+                .filter(|file| file.is_backed_up && file.old.symlink_metadata().is_ok())
+            {
+                backup::save(&plan, &file.dest, &file.old).map_err(|error| file.error(error))?;
+            }
+            replace_all(&new)
+        })
+        .await?;
         self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);
         Ok(())
@@ -273,14 +287,22 @@ impl Attempt {
     async fn check(&self, new: &[NewFile]) -> Result<(), ApplyError> {
         for file in new {
             let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
-            let Some(check) = plan.and_then(|plan| plan.check.as_ref()) else {
+            let Some(FilePlan {
+                check: Some(check),
+                check_dir,
+                ..
+            }) = plan
+            else {
                 continue;
             };
-            let spec = Arc::new(self.plan.check_spec(check, &file.path));
+            let failed = |error| ApplyError::Write(file.error(error));
+            let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
+            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
             let outcome = self.execute(spec).await;
             if !outcome.is_success() {
                 return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
             }
+            file.end_check(checked).map_err(failed)?;
         }
         Ok(())
     }
@@ -319,7 +341,8 @@ struct Differing {
     new: Vec<NewFile>,
 }
 
-fn write_new(files: Vec<Rendered>) -> Result<Differing, WriteError> {
+fn write_new(plan: &StatePlan, files: Vec<Rendered>) -> Result<Differing, WriteError> {
+    plan.create_directories()?;
     let mut differing = Differing::default();
     for file in files {
         if let Some(difference) = file.difference()? {

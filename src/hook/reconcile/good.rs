@@ -1,6 +1,6 @@
 //! The last good files of a hook with `on-failure: rollback`: one JSON file, `NAME.good`, beside its state file.
 //!
-//! The backups beside the files do not serve: other programs can change them, and they are not replaced as a set.
+//! The backups do not serve: they may have the changes of other programs, and are not replaced as a set.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,12 +11,14 @@ use std::path::{Path, PathBuf};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
+use super::backup;
 use super::digest::digest;
-use super::output::{self, BACKUP, NEW, WriteError, beside};
+use super::output::{self, NEW, WriteError};
 use super::plan::StatePlan;
 use super::record::Record;
 use super::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
+use crate::host::extended_attributes::ExtendedAttributes;
 
 /// The number of the format.
 const FORMAT: u32 = 1;
@@ -39,6 +41,9 @@ enum Entry {
         mode: u32,
         user: u32,
         group: u32,
+        /// None from 0.2.0, which also ignores it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        extended: Option<ExtendedAttributes>,
     },
 }
 
@@ -91,13 +96,21 @@ impl FileSet {
     fn complete(&mut self, plan: &StatePlan, record: &Record) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
-            if self.files.contains_key(&file.dest) {
+            if let Some(good) = self.files.get_mut(&file.dest) {
+                // A rollback must not undo a `chmod` or `setfacl` since the file has passed.
+                if !record.is_command_pending
+                    && let Ok(found) = Entry::read(&file.dest)
+                    && found.has_content_of(good)
+                {
+                    *good = found;
+                }
                 continue;
             }
             let mut entry = Entry::read(&file.dest)?;
             let working = record.working.get(&file.dest);
             if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
-                entry = Entry::read(&beside(&file.dest, BACKUP))?;
+                let backup = backup::locate(plan, &file.dest);
+                entry = backup.map_or(Ok(entry), |path| Entry::read(&path))?;
             }
             self.files.insert(file.dest.clone(), entry);
         }
@@ -161,12 +174,13 @@ impl Entry {
             mode: found.mode() & MODE_BITS,
             user: found.uid(),
             group: found.gid(),
+            extended: output::read_extended(&path)?,
         })
     }
 
     fn write(&self, dest: &Path) -> io::Result<()> {
         let path = output::open(dest)?.ok_or_else(|| output::missing_directory(dest))?;
-        let new = atomic_file::reserve(beside(&path, NEW))?;
+        let new = atomic_file::reserve(output::to_temporary(&path, NEW))?;
         match self {
             Self::Absent => atomic_file::remove_if_exists(&path)?,
             Self::Link(target) => {
@@ -178,6 +192,7 @@ impl Entry {
                 mode,
                 user,
                 group,
+                extended,
             } => {
                 let content = BASE64.decode(base64.as_bytes()).map_err(io::Error::other)?;
                 let (user, group) = (Some(*user), Some(*group));
@@ -186,7 +201,11 @@ impl Entry {
                     owner: Owner { user, group },
                     chown: Chown::IfPermitted,
                 };
-                atomic_file::create(&new, &content[..], attributes)?;
+                let extended = match extended {
+                    None => &output::read_extended(&path)?,
+                    kept @ Some(_) => kept,
+                };
+                atomic_file::create_with(&new, &content[..], attributes, extended.as_ref())?;
                 output::install(&new, &path)?;
             }
         }
@@ -213,6 +232,16 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn extended_attributes_are_written_as_they_are_read() {
+        let fixture = include_str!("../../../tests/data/hook-state/extended.good");
+        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        assert_eq!(
+            serde_json::to_string(&set).expect("JSON"),
+            fixture.trim_end()
+        );
+    }
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {

@@ -2,12 +2,13 @@
 //!
 //! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
 //! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
-//! files (`claim`, `output`) and runs the command; `record` keeps the state file.
+//! files (`claim`, `output`, `backup`) and runs the command; `record` keeps the state file.
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is guarded: `guard` carries out what `rollout::Machine` decides, with
 //! the steps of `trial` and the last good files of `good`. `registration` leaves the rollouts of removed hooks.
 
 mod apply;
+mod backup;
 mod claim;
 mod digest;
 mod feed;

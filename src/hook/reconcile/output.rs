@@ -1,4 +1,6 @@
 //! The files that a hook writes. All new files are written beside the old ones first, and then renamed over them.
+//!
+//! A service may read the whole directory, so a temporary name matches none of the usual patterns: see [`to_temporary`].
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -13,6 +15,7 @@ use super::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
 };
+use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
 
 /// The permissions of a file that did not exist.
@@ -21,10 +24,7 @@ const MODE: u32 = 0o644;
 /// The prefix of a new file's name.
 pub(super) const NEW: &str = ".etcd-new-";
 
-/// The prefix of a backup's name.
-pub(super) const BACKUP: &str = ".etcd-old-";
-
-/// The prefix of the name under which an old file that is not to be the backup stays until all files are replaced.
+/// The prefix of the name under which an old file stays until all files are replaced.
 const UNDO: &str = ".etcd-undo-";
 
 /// A file as it should be.
@@ -70,16 +70,23 @@ impl WriteError {
 #[derive(Debug)]
 pub(super) struct NewFile {
     pub(super) dest: PathBuf,
-    /// Hidden, since programs read all files of some directories; with the extension of the file.
-    pub(super) path: PathBuf,
-    /// The same file through the descriptor of `old`, so it must be dropped first.
+    /// A path through the descriptor of `old`, so it must be dropped first.
     temporary: TempPath,
     /// The old file, in a directory that no user can exchange any more.
-    old: Target,
+    pub(super) old: Target,
     /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
     pub(super) old_digest: Option<String>,
     /// Whether the old file replaces the backup.
     pub(super) is_backed_up: bool,
+}
+
+/// A new file under the name that its check sees, which has the extension of the file. It is removed when this is dropped.
+pub(super) struct CheckedFile {
+    pub(super) path: PathBuf,
+    /// The same file through the descriptor of its directory, so it must be dropped first.
+    temporary: TempPath,
+    _directory: Target,
+    is_copy: bool,
 }
 
 impl Rendered {
@@ -146,11 +153,16 @@ impl Rendered {
         attributes.mode = self.mode.unwrap_or(attributes.mode);
         attributes.owner.user = self.owner.user.or(attributes.owner.user);
         attributes.owner.group = self.owner.group.or(attributes.owner.group);
-        let temporary = atomic_file::reserve(beside(&old, NEW))?;
-        atomic_file::create(&temporary, self.content.as_bytes(), attributes)?;
+        let extended = read_extended(&old)?;
+        let temporary = atomic_file::reserve(to_temporary(&old, NEW))?;
+        atomic_file::create_with(
+            &temporary,
+            self.content.as_bytes(),
+            attributes,
+            extended.as_ref(),
+        )?;
         Ok(NewFile {
             dest: self.dest.clone(),
-            path: beside(&self.dest, NEW),
             is_backed_up: old_digest.is_some(),
             old_digest,
             temporary,
@@ -169,27 +181,77 @@ pub(super) fn open(dest: &Path) -> io::Result<Option<Target>> {
     open_target(Path::new("/"), path, Missing::Tolerated)
 }
 
+/// Creates the directory of a file, and those above it, with mode 0755.
+pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
+    let created = open_target(Path::new("/"), file, Missing::Created);
+    created.map(drop).map_err(|error| WriteError {
+        verb: "create",
+        path: file.parent().unwrap_or(file).to_owned(),
+        error,
+    })
+}
+
 impl NewFile {
-    fn error(&self, error: io::Error) -> WriteError {
+    /// Gives the file the name for its check; with a `directory`, copies it there instead.
+    pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
+        let path = match directory {
+            // Files of several directories may have the same name.
+            Some(directory) => beside(
+                &directory.join(self.dest.file_name().unwrap_or_default()),
+                &format!(
+                    "{NEW}{:.8}-",
+                    digest([self.dest.as_os_str().as_encoded_bytes()])
+                ),
+            ),
+            None => beside(&self.dest, NEW),
+        };
+        let target = open(&path)?.ok_or_else(|| missing_directory(&path))?;
+        let (temporary, is_copy) = (
+            atomic_file::reserve(target.to_path_buf())?,
+            directory.is_some(),
+        );
+        if is_copy {
+            copy(&self.temporary, &temporary)?;
+        } else {
+            fs::rename(&self.temporary, &temporary)?;
+        }
+        Ok(CheckedFile {
+            path,
+            temporary,
+            _directory: target,
+            is_copy,
+        })
+    }
+
+    /// Undoes [`NewFile::begin_check`].
+    pub(super) fn end_check(&self, checked: CheckedFile) -> io::Result<()> {
+        if !checked.is_copy {
+            fs::rename(&checked.temporary, &self.temporary)?;
+        }
+        drop(checked);
+        Ok(())
+    }
+
+    pub(super) fn error(&self, error: io::Error) -> WriteError {
         WriteError::new(&self.dest, error)
     }
 
-    fn backup_path(&self) -> PathBuf {
-        beside(&self.old, if self.is_backed_up { BACKUP } else { UNDO })
+    fn undo_path(&self) -> PathBuf {
+        to_temporary(&self.old, UNDO)
     }
 
     fn replace(&self) -> io::Result<()> {
-        let (old, backup) = (&*self.old, self.backup_path());
-        remove_if_exists(&backup)?;
-        if fs::symlink_metadata(old).is_ok() && fs::hard_link(old, &backup).is_err() {
-            copy(old, &backup)?;
+        let (old, undo) = (&*self.old, self.undo_path());
+        remove_if_exists(&undo)?;
+        if fs::symlink_metadata(old).is_ok() && fs::hard_link(old, &undo).is_err() {
+            copy(old, &undo)?;
         }
         install(&self.temporary, old)
     }
 
     /// Undoes [`NewFile::replace`].
     fn restore(&self) -> io::Result<()> {
-        match install(&self.backup_path(), &self.old) {
+        match install(&self.undo_path(), &self.old) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => remove_if_exists(&self.old),
             restored => restored,
         }
@@ -198,7 +260,7 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(beside(&self.old, UNDO));
+        let _ = fs::remove_file(self.undo_path());
     }
 }
 
@@ -240,7 +302,7 @@ pub(super) fn signature(paths: &[PathBuf]) -> Signature {
 pub(super) fn missing_directory(dest: &Path) -> io::Error {
     let directory = dest.parent().unwrap_or(dest).display();
     io::Error::other(format!(
-        "the directory {directory} does not exist; create it"
+        "the directory {directory} does not exist; create it, or give the template `create-dirs: true`"
     ))
 }
 
@@ -255,7 +317,35 @@ pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
     atomic_file::overwrite(to, source, attributes).map(drop)
 }
 
-pub(super) fn beside(path: &Path, prefix: &str) -> PathBuf {
+/// Returns a path beside a file that has neither its name nor its extension. Shells, nginx, cron and sudo skip it for the
+/// leading dot; Go's patterns match a dot, but not this end; logrotate and apt skip it for the `~`.
+pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
+    let name = digest([path.file_name().unwrap_or_default().as_encoded_bytes()]);
+    path.with_file_name(format!("{prefix}{name:.16}~"))
+}
+
+/// Removes the temporary files that a killed process of any release has left beside a file.
+pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
+    let Some(dest) = open(dest)? else {
+        return Ok(());
+    };
+    let paths = [NEW, UNDO].map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
+    let mut found = paths
+        .iter()
+        .flatten()
+        .filter(|path| path.symlink_metadata().is_ok());
+    found.try_for_each(fs::remove_file)
+}
+
+/// Reads the extended attributes of a regular file; none if there is no such file.
+pub(super) fn read_extended(path: &Path) -> io::Result<Option<ExtendedAttributes>> {
+    let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
+    is_file
+        .then(|| ExtendedAttributes::read(&open_file(path)?))
+        .transpose()
+}
+
+fn beside(path: &Path, prefix: &str) -> PathBuf {
     let mut name = OsString::from(prefix);
     name.push(path.file_name().unwrap_or_default());
     path.with_file_name(name)
@@ -280,16 +370,17 @@ pub(super) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Copies a file, with its permissions, to one that does not exist: a symbolic link is not followed. Nothing is left of a
+/// Copies a file, with its attributes, to one that does not exist: a symbolic link is not followed. Nothing is left of a
 /// copy that fails.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if fs::symlink_metadata(from)?.is_symlink() {
         return symlink(fs::read_link(from)?, to);
     }
     let source = open_file(from)?;
     // Only root can keep the owner.
     let attributes = Attributes::from_metadata(&source.metadata()?, Chown::IfPossible);
-    atomic_file::create(to, source, attributes).map(drop)
+    let extended = ExtendedAttributes::read(&source)?;
+    atomic_file::create_with(to, source, attributes, Some(&extended)).map(drop)
 }
 
 #[cfg(test)]
@@ -318,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_with_a_backup_and_keeps_its_permissions() {
+    fn a_file_is_replaced_and_keeps_its_permissions() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("app.conf");
         fs::write(&path, "old").expect("written");
@@ -337,7 +428,7 @@ mod tests {
             0o640
         );
         assert_eq!(file.difference().expect("readable"), None);
-        assert_eq!(names(directory.path()), [".etcd-old-app.conf", "app.conf"]);
+        assert_eq!(names(directory.path()), ["app.conf"]);
         let other = Rendered {
             mode: Some(0o600),
             ..file

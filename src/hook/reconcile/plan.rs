@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::digest::digest;
-use super::output::{self, Signature};
+use super::output::{self, Signature, WriteError};
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
@@ -52,6 +52,8 @@ pub(super) struct FilePlan {
     pub(super) mode: Option<u32>,
     pub(super) owner: Owner,
     pub(super) check: Option<Check>,
+    pub(super) check_dir: Option<PathBuf>,
+    creates_dirs: bool,
 }
 
 impl StatePlan {
@@ -185,12 +187,22 @@ impl StatePlan {
             .collect()
     }
 
+    /// Creates the missing directories of the templates with `create-dirs`.
+    pub(super) fn create_directories(&self) -> Result<(), WriteError> {
+        let files = self.files.iter().filter(|file| file.creates_dirs);
+        files
+            .flat_map(FilePlan::list_places)
+            .try_for_each(|place| output::create_directory_of(&place))
+    }
+
     /// Returns warnings about what is valid, but will probably not work.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        for FilePlan { dest, check, .. } in &self.files {
-            if dest.parent().is_some_and(|directory| !directory.is_dir()) {
-                warnings.push(output::missing_directory(dest).to_string());
+        for file @ FilePlan { dest, check, .. } in &self.files {
+            for place in file.list_places().filter(|_| !file.creates_dirs) {
+                if place.parent().is_some_and(|directory| !directory.is_dir()) {
+                    warnings.push(output::missing_directory(&place).to_string());
+                }
             }
             let names_new =
                 |check: &Check| check.command(output::NEW).concat().contains(output::NEW);
@@ -221,6 +233,17 @@ impl FilePlan {
             mode: template.mode,
             owner: owner.unwrap_or_default(),
             check: template.check.clone(),
+            check_dir: template.check_dir.clone(),
+            creates_dirs: template.creates_dirs,
         })
+    }
+
+    /// Returns a path in each directory that it needs.
+    fn list_places(&self) -> impl Iterator<Item = PathBuf> {
+        let checked = self
+            .check_dir
+            .iter()
+            .map(|directory| directory.join(output::NEW));
+        checked.chain([self.dest.clone()])
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use super::apply::{ApplyError, Attempt};
+use super::backup;
 use super::claim::{ClaimError, claim};
 use super::feed::{Feed, FeedState};
 use super::guard::Guard;
@@ -169,6 +170,9 @@ impl Run {
         if self.claims.get().is_none() {
             let claims = claim(&self.plan)?;
             self.claims.get_or_init(|| claims);
+            for line in backup::clear_directories(&self.plan, &self.record) {
+                self.print(&line);
+            }
         }
         Ok(())
     }

@@ -117,7 +117,11 @@ impl Attempt {
     /// Restores the last good files, and runs no command.
     pub(super) async fn restore(&mut self) -> Result<(), ApplyError> {
         let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
-        in_thread(move || FileSet::load(&plan, &record)?.restore()).await?;
+        in_thread(move || {
+            let created = plan.create_directories();
+            created.and(FileSet::load(&plan, &record)?.restore())
+        })
+        .await?;
         // The files are no longer those that were written last, and no other program is to blame.
         self.record.files.values_mut().for_each(String::clear);
         self.written

@@ -98,6 +98,9 @@ pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
         for a new file)."),
     example(State, "check", Command, "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \
         replaces the old one."),
+    example(State, "check-dir", Text, "/run/app", "Directory of {{path}}, for a service that watches the directory of dest \
+        (default: that of dest)."),
+    default(State, "create-dirs", Switch, "false", "Create the missing directories of dest and check-dir, with mode 0755."),
 ];
 
 /// Returns the names of keys.

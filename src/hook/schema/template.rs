@@ -11,8 +11,7 @@ use crate::yaml::node::{Node, Value};
 const PATH: &str = "{{path}}";
 
 /// The keys of a template, for messages.
-const KEYS: &str =
-    "a template with `dest`, `source` or `inline`, and perhaps `mode`, `owner` and `check`";
+const KEYS: &str = "a template with `dest`, `source` or `inline`, and perhaps `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
 
 /// A file that is rendered from a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +24,10 @@ pub(crate) struct Template {
     /// `USER`, `USER:GROUP` or `:GROUP`, by name or number; none to keep those of the file.
     pub(crate) owner: Option<String>,
     pub(crate) check: Option<Check>,
+    /// The directory in which the check sees the new file; none for that of `dest`.
+    pub(crate) check_dir: Option<PathBuf>,
+    /// Whether missing directories are created.
+    pub(crate) creates_dirs: bool,
 }
 
 /// The source of a template.
@@ -111,6 +114,14 @@ fn template(node: &Node) -> Result<Template, Expected> {
             &format!("the key `{name}`"),
         ));
     }
+    if let (Some(directory), None) = (node.get("check-dir"), node.get("check")) {
+        return Err(Expected::inside(
+            "check-dir",
+            directory,
+            "a `check` that uses it",
+            "no `check`",
+        ));
+    }
     let dest = optional(node, "dest", dest_path)?;
     Ok(Template {
         dest: dest.ok_or_else(|| Expected::inside("dest", node, KEYS, "no `dest`"))?,
@@ -118,6 +129,8 @@ fn template(node: &Node) -> Result<Template, Expected> {
         mode: optional(node, "mode", mode)?,
         owner: optional(node, "owner", owner)?,
         check: optional(node, "check", check)?,
+        check_dir: optional(node, "check-dir", check_dir)?,
+        creates_dirs: optional(node, "create-dirs", field::boolean)?.unwrap_or(false),
     })
 }
 
@@ -155,22 +168,29 @@ fn source(node: &Node) -> Result<PathBuf, Expected> {
 fn dest_path(value: &Node) -> Result<PathBuf, Expected> {
     const WHAT: &str =
         "an absolute path such as /etc/nginx/nginx.conf, without `..` and without a template";
-    let is_valid = |text: &&str| {
-        let path = Path::new(text);
-        let is_plain =
-            |part: Component<'_>| matches!(part, Component::RootDir | Component::Normal(_));
-        path.is_absolute()
-            && path.components().all(is_plain)
-            && path.file_name().is_some()
-            && !text.ends_with('/')
-            && !text.contains(|letter: char| letter.is_control())
-            && !text.contains("{{")
-            && !text.contains("{%")
-    };
-    match as_str(value).filter(is_valid) {
-        Some(path) => Ok(PathBuf::from(path)),
-        None => expected(WHAT, value),
-    }
+    let path = as_str(value).filter(|text| is_plain_path(text) && !text.ends_with('/'));
+    require(path, WHAT, value).map(PathBuf::from)
+}
+
+fn check_dir(value: &Node) -> Result<PathBuf, Expected> {
+    const WHAT: &str = "an absolute path such as /run/app, without `..` and without a template";
+    require(
+        as_str(value).filter(|text| is_plain_path(text)),
+        WHAT,
+        value,
+    )
+    .map(PathBuf::from)
+}
+
+fn is_plain_path(text: &str) -> bool {
+    let path = Path::new(text);
+    let is_plain = |part: Component<'_>| matches!(part, Component::RootDir | Component::Normal(_));
+    path.is_absolute()
+        && path.components().all(is_plain)
+        && path.file_name().is_some()
+        && !text.contains(|letter: char| letter.is_control())
+        && !text.contains("{{")
+        && !text.contains("{%")
 }
 
 fn mode(value: &Node) -> Result<u32, Expected> {
@@ -260,6 +280,12 @@ mod tests {
             ("[{dest: /a, inline: x, mode: '0999'}]", "mode"),
             ("[{dest: /a, inline: x, owner: 'a b'}]", "owner"),
             ("[{dest: /a, inline: x, check: []}]", "check"),
+            ("[{dest: /a, inline: x, check-dir: /run}]", "check-dir"),
+            (
+                "[{dest: /a, inline: x, check: t, check-dir: run}]",
+                "check-dir",
+            ),
+            ("[{dest: /a, inline: x, create-dirs: /a}]", "create-dirs"),
             ("[{dest: /a, inline: x, colour: red}]", "colour"),
             ("[{dest: /a, inline: x}, {dest: /a, inline: y}]", "dest"),
         ] {

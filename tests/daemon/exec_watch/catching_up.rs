@@ -161,12 +161,12 @@ fn the_backup_is_the_last_file_that_worked() {
     let _watcher = site.start();
     change("/a/name", "c", "90001c");
     change("/a/port", "81", "81c");
-    let backups =
-        || [".etcd-old-port", ".etcd-old-name"].map(|name| site.read(name).unwrap_or_default());
+    let backup = |name| format!("state/backups{}~", site.path(name).display());
+    let backups = || ["port", "name"].map(|name| site.read(&backup(name)).unwrap_or_default());
     assert_eq!(backups(), ["80", "a"]);
     change("/a/port", "82", "82c");
     assert_eq!(backups(), ["81", "a"]);
-    assert_eq!(site.read(".etcd-undo-port"), None);
+    assert_eq!(site.read(".etcd-old-port"), None);
 }
 
 #[test]

@@ -112,7 +112,7 @@ step_faults() {
   counted tests/faults/run --programs "$programs"
 }
 
-define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql faketime chromium libnss3-tools' \
+define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
   'the pytest suites: v3 under faults, and with real clients'
 step_v3() {
   await_release

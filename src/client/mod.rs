@@ -311,6 +311,11 @@ impl Client {
 
     /// Whether the member that responded last applies a write with an idempotency key once, however often it is sent.
     pub(crate) fn repeats_writes(&self) -> bool {
+        self.is_at_oxetcd()
+    }
+
+    /// Returns whether the member that responded last is of this project.
+    pub(crate) fn is_at_oxetcd(&self) -> bool {
         self.server_deduplicates.load(Ordering::Relaxed)
     }
 

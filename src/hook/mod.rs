@@ -7,6 +7,7 @@
 //!
 //! A hook follows the keys of its `subject` with a `watch`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys. `coverage`
 //! tells which of them the user may read, `elsewhere` finds keys that the hook may have meant, and `lookout` reports both.
+//! `hold` keeps a hook from following a new cluster that lacks its keys.
 //!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
@@ -19,6 +20,7 @@ mod coverage;
 mod elsewhere;
 mod environment;
 mod event;
+mod hold;
 mod inherit;
 mod listing;
 mod lookout;
@@ -47,6 +49,7 @@ pub(crate) use command::CommandSpec;
 pub(crate) use elsewhere::find_if_empty;
 pub(crate) use event::queue::Rules;
 pub(crate) use event::run::RunError;
+pub(crate) use hold::accept_cluster;
 pub(crate) use listing::list_changes;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;

@@ -226,7 +226,7 @@ impl Service {
         let feeds = Rc::clone(&self.feeds);
         let key = plan.subject().label();
         self.notify.update(name, |status| {
-            (status.key, status.index) = (key, None);
+            (status.key, status.index, status.held) = (key, None, None);
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);
             (status.rolled_back, status.halted, status.queued) = (None, None, None);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use super::hold::Hold;
 use crate::plural::counted;
 use crate::report::{DEAD, Item, Items, Level, NOT_RUNNING};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ pub(crate) struct HookStatus {
     pub(crate) running_since: Option<u64>,
     /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
+    /// The reason why it does not follow a new cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held: Option<Hold>,
     /// The cause of the failure after which it has returned to its last good files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rolled_back: Option<String>,
@@ -85,6 +89,8 @@ pub(crate) enum Condition {
     NotRunning,
     /// It cannot reach or read its keys, or has not yet.
     Waiting,
+    /// It changes nothing, because a new cluster lacks its keys.
+    Held,
     /// Its last attempt failed.
     Failing,
     /// A failure has stopped it.
@@ -109,6 +115,7 @@ impl Condition {
         match self {
             Self::NotRunning => NOT_RUNNING,
             Self::Waiting => "waiting for the cluster",
+            Self::Held => "held",
             Self::Failing => "failing",
             Self::Stopped => "stopped",
             Self::RolledBack => "rolled back",
@@ -123,7 +130,9 @@ impl Condition {
     /// Returns its severity in the report of this host.
     fn level(self) -> Level {
         match self {
-            Self::Waiting | Self::Failing | Self::Stopped | Self::RolledBack => Level::Problem,
+            Self::Waiting | Self::Held | Self::Failing | Self::Stopped | Self::RolledBack => {
+                Level::Problem
+            }
             Self::NotRunning | Self::Partial | Self::Halted => Level::Warning,
             Self::Running | Self::Queued | Self::UpToDate => Level::Ok,
         }
@@ -136,6 +145,7 @@ impl HookStatus {
         match self {
             Self { process: None, .. } => Condition::NotRunning,
             Self { stopped: true, .. } => Condition::Stopped,
+            Self { held: Some(_), .. } => Condition::Held,
             Self {
                 failing: Some(_), ..
             } => Condition::Failing,
@@ -212,7 +222,7 @@ impl HookStatus {
     }
 
     /// Returns the reason why a guarded hook keeps files that are out of date.
-    fn describe_hold(&self) -> Option<String> {
+    fn describe_delay(&self) -> Option<String> {
         let reasons = [&self.rolled_back, &self.halted, &self.queued];
         reasons.into_iter().find_map(Option::clone)
     }
@@ -220,10 +230,11 @@ impl HookStatus {
     /// Returns the causes and times that explain its condition.
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
+        parts.extend(self.held.as_ref().map(Hold::describe));
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
-        parts.extend(self.describe_hold());
+        parts.extend(self.describe_delay());
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
@@ -270,6 +281,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
 pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
     let mut parts = Vec::new();
     for condition in [
+        Condition::Held,
         Condition::Failing,
         Condition::Stopped,
         Condition::RolledBack,
@@ -286,8 +298,9 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         let mut part = format!("{} {} (", such.len(), condition.name());
         for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
-            let cause = hook.failing.as_ref().map(Failing::to_string);
-            let cause = cause.or_else(|| hook.describe_hold());
+            let cause = hook.held.as_ref().map(Hold::describe);
+            let cause = cause.or_else(|| hook.failing.as_ref().map(Failing::to_string));
+            let cause = cause.or_else(|| hook.describe_delay());
             // Writing to a string cannot fail.
             let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
         }

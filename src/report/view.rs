@@ -411,6 +411,8 @@ pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview)
             let halt = (rollout.halt.as_ref()).filter(|_| own.phase == Phase::Waiting);
             let (state, level) = if own.phase.is_failure() {
                 (own.phase.name(), Level::Problem)
+            } else if own.is_held() {
+                ("held", Level::Warning)
             } else if halt.is_some() {
                 ("halted", Level::Warning)
             } else {

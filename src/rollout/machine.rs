@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::records::REASON_MAX;
+use super::timer::Timer;
 use super::{Condition, Obstacle, Phase, Request, Response, Status, Step, Verdict, View};
-use crate::backoff::Backoff;
 
 /// The interval at which a host asks while the turns are taken. Such a request writes nothing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,9 +23,6 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The interval at which a report is repeated, since a restore may have lost it.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The delays between attempts that fail.
-const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The settings of a hook.
 #[derive(Clone, Copy, Debug)]
@@ -101,13 +98,6 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// The earliest time for the next attempt at something.
-#[derive(Clone, Copy, Debug, Default)]
-struct Timer {
-    at: Option<Instant>,
-    failures: u32,
-}
-
 /// The host's side of a rollout.
 #[derive(Debug)]
 pub(crate) struct Machine {
@@ -137,25 +127,6 @@ pub(crate) struct Machine {
     asking: Timer,
     applying: Timer,
     rolling_back: Timer,
-}
-
-impl Timer {
-    /// Returns whether its time has come. If not, lowers `wake` to it.
-    fn is_due(self, now: Instant, wake: &mut Option<Instant>) -> bool {
-        let pending = self.at.filter(|at| *at > now);
-        *wake = pending.into_iter().chain(*wake).min();
-        pending.is_none()
-    }
-
-    fn back_off(&mut self, now: Instant) {
-        self.at = Some(now + RETRIES.delay_after(self.failures));
-        self.failures = self.failures.saturating_add(1);
-    }
-
-    fn until(at: Instant) -> Self {
-        let (at, failures) = (Some(at), 0);
-        Self { at, failures }
-    }
 }
 
 impl Attempt {
@@ -213,6 +184,19 @@ impl Machine {
             }
         }
         self.target = Some(target);
+    }
+
+    /// Drops the target of a hook that is held. In a rollout, a working host then reports that it has no state of this cluster.
+    pub(crate) fn hold(&mut self) {
+        self.cancel();
+        (self.obstacle, self.passed) = (None, None);
+        let reports = self.options.at_once.is_some() && self.progress.unfinished().is_none();
+        self.target = reports.then(|| Target {
+            view: View::none(),
+            is_current: true,
+            is_new: false,
+            can_roll_back: false,
+        });
     }
 
     /// Ends the delays after failures. Without `rollout`, a state that was rolled back is tried again.

@@ -13,6 +13,7 @@ mod status;
 mod step;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod turns;
 
 pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Target};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Group, Phase, Records, Rollout};
+use super::{Cause, Group, Phase, Records, Rollout, View};
 
 /// The rollouts and drains of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +75,13 @@ pub(crate) struct HostDrains {
     pub(crate) host: String,
     pub(crate) revision: u64,
     pub(crate) drains: Vec<Drain>,
+}
+
+impl ListedHost {
+    /// Returns whether its hook is held: it keeps the files of another cluster.
+    pub(crate) fn is_held(&self) -> bool {
+        self.state == View::NONE
+    }
 }
 
 impl From<OwnRecords> for HostDrains {

@@ -54,6 +54,19 @@ pub(crate) enum Gap {
 }
 
 impl View {
+    /// The digest of a host that has no state of this cluster.
+    pub(super) const NONE: &str = "none";
+
+    /// Returns the view of such a host. At index 0, it neither completes a rollout nor ends a halt.
+    pub(super) fn none() -> Self {
+        let [state, content] = [Self::NONE; 2].map(String::from);
+        Self {
+            state,
+            content,
+            ..Self::default()
+        }
+    }
+
     /// Returns a state from the digest of the keys that have values, and that of the listing with its directories.
     /// Both are shortened, to fit the 64 bytes that a record allows.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {

@@ -86,6 +86,46 @@ rollout_check_bad_value() {
   host_run h1 'etcdctl set /config/app/port 8080 && etcdctl rollout wait /config/app --timeout 120s' >/dev/null
 }
 
+# rollout_print_files: print what changes whenever the file of a backend is written.
+rollout_print_files() {
+  local host
+  for host in "${rollout_backends[@]}"; do stat -c '%i %z' "$(host_disk "$host")/etc/app.conf"; done
+}
+
+rollout_empty_members() {
+  local host
+  for host in h1 h2 h3; do host_run "$host" "set -e; $(print_block docs/backup.md "Restore a cluster" 1)"; done
+}
+
+# All members are replaced by empty ones. A backend is rebooted, and the load balancer restarts its etcd.
+rollout_check_disaster() {
+  local host before said
+  before=$(rollout_print_files)
+  host_run h1 systemctl start etcd-backup
+  host_run h4 systemctl -q add-wants multi-user.target web
+  rollout_empty_members
+  for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
+  host_run h6 systemctl restart --no-block etcd
+  host_reboot h4
+  within 120 host_run h4 'systemctl show -P StatusText etcd-hooks | grep -q "^1 held (app: "'
+  within 60 host_run h6 'journalctl -u etcd-hooks | grep -q "held: .* lacks 2 of the 3 keys"'
+  within 60 rollout_has_hooks held 1
+  said=$(host_run h3 etcdctl doctor 2>&1) && fail "doctor has passed: $said"
+  grep -q "h4: hook app: held" <<<"$said" || fail "doctor does not name h4: $said"
+  within 60 rollout_has_hosts 1
+  host_run h1 etcdctl host add bob --role root --browser --dir /root/bob >/dev/null
+  python3 tests/system/browse.py "$(host_disk h1)/root/bob" "https://$(host_address h1):4001/#rollouts" '#hosts-table' \
+    h4$'\n'held "0 of 1 host"
+  within 60 rollout_serves second "${rollout_backends[@]}"
+
+  rollout_empty_members
+  host_run h1 "set -e; $(print_block docs/backup.md "Restore a cluster" 2)" >/dev/null
+  for host in h2 h3; do host_run "$host" systemctl start etcd; done
+  within 120 rollout_has_hooks "up to date" 3
+  within 60 rollout_serves second "${rollout_backends[@]}"
+  is "$before" rollout_print_files
+}
+
 # The same change and the same measurement as for the good value, but all backends are down together.
 rollout_check_without() {
   local host
@@ -112,5 +152,6 @@ case_rollout() {
   host_run h1 etcdctl rollout wait /config/app --timeout 60s >/dev/null
   rollout_check_good_value
   rollout_check_bad_value
+  rollout_check_disaster
   rollout_check_without
 }

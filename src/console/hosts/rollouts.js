@@ -14,6 +14,9 @@ import { createMark } from './elements.js';
 
 const FAILURES = ['failed', 'rejected', 'rolling-back', 'rolled-back'];
 
+/** The state of a held hook, which keeps the files of another cluster. */
+const NO_STATE = 'none';
+
 /**
  * Lists each rollout with its hosts. `hosts` is empty if the reports cannot be read.
  * @type {(rollouts: Rollout[], hosts: Host[]) => import('./elements.js').List}
@@ -31,11 +34,12 @@ export function listRollouts(rollouts, hosts) {
 /** @type {(rollout: Rollout, byName: Map<string, Host>) => import('./elements.js').Group} */
 function createGroup({ api, key, hook, atOnce, halt, hosts }, byName) {
   const index = Math.max(...hosts.map((host) => host.index));
-  const latest = hosts.find((host) => host.index === index)?.state;
+  const latest = hosts.find((host) => host.index === index && host.state !== NO_STATE)?.state;
   const rows = hosts.map(({ name, phase, state, hasTurn, appliedIndex, reason }) => {
     const doubt = findDoubt(byName.get(name), hook);
     const isBehind = phase === 'applied' && state !== latest;
-    const word = isBehind ? 'behind' : phase.replace('-', ' ');
+    const lag = state === NO_STATE ? 'held' : 'behind';
+    const word = isBehind ? lag : phase.replace('-', ' ');
     const words = [word, hasTurn && 'has the turn', doubt !== `hook: ${word}` && doubt];
     /** @type {import('./elements.js').Row['level']} */
     let level = phase === 'applied' && !isBehind ? 'ok' : 'unknown';

@@ -60,6 +60,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             Level::Warning,
             "a change has failed on another host: see etcdctl rollout status",
         ),
+        Condition::Held => return (Level::Problem, None),
         Condition::Queued => return (Level::Good, None),
         Condition::NotRunning if hook.is_dead() => (
             Level::Problem,

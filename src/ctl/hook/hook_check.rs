@@ -123,10 +123,11 @@ pub(crate) fn print_differences(
     global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
+    state: &Path,
 ) -> Result<(), Exit> {
     let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
-        let plan = HookPlan::read(hooks, name, Path::new(""));
+        let plan = HookPlan::read(hooks, name, state);
         let plan = plan.map_err(|error| Exit::plain(1, error.to_string()))?;
         subjects.push((name, plan.subject().clone()));
         match plan {

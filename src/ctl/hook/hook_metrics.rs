@@ -59,15 +59,19 @@ fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
     sample.encode(Format::Prometheus)
 }
 
-fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 9] {
+fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 10] {
     let running = hook.running_since.filter(|_| hook.process.is_some());
     [
         ("oxetcd_hook_up", hook.process.is_some().into()),
         (
             "oxetcd_hook_failing",
-            (hook.failing.is_some() || hook.cut_off_by.is_some() || hook.rolled_back.is_some())
-                .into(),
+            (hook.failing.is_some()
+                || hook.cut_off_by.is_some()
+                || hook.rolled_back.is_some()
+                || hook.held.is_some())
+            .into(),
         ),
+        ("oxetcd_hook_held", hook.held.is_some().into()),
         ("oxetcd_hook_rolled_back", hook.rolled_back.is_some().into()),
         (
             "oxetcd_hook_waiting",

@@ -1,6 +1,7 @@
 //! `etcdctl hook`: check, list and run the hooks of a host.
 
 pub(super) mod exec_watch;
+pub(super) mod hook_accept;
 pub(super) mod hook_check;
 pub(super) mod hook_convert;
 pub(super) mod hook_metrics;
@@ -130,6 +131,7 @@ pub(super) fn command() -> Command {
                     state_option(),
                 ]),
         )
+        .subcommand(hook_accept::command().arg(state_option()))
         .subcommand(hook_retry::command().arg(state_option()))
         .subcommand(hook_status::command().arg(state_option()))
         .subcommand(hook_metrics::command().arg(state_option()))
@@ -176,6 +178,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let hooks = open_directory(matches)?;
             hook_check::check(global, &hooks, &names_or_all(&hooks, matches)?)
         }
+        Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
         Some(("convert", matches)) => hook_convert::run(matches),
         Some(("list", matches)) => list(global, matches),
         Some(("metrics", matches)) => hook_metrics::run(matches, &state_directory(matches)),
@@ -183,12 +186,17 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
         Some(("run", matches)) if matches.get_flag("once") => {
             let hooks = open_directory(matches)?;
-            hook_check::print_differences(global, &hooks, &names_or_all(&hooks, matches)?)
+            hook_check::print_differences(
+                global,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                &state_directory(matches),
+            )
         }
         Some(("run", matches)) => run_until_stopped(global, matches),
         Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
         _ => Err(Exit::usage(
-            "hook: expected check, convert, list, metrics, new, retry, run or status",
+            "hook: expected accept, check, convert, list, metrics, new, retry, run or status",
         )),
     }
 }

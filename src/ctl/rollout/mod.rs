@@ -14,7 +14,7 @@ use super::{Exit, GlobalOptions, args, global};
 use crate::client::RecordError;
 use crate::hook::Api;
 use crate::report::{self, view::State};
-use crate::rollout::{Group, ListedRollout, Order, Overview, Phase};
+use crate::rollout::{Group, ListedHost, ListedRollout, Order, Overview, Phase};
 
 /// The rollouts that a command line names.
 struct Selection<'a> {
@@ -224,11 +224,13 @@ async fn find_silent(session: &Session, rollouts: &[ListedRollout]) -> Silent {
 }
 
 /// Returns the name of a host's phase for people. A waiting host is `halted` while the rollout is.
-fn name_phase(rollout: &ListedRollout, phase: Phase) -> &'static str {
-    if phase == Phase::Waiting && rollout.halt.is_some() {
+fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static str {
+    if host.is_held() {
+        "held"
+    } else if host.phase == Phase::Waiting && rollout.halt.is_some() {
         "halted"
     } else {
-        phase.name()
+        host.phase.name()
     }
 }
 
@@ -255,7 +257,7 @@ fn format(rollout: &ListedRollout, silent: &Silent) -> String {
         let mark = if is_silent { " (silent)" } else { "" };
         [
             host.name.clone(),
-            format!("{}{mark}", name_phase(rollout, host.phase)),
+            format!("{}{mark}", name_phase(rollout, host)),
             host.index.to_string(),
             (host.applied_index).map_or_else(|| "-".to_owned(), |index| index.to_string()),
             if host.has_turn { "yes" } else { "-" }.to_owned(),

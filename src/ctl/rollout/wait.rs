@@ -190,9 +190,10 @@ fn explain(rollout: &ListedRollout, targets: &Targets, silent: &Silent) -> Vec<S
     });
     let hosts = targets.pending(rollout).map(|host| {
         let phase = match (host.phase == Phase::Applied, host.has_turn) {
+            _ if host.is_held() => "held, since this cluster lacks its keys (restore a backup, or run etcdctl hook accept there)",
             (true, true) => "has not reported since the restore",
             (true, false) => "has not asked for a turn",
-            (false, _) => name_phase(rollout, host.phase),
+            (false, _) => name_phase(rollout, host),
         };
         let is_silent = silent.as_ref().is_ok_and(|all| all.contains(&host.name));
         let notes = [

@@ -251,6 +251,7 @@ impl Follower {
 
     /// Uses a new listing. Keys that may no longer be read keep their last values.
     async fn replace_tree(&mut self, mut tree: Tree, coverage: Coverage) -> Result<(), Error> {
+        tree.note_cluster(&self.client);
         if coverage != Coverage::Whole {
             let missing = tree.missing(&self.tree);
             let unreadable = coverage

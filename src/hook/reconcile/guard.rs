@@ -37,8 +37,9 @@ pub(super) struct Guard {
     claims: Rc<OnceCell<Vec<File>>>,
     /// None without `rollout`.
     registration: Option<Registration>,
-    /// The latest rendering.
+    /// The latest rendering; none while the hook is held.
     prepared: Option<Prepared>,
+    is_held: bool,
     /// The files after the last command that passed. A command may edit them, which must not cause a repair.
     passed: Option<Passed>,
     /// Whether the files may have changed since they were compared with the last good ones.
@@ -71,6 +72,7 @@ impl Guard {
             registration,
             is_unchecked: true,
             prepared: None,
+            is_held: false,
             passed: None,
             shown: None,
             code: None,
@@ -87,12 +89,17 @@ impl Guard {
         loop {
             if targets.has_changed().unwrap_or(false) {
                 self.prepared.clone_from(&targets.borrow_and_update());
+                self.is_held = self.prepared.take_if(|one| one.hold.is_some()).is_some();
                 self.observe().await;
             }
-            if feed.borrow_and_update().outage.is_some() {
+            if feed.borrow_and_update().outage.is_some() || self.is_held {
                 self.machine.undo_interrupted();
             }
-            self.keep_good_files().await;
+            if self.is_held {
+                self.replace_lost_files().await;
+            } else {
+                self.keep_good_files().await;
+            }
             let mut action = self.machine.next(Instant::now());
             if matches!(&action, Action::Send(request) if matches!(request.step, Step::Ask { .. }))
                 && self.is_stale(&feed.borrow())
@@ -134,6 +141,9 @@ impl Guard {
     /// Tells the machine what is on the disk, and which state is wanted.
     async fn observe(&mut self) {
         self.is_unchecked = true;
+        if self.is_held {
+            self.machine.hold();
+        }
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
@@ -191,6 +201,24 @@ impl Guard {
             // The command needs a turn, which no host gets for a halted state.
             self.print(&format!("warning: {error}"));
         }
+    }
+
+    /// Puts the last good files of a held hook back if one is lost, as in `/run` by a reboot. Like a new host, it needs no turn.
+    async fn replace_lost_files(&mut self) {
+        if !std::mem::take(&mut self.is_unchecked)
+            || !self.attempt.plan.rolls_back
+            || self.claims.get().is_none()
+            || matches!(self.machine.status(), Status::Failed(_))
+            || !self.attempt.plan.signature_of_files().contains(&None)
+            || !self.attempt.lacks_good_files().await
+        {
+            return;
+        }
+        self.begin();
+        if let Err(error) = self.attempt.roll_back().await {
+            self.fail(&error);
+        }
+        self.update(|status| status.running_since = None);
     }
 
     async fn save(&mut self, progress: Progress) {
@@ -305,7 +333,7 @@ impl Guard {
         let now = self.machine.status();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
-            _ => Some(self.attempt.record.index).filter(|index| *index > 0),
+            _ => Some(self.attempt.record.index).filter(|index| *index > 0 && !self.is_held),
         };
         self.update(|status| {
             (status.index, status.rolled_back) = (index, None);

@@ -2,7 +2,7 @@
 //!
 //! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
 //! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
-//! files (`claim`, `output`, `backup`) and runs the command; `record` keeps the state file.
+//! files (`claim`, `output`, `backup`) and runs the command; `record` keeps the state file, and `origin` the cluster and its keys.
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is guarded: `guard` carries out what `rollout::Machine` decides, with
 //! the steps of `trial` and the last good files of `good`. `registration` leaves the rollouts of removed hooks.
@@ -16,6 +16,7 @@ mod filters;
 mod good;
 mod guard;
 pub(super) mod memory;
+mod origin;
 mod output;
 pub(super) mod pattern;
 mod plan;

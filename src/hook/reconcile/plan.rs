@@ -10,6 +10,7 @@ use super::output::{self, Signature, WriteError};
 use super::render::Variables;
 use super::schedule::Wait;
 use crate::hook::command::CommandSpec;
+use crate::hook::hold::ACCEPT;
 use crate::hook::schema::file::Hook;
 use crate::hook::schema::template::{Check, Template, TemplateText};
 use crate::hook::subject::Subject;
@@ -165,7 +166,7 @@ impl StatePlan {
         }
     }
 
-    /// Returns the signature of the files it writes, followed by that of its templates and of a request for another try.
+    /// Returns the signature of the files it writes, followed by that of its templates and of the operator's requests.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Unlike a `dest`, a template is read through symbolic links.
@@ -174,7 +175,8 @@ impl StatePlan {
         });
         let written = self.files.iter().map(|file| file.dest.clone());
         let retry = self.rolls_back.then(|| self.retry_path());
-        output::signature(&written.chain(templates).chain(retry).collect::<Vec<_>>())
+        let requests = retry.into_iter().chain([self.state.with_extension(ACCEPT)]);
+        output::signature(&written.chain(templates).chain(requests).collect::<Vec<_>>())
     }
 
     /// Returns the files it writes, with symbolic links to their directories resolved.

@@ -6,10 +6,12 @@ use tokio::sync::Semaphore;
 
 use super::claim::ClaimError;
 use super::digest::digest;
+use super::origin::find_hold;
 use super::output::{Rendered, Signature};
 use super::plan::{FilePlan, StatePlan};
 use super::render::{RenderError, Renderer, check_syntax};
 use super::tree::Tree;
+use crate::hook::hold::Hold;
 use crate::hook::schema::directory::{HookError, read_safe_text};
 use crate::hook::schema::template::TemplateText;
 use crate::rollout::Gap;
@@ -32,6 +34,8 @@ pub(super) struct Prepared {
     pub(super) is_partial: bool,
     /// The keys whose changes the hook would miss.
     pub(super) gap: Option<Gap>,
+    /// The reason why the hook must not act on these keys.
+    pub(super) hold: Option<Hold>,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The digest of what is to be done: of the files, or of the error.
@@ -76,11 +80,12 @@ pub(super) async fn prepare(
         let files = claimed
             .map_err(PrepareError::from)
             .and_then(|()| render_all(&plan, &tree));
-        (signature, digest.to_owned(), state, files)
+        let hold = find_hold(&plan, &tree, files.as_deref().ok());
+        (signature, digest.to_owned(), state, hold, files)
     });
-    let (signature, tree, state, files) = rendering.await.unwrap_or_else(|error| {
+    let (signature, tree, state, hold, files) = rendering.await.unwrap_or_else(|error| {
         let lost = PrepareError::Lost(error.to_string());
-        (Signature::new(), String::new(), None, Err(lost))
+        (Signature::new(), String::new(), None, None, Err(lost))
     });
     let digest = match &files {
         Ok(files) if files.is_empty() => tree.clone(),
@@ -94,6 +99,7 @@ pub(super) async fn prepare(
         state: state.unwrap_or_default(),
         is_partial,
         gap,
+        hold,
         files: files.map_err(Arc::new),
         digest,
         signature,

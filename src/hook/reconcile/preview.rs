@@ -45,7 +45,7 @@ impl Previewer {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let mut warnings = Warnings::default();
-                let (coverage, tree) = if subject.api == Api::V3 {
+                let (coverage, mut tree) = if subject.api == Api::V3 {
                     let range = v3::read(client, subject, 0).await?;
                     (
                         range.coverage,
@@ -55,6 +55,7 @@ impl Previewer {
                     let (index, node, coverage) = listing::read_tree(client, subject, 0).await?;
                     (coverage, Tree::new(&subject.key, index, node))
                 };
+                tree.note_cluster(client);
                 for text in coverage.describe(subject).iter().chain(warnings.all()) {
                     print(Some(&plan.name), &format!("warning: {text}"));
                 }
@@ -62,6 +63,12 @@ impl Previewer {
             }
         };
         let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        if let Some(hold) = &prepared.hold {
+            print(
+                Some(&plan.name),
+                &format!("warning: held: {}", hold.describe()),
+            );
+        }
         Ok(prepared
             .files
             .map(|files| files.into_iter().map(compare).collect()))

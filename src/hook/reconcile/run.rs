@@ -14,9 +14,10 @@ use super::backup;
 use super::claim::{ClaimError, claim};
 use super::feed::{Feed, FeedState};
 use super::guard::Guard;
+use super::origin::Origin;
 use super::output::Signature;
 use super::plan::StatePlan;
-use super::prepare::{Prepared, prepare};
+use super::prepare::{PrepareError, Prepared, prepare};
 use super::record::{Record, RecordFile};
 use super::registration::{Registration, to_group};
 use super::schedule::Schedule;
@@ -27,7 +28,7 @@ use crate::hook::lookout::Lookout;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
-use crate::hook::{PrintLine, sleep_until};
+use crate::hook::{PrintLine, hold, sleep_until};
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,9 +181,30 @@ impl Run {
     fn start_preparing(&mut self) {
         let (plan, claimed) = (Arc::clone(&self.plan), self.claim_files());
         let (snapshot, mut stage) = (self.feed.snapshot(), self.stage.clone());
+        let print = self.print;
+        let preparing = async move {
+            let tree = snapshot.await?;
+            let prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), claimed).await;
+            let is_lost =
+                matches!(&prepared.files, Err(error) if matches!(**error, PrepareError::Lost(_)));
+            if prepared.hold.is_none() && !is_lost {
+                let saving = tokio::task::spawn_blocking(move || {
+                    if let Err(error) = Origin::save(&plan, &tree) {
+                        print(
+                            Some(&plan.name),
+                            &format!(
+                                "warning: cannot record the keys in the state directory: {error}"
+                            ),
+                        );
+                    }
+                });
+                saving.await.ok()?;
+            }
+            Some(prepared)
+        };
         self.work.spawn(async move {
             tokio::select! {
-                prepared = async { Some(prepare(plan, snapshot.await?, claimed).await) } => Ended::Prepared(prepared),
+                prepared = preparing => Ended::Prepared(prepared),
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => Ended::Prepared(None),
             }
         });
@@ -199,11 +221,17 @@ impl Run {
 
     /// Returns the exit code if a failure stops the hook.
     fn handle_ended(&mut self, ended: Result<Ended, JoinError>, is_stopping: bool) -> Option<u8> {
+        if let Ok(Ended::Prepared(Some(Prepared { hold, .. }))) = &ended {
+            let StatePlan { name, state, .. } = &*self.plan;
+            hold::report(hold.as_ref(), name, state, &self.notify, self.print);
+        }
         match ended {
-            Ok(Ended::Prepared(Some(prepared))) if self.plan.is_guarded() => {
+            Ok(Ended::Prepared(Some(prepared)))
+                if self.plan.is_guarded() || prepared.hold.is_some() =>
+            {
                 self.signature.clone_from(&prepared.signature);
                 // The guard repeats what fails, but only a new rendering can end these errors.
-                if prepared.files.is_err() {
+                if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
                     self.schedule.succeed();
@@ -340,8 +368,9 @@ impl Run {
                 && self.work.is_empty()
                 && !self.plan.is_guarded()
             {
-                self.notify
-                    .update(name, |status| status.index = Some(state.index));
+                self.notify.update(name, |status| {
+                    status.index = status.held.is_none().then_some(state.index)
+                });
             }
         } else if self.seen.version == 0 {
             self.schedule.mark_unknown(Instant::now());

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::digest::digest;
-use crate::client::{Event, Node};
+use crate::client::{Client, Event, Node};
 use crate::hook::coverage::Coverage;
 use crate::hook::subject::{Api, Subject};
 use crate::hook::v3::{self, Range, Warnings, to_index, to_path};
@@ -27,6 +27,9 @@ pub(in crate::hook) struct Tree {
     is_relative: bool,
     /// The index of the store.
     pub(super) index: u64,
+    /// The id of the cluster that it was listed in, and whether that runs oxetcd.
+    pub(super) cluster: Option<String>,
+    pub(super) is_oxetcd: bool,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
     /// The v3 keys that are not clean paths, with their values.
@@ -73,6 +76,8 @@ impl Tree {
             api,
             is_relative: !root.starts_with('/'),
             index,
+            cluster: None,
+            is_oxetcd: false,
             nodes: OrdMap::new(),
             omitted: OrdMap::new(),
             is_partial: false,
@@ -147,6 +152,19 @@ impl Tree {
             tree.write(&kv.key, Some(&kv.value), warnings);
         }
         tree
+    }
+
+    /// Records the cluster in which a client has just listed it.
+    pub(super) fn note_cluster(&mut self, client: &Client) {
+        (self.cluster, self.is_oxetcd) = (client.cluster_id(), client.is_at_oxetcd());
+    }
+
+    /// Returns the keys that have values; without any, the directories below the hook's own.
+    pub(super) fn list_keys(&self) -> Vec<&str> {
+        let has_values = self.nodes.values().any(|node| node.has_value());
+        let nodes = self.nodes.values();
+        let keys = nodes.filter(|node| node.has_value() || !has_values && *node.key != self.root);
+        keys.map(|node| &*node.key).collect()
     }
 
     /// Returns the keys of an earlier tree that this one lacks.

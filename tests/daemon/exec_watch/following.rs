@@ -80,6 +80,8 @@ fn a_hook_that_loses_its_rights_or_its_member_says_so_and_catches_up() {
     site.wait_for_status("1 up to date");
     site.0.scene.replace_cluster();
     site.put("/a/new", "3");
+    site.wait_for_status("1 held");
+    site.ctl("hook accept --state-dir state");
     site.wait_for("h", "new3");
     site.0.scene.cluster.members[0].kill();
     site.write("h", "edited");

@@ -1,0 +1,52 @@
+//! `etcdctl hook accept`.
+
+use std::path::Path;
+
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use serde_json::json;
+
+use crate::ctl::{Exit, GlobalOptions};
+use crate::hook::accept_cluster;
+
+#[derive(Parser)]
+#[command(
+    name = "accept",
+    about = "Let the held hooks of this host follow a new cluster that lacks their keys.",
+    after_help = "Example: etcdctl hook accept app\n\
+                  The missing keys then count as deleted. etcdctl hook run --once shows how the files would change."
+)]
+struct Accept {
+    #[arg(
+        value_name = "NAME",
+        help = "Hooks to release (default: all that are held)."
+    )]
+    names: Vec<String>,
+}
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    Accept::command()
+}
+
+/// Releases hooks with this state directory.
+pub(crate) fn run(
+    global: &GlobalOptions,
+    matches: &ArgMatches,
+    directory: &Path,
+) -> Result<(), Exit> {
+    let Accept { names } =
+        Accept::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let names = accept_cluster(directory, &names)
+        .map_err(|error| Exit::usage(format!("hook accept: {error}")))?;
+    let text = if names.is_empty() {
+        String::from("no hook is held\n")
+    } else {
+        format!(
+            "{} will follow the new cluster; see etcdctl hook status\n",
+            names.join(", ")
+        )
+    };
+    Ok(global
+        .output
+        .print_result(&text, &json!({ "names": names }))?)
+}

@@ -1,0 +1,158 @@
+//! The hold of a hook that finds itself in another cluster, which lacks the keys that it has acted on.
+//!
+//! Reinstalled members found an empty cluster. To follow it would replace production files by their defaults, or run a
+//! command for the removal of each key.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::notify::Notify;
+use super::{PrintLine, status};
+use crate::host::atomic_file;
+use crate::user_file::excerpt;
+
+/// The extension of the file in which `hook accept` names the cluster to follow.
+pub(super) const ACCEPT: &str = "accept";
+
+/// The lowest index of a store that was restored or recovered.
+pub(super) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
+
+/// The reason why a hook does not follow its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    /// The id of the cluster; empty if the server has none.
+    cluster: String,
+    /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
+    expected: usize,
+    missing: usize,
+    /// One of the missing keys, for the log: all users can read the status.
+    #[serde(skip)]
+    example: Option<String>,
+}
+
+/// The reason why `hook accept` has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AcceptError {
+    #[error("cannot use {0}: {1} (run this as the user of the hooks, on their host)")]
+    File(PathBuf, io::Error),
+    #[error("no hook {0} is held on this host; see etcdctl hook status")]
+    NotHeld(String),
+}
+
+impl Hold {
+    /// Compares another cluster with the keys that a hook has acted on.
+    ///
+    /// A successor has taken over the data at once, so one of the keys is enough. Any other cluster needs all: announcers
+    /// and imports fill it key by key.
+    pub(super) fn find(
+        cluster: Option<&str>,
+        is_successor: bool,
+        keys: &[impl AsRef<str>],
+        is_missing: impl Fn(&str) -> bool,
+    ) -> Option<Self> {
+        let mut lacking = keys.iter().map(AsRef::as_ref).filter(|key| is_missing(key));
+        let example = Some(excerpt(lacking.next()?));
+        let (expected, missing) = (keys.len(), lacking.count() + 1);
+        (missing == expected || !is_successor).then(|| Self {
+            expected,
+            missing,
+            example,
+            ..Self::without_keys(cluster)
+        })
+    }
+
+    /// Creates the hold of a hook whose keys were not recorded.
+    pub(super) fn without_keys(cluster: Option<&str>) -> Self {
+        Self {
+            cluster: cluster.unwrap_or_default().to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the operator has accepted this cluster for the hook with this state file.
+    pub(super) fn is_accepted(&self, state: &Path) -> bool {
+        fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
+    }
+
+    /// Returns the cause and the remedies.
+    pub(super) fn describe(&self) -> String {
+        let Self {
+            cluster,
+            expected,
+            missing,
+            ..
+        } = self;
+        let keys = if missing == expected {
+            String::from("the keys")
+        } else {
+            format!("{missing} of the {expected} keys")
+        };
+        format!(
+            "the new cluster {cluster} lacks {keys} that the hook has acted on; restore a backup, or run etcdctl hook accept to go on without them"
+        )
+    }
+}
+
+/// Sets the hold in the status of the hook with this state file, and logs its beginning and its end.
+pub(super) fn report(
+    hold: Option<&Hold>,
+    name: &str,
+    state: &Path,
+    notify: &Notify,
+    print: PrintLine,
+) {
+    let before = notify.update(name, |status| {
+        // An index of the previous cluster means nothing here.
+        status.index.take_if(|_| hold.is_some());
+        std::mem::replace(&mut status.held, hold.cloned())
+    });
+    let Some(hold) = hold else {
+        // If it stays, it still names only this cluster.
+        let _ = fs::remove_file(state.with_extension(ACCEPT));
+        if before.is_some() {
+            print(Some(name), "no longer held; following the cluster");
+        }
+        return;
+    };
+    notify.mark_started(name);
+    if before.as_ref() != Some(hold) {
+        let example = hold
+            .example
+            .as_ref()
+            .map(|key| format!(" (first missing key: {key})"));
+        print(
+            Some(name),
+            &format!("held: {}{}", hold.describe(), example.unwrap_or_default()),
+        );
+    }
+}
+
+/// Lets the named hooks of a state directory follow the cluster in which they are held; without names, all held ones.
+/// Returns their names.
+pub(crate) fn accept_cluster(
+    directory: &Path,
+    names: &[String],
+) -> Result<Vec<String>, AcceptError> {
+    let hooks = status::read_all(directory)
+        .map_err(|error| AcceptError::File(directory.to_owned(), error))?;
+    let is_held = |name: &str| hooks.get(name).is_some_and(|hook| hook.held.is_some());
+    if let Some(name) = names.iter().find(|name| !is_held(name)) {
+        return Err(AcceptError::NotHeld(name.clone()));
+    }
+    let mut accepted = Vec::new();
+    for (name, hook) in hooks {
+        if let Some(hold) = hook
+            .held
+            .filter(|_| names.is_empty() || names.contains(&name))
+        {
+            let path = directory.join(format!("{name}.{ACCEPT}"));
+            // The hooks may run as another user.
+            atomic_file::write(&path, hold.cluster.as_bytes(), 0o644)
+                .map_err(|error| AcceptError::File(path, error))?;
+            accepted.push(name);
+        }
+    }
+    Ok(accepted)
+}

@@ -1,0 +1,165 @@
+//! The cluster that a hook by state follows, and the keys that it has found there: `NAME.origin`, beside its state file.
+//!
+//! It is written before the hook acts, so it also covers files whose command has not succeeded.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::output::{Difference, Rendered};
+use super::plan::StatePlan;
+use super::record::Record;
+use super::tree::Tree;
+use crate::hook::event::state::replace_file;
+use crate::hook::hold::{Hold, RESTORED_INDEX_MIN};
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+/// The number of keys that are recorded; of more, an evenly spaced sample is.
+const KEYS_MAX: usize = 1000;
+
+/// The source of a rendering.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    format: u32,
+    cluster: Option<String>,
+    is_oxetcd: bool,
+    keys: Vec<String>,
+}
+
+impl Origin {
+    /// Records that the hook follows the cluster of this tree. Writes only if that or the names of the keys have changed.
+    pub(super) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
+        let keys = tree.list_keys();
+        // From the end, since an import writes the last key last.
+        let sample = keys
+            .iter()
+            .rev()
+            .step_by(keys.len().div_ceil(KEYS_MAX).max(1))
+            .rev();
+        let origin = Self {
+            format: FORMAT,
+            cluster: tree.cluster.clone(),
+            is_oxetcd: tree.is_oxetcd,
+            keys: sample.map(|key| String::from(*key)).collect(),
+        };
+        if Self::load(plan).as_ref() != Some(&origin) {
+            replace_file(&to_path(plan), &serde_json::to_string(&origin)?)?;
+        }
+        Ok(())
+    }
+
+    fn load(plan: &StatePlan) -> Option<Self> {
+        Self::parse(&fs::read(to_path(plan)).ok()?)
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let origin: Self = serde_json::from_slice(bytes).ok()?;
+        (origin.format == FORMAT).then_some(origin)
+    }
+}
+
+/// Returns why a hook must not act on a tree. `files` are rendered from it; none after an error.
+pub(super) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
+    let record: Record = serde_json::from_slice(&fs::read(&plan.state).ok()?).ok()?;
+    let has_acted = record.index > 0 || record.is_command_pending;
+    if !has_acted || record.key != plan.subject.label() {
+        return None;
+    }
+    let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    let changes_nothing = match files {
+        Some([]) => tree.digest() == record.tree,
+        Some(files) => files
+            .iter()
+            .all(|file| matches!(file.difference(), Ok(None | Some(Difference::Attributes)))),
+        None => false,
+    };
+    (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
+}
+
+fn compare(origin: Option<&Origin>, record: &Record, tree: &Tree) -> Option<Hold> {
+    let cluster = tree.cluster.as_deref();
+    let known = origin.map_or(&record.cluster, |origin| &origin.cluster);
+    let is_another = known
+        .as_deref()
+        .zip(cluster)
+        .is_some_and(|(known, found)| known != found);
+    // etcd derives the id from the list of members, so only the index shows that they were reinstalled.
+    let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
+    if !is_another && !is_rewound {
+        return None;
+    }
+    let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
+    let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
+    match origin {
+        Some(origin) => Hold::find(cluster, is_successor, &origin.keys, |key| {
+            tree.find(key).is_none()
+        }),
+        // Releases up to 0.2.0 did not record the keys.
+        None => (!is_successor || tree.is_empty()).then(|| Hold::without_keys(cluster)),
+    }
+}
+
+fn to_path(plan: &StatePlan) -> PathBuf {
+    plan.state.with_extension("origin")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Node;
+
+    #[test]
+    fn a_successor_needs_one_key_and_another_cluster_all() {
+        let fixture = include_str!("../../../tests/data/hook-state/app.origin");
+        let parse = |text: &str| Origin::parse(text.as_bytes());
+        let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
+        assert_eq!(
+            serde_json::to_string(&own).expect("JSON"),
+            fixture.trim_end()
+        );
+        assert_eq!(parse(&fixture.replace(":1,", ":2,")), None);
+        let record = Record {
+            cluster: Some(String::from("c1")),
+            index: 7,
+            ..Record::default()
+        };
+        // The fewest keys of the two with which the hook goes on.
+        for (origin, cluster, index, needed) in [
+            (&own, "c1", 9, Some(0)),
+            (&own, "c1", 3, Some(1)),
+            (&own, "c2", 3, Some(2)),
+            (&own, "c2", 9, Some(2)),
+            (&own, "c2", RESTORED_INDEX_MIN, Some(1)),
+            (&of_etcd, "c2", 9, Some(1)),
+            (&None, "c1", 9, Some(0)),
+            (&None, "c2", 9, None),
+            (&None, "c2", RESTORED_INDEX_MIN, Some(1)),
+        ] {
+            let goes_on = |count: &usize| {
+                let file = |key: &str| Node {
+                    key: key.to_owned(),
+                    value: Some(String::new()),
+                    ..Node::default()
+                };
+                let nodes = ["/app/a", "/app/b"].map(file)[..*count].to_vec();
+                let root = Node {
+                    key: String::from("/app"),
+                    dir: true,
+                    nodes,
+                    ..Node::default()
+                };
+                let mut tree = Tree::new("/app", index, Some(root));
+                (tree.cluster, tree.is_oxetcd) = (Some(cluster.to_owned()), true);
+                compare(origin.as_ref(), &record, &tree).is_none()
+            };
+            assert_eq!(
+                (0..=2).find(goes_on),
+                needed,
+                "{origin:?} {cluster} {index}"
+            );
+        }
+    }
+}

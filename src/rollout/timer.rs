@@ -1,0 +1,34 @@
+//! The delays of a host's machine.
+
+use std::time::{Duration, Instant};
+
+use crate::backoff::Backoff;
+
+/// The delays between attempts that fail.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// The earliest time for the next attempt at something.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Timer {
+    pub(super) at: Option<Instant>,
+    pub(super) failures: u32,
+}
+
+impl Timer {
+    /// Returns whether its time has come. If not, lowers `wake` to it.
+    pub(super) fn is_due(self, now: Instant, wake: &mut Option<Instant>) -> bool {
+        let pending = self.at.filter(|at| *at > now);
+        *wake = pending.into_iter().chain(*wake).min();
+        pending.is_none()
+    }
+
+    pub(super) fn back_off(&mut self, now: Instant) {
+        self.at = Some(now + RETRIES.delay_after(self.failures));
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    pub(super) fn until(at: Instant) -> Self {
+        let (at, failures) = (Some(at), 0);
+        Self { at, failures }
+    }
+}

@@ -82,6 +82,7 @@ pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
 mod duration;
+mod environment_file;
 mod etcd3;
 mod etcd_data;
 mod grpc;

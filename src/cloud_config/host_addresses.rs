@@ -100,11 +100,8 @@ fn without_exported(text: &str) -> String {
 }
 
 fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
-    Addresses::from_variables(|name| {
-        let mut assignments = text.lines().filter_map(|line| line.split_once('='));
-        let (_, value) = assignments.rfind(|(key, _)| key.trim() == name)?;
-        Some(Cow::Borrowed(value.trim().trim_matches(['"', '\''])))
-    })
+    let variables = crate::environment_file::parse(text);
+    Addresses::from_variables(|name| Some(Cow::Borrowed(variables.get(name)?.as_str())))
 }
 
 /// Reports the variables that are not an address as notes: a document that refers to one is rejected.

@@ -59,6 +59,18 @@ fn a_configuration_reads_the_same_however_it_is_saved() {
 }
 
 #[test]
+fn variables_may_have_the_comments_and_continued_lines_of_systemd() {
+    let clean = print_config(
+        "\nETCD_PEERS=a:1,b:2,c:3\n\n\nETCD_NAME=ab\n\nETCD_DATA_DIR=/d\nsnapshot_count = 7\n",
+    );
+    assert_eq!(clean.0, 0, "{clean:?}");
+    let text = " ; it's ETCD_NAME=x\nETCD_PEERS=\"a:1,\\\n  b:2, \\\n  c:3\"\nETCD_NAME=a\\\nb\nETCD_DATA_DIR=/d # C:\\\nsnapshot_count = 7\n";
+    for variant in variants(text) {
+        assert_eq!(print_config(variant), clean);
+    }
+}
+
+#[test]
 fn an_ambiguous_variable_is_refused_with_its_line() {
     for (value, problem) in [
         (r#""a","b""#, "follows the closing quote"),
@@ -70,7 +82,10 @@ fn an_ambiguous_variable_is_refused_with_its_line() {
         ("$HOSTNAME", "not expanded"),
         ("\"n-$(hostname)\"", "not expanded"),
         ("`hostname`", "not expanded"),
-        ("a\\", "continued lines"),
+        ("a\\b", "backslash"),
+        ("a\\\nETCD_ADDR=b:1", "backslash"),
+        ("a\\\n#b\\\nc", "backslash"),
+        ("'a\\\nb'", "quote is missing"),
     ] {
         let (status, text) = print_config(format!("\nETCD_NAME={value}\n"));
         assert!(

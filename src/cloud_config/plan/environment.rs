@@ -4,7 +4,9 @@ use crate::cloud_config::addresses::{Addresses, Kind};
 
 /// The text of the file with the known addresses set: existing lines are replaced, others appended.
 pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
-    let mut lines: Vec<String> = text.lines().map(String::from).collect();
+    let mut lines: Vec<String> = crate::environment_file::lines(text)
+        .map(String::from)
+        .collect();
     for kind in Kind::ALL {
         let Some(address) = addresses.get(kind) else {
             continue;

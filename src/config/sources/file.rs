@@ -74,7 +74,7 @@ pub(crate) fn parse(path: &str, text: &str) -> Result<Layer, ConfigError> {
 
 fn parse_as(dialect: Dialect, path: &str, text: &str) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
-    let text = &read_variables(dialect, path, text, &mut layer)?;
+    let text = &read_variables(dialect, path, &variable_line::join_lines(text), &mut layer)?;
     let table = DeTable::parse(text).map_err(|error| {
         let (line, column) = find_position(text, error.span().map_or(0, |span| span.start));
         let is_yaml = |line: &str| {

@@ -2,6 +2,46 @@
 
 use crate::user_file::{BOM, strip_comment};
 
+/// Joins continued assignments and drops `;` comments, as systemd does. The other lines keep their numbers.
+pub(super) fn join_lines(text: &str) -> String {
+    let mut joined = String::with_capacity(text.len());
+    let mut lines = text.lines().peekable();
+    while let Some(mut line) = lines.next() {
+        let mut count = 1;
+        // With CR as its line end, a whole file would be one comment; it stays, and is refused.
+        if line.trim_start().starts_with(';') && !line.contains('\r') {
+            line = "";
+        } else if let Some((_, value)) = parse(line).and(line.split_once('=')) {
+            let is_quoted = value.trim_start().starts_with('"');
+            let mut part = if is_quoted {
+                &value.trim_start()[1..]
+            } else {
+                value
+            };
+            while is_continued(part, is_quoted, lines.peek().copied().unwrap_or_default()) {
+                joined.push_str(&line[..line.len() - 1]);
+                line = lines.next().unwrap_or_default();
+                (part, count) = (line, count + 1);
+            }
+        }
+        joined.extend([line, &"\n".repeat(count)]);
+    }
+    if !text.ends_with('\n') {
+        joined.pop();
+    }
+    joined
+}
+
+/// Returns whether a part of a value goes on in the line `next`. systemd would also append a comment or another variable,
+/// which nobody means: that backslash stays, and is refused.
+fn is_continued(part: &str, is_quoted: bool, next: &str) -> bool {
+    let is_open =
+        !part.contains('"') && (is_quoted || !part.contains('\'') && strip_comment(part) == part);
+    let is_separate = next.trim_start().starts_with(['#', ';'])
+        || parse(next).is_some_and(|(name, _)| name.starts_with("ETCD_"));
+    part.ends_with('\\') && is_open && !is_separate
+}
+
 /// Splits an assignment into its name and either its value or a description of the problem. Returns `None` for other
 /// lines.
 pub(crate) fn parse(line: &str) -> Option<(&str, Result<&str, &'static str>)> {
@@ -38,7 +78,7 @@ fn parse_value(text: &str) -> Result<&str, &'static str> {
     }
     if value.contains('\\') {
         return Err(
-            "escapes and continued lines are not supported; write the value on one line, in single quotes if it has \\",
+            "a backslash must end the line, and the next line must continue the value; put a value with \\ in single quotes",
         );
     }
     Ok(value)

@@ -100,33 +100,6 @@ fn is_plain_path(path: &str) -> bool {
     !path.contains(['*', '?', '[', '{', '\\']) && explain_hidden(Path::new(path)).is_none()
 }
 
-/// The names of the variables in an environment file.
-pub(super) fn names_in_file(text: &str) -> impl Iterator<Item = &str> {
-    text.lines()
-        .map(str::trim_start)
-        .filter(|line| !line.starts_with(['#', ';']))
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, _)| name.trim())
-}
-
-/// The variables in an environment file, of which a later one overrides an earlier one.
-pub(super) fn values_in_file(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().map(str::trim);
-    let assignments = lines.filter(|line| !line.starts_with(['#', ';']));
-    let unquote = |value: &str| {
-        let value = value.trim();
-        let quoted = ['"', '\''].into_iter().find_map(|quote| {
-            let inner = value.strip_prefix(quote)?.strip_suffix(quote)?;
-            Some(inner.to_owned())
-        });
-        quoted.unwrap_or_else(|| value.to_owned())
-    };
-    assignments
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| (name.trim().to_owned(), unquote(value)))
-        .collect()
-}
-
 /// The keys and values of the `[Service]` section, with continuation lines joined.
 fn directives(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
@@ -311,12 +284,6 @@ mod tests {
         assert_eq!(found.variables.len(), 0);
         assert_eq!(found.files, ["/etc/default/0123"]);
         assert_eq!(found.undecided.iter().collect::<Vec<_>>(), ["B", "C", "D"]);
-    }
-
-    #[test]
-    fn names_in_an_environment_file_are_found() {
-        let text = "# A=1\n B=2\nC = 3\n;D=4\nno\n";
-        assert_eq!(names_in_file(text).collect::<Vec<_>>(), ["B", "C"]);
     }
 
     proptest! {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::{drop_ins, environment};
+use super::drop_ins;
 use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::config::sources::env::Variables;
 use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
@@ -52,7 +52,7 @@ fn service_environment() -> Option<(Variables, String)> {
         .is_err_and(is_closed);
     for path in &unit.files {
         match fs::read_to_string(path) {
-            Ok(text) => unit.variables.extend(environment::values_in_file(&text)),
+            Ok(text) => unit.variables.extend(crate::environment_file::parse(&text)),
             Err(error) => is_partial |= is_closed(&error),
         }
     }

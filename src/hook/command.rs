@@ -231,7 +231,13 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
         Some(user) => user.wrap_command(&spec.words),
         None => spec.words.clone(),
     };
-    let mut words = words.into_iter();
+    let mut prefix = super::open_files::restoring_prefix();
+    // A missing command is to fail here, and not as an exit status of the prefix. The check knows only our PATH.
+    let has_own_path = spec.environment.iter().any(|(name, _)| name == "PATH");
+    if !prefix.is_empty() && !has_own_path && spec.check().is_err() {
+        prefix.clear();
+    }
+    let mut words = prefix.into_iter().chain(words);
     let mut command = Command::new(words.next().unwrap_or_default());
     let stdin = match input.stdin {
         Some(_) => Stdio::piped(),

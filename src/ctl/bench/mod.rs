@@ -37,6 +37,7 @@ use crate::host::stderr;
 ///
 /// Invalid arguments; no member reachable; not a single successful response.
 pub(crate) fn measure(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    crate::limits::raise_open_files();
     let plan = Plan::read(global, matches)?;
     let runtime = Builder::new_current_thread()
         .enable_all()

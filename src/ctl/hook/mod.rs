@@ -258,6 +258,7 @@ fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
 }
 
 fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    crate::hook::raise_open_files();
     let hooks = open_directory(matches)?;
     let names = given_names(&hooks, matches)?;
     let all = matches.get_flag("all");

@@ -52,6 +52,9 @@ def test_a_cloud_config(programs, folder):
         "exec-watch": [{"name": "h", "key": "/a", "command": "true", "timeout": "5m", "debounce": "2s"}],
     }
     file.write_text(f"#cloud-config\ncoreos: {json.dumps(coreos)}\n")
-    plan = run(programs / "etcd-cloudinit", "--root", folder, "--dry-run", "--from-file", file)
+    root = folder / "root"
+    root.mkdir()
+    run(programs / "etcd-cloudinit", "--root", root, "--from-file", file)
+    written = "".join(path.read_text() for path in root.rglob("*") if path.is_file())
     for text in ["ELECTION_TIMEOUT=2s", "REMOVE_DELAY=1h", "ANNOUNCE_TTL=120", "timeout: 5m", "debounce: 2s"]:
-        assert text in plan
+        assert text in written

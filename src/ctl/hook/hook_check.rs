@@ -13,7 +13,8 @@ use crate::hook::{
     find_if_empty,
 };
 
-/// Check the files of these hooks, and render their templates from the keys if a member can be reached.
+/// Check the files of these hooks, and render their templates from the keys if a member can be reached. With
+/// `must_render`, keys that cannot be read are an error.
 ///
 /// # Errors
 ///
@@ -22,6 +23,7 @@ pub(crate) fn check(
     global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
+    must_render: bool,
 ) -> Result<(), Exit> {
     let mut errors = Vec::new();
     let (mut plans, mut subjects) = (Vec::new(), Vec::new());
@@ -48,23 +50,22 @@ pub(crate) fn check(
     }
     errors.extend(find_conflicts(hooks, &plans));
     plans.retain(|plan| {
-        for warning in plan.warnings() {
+        let checked = check_templates(plan);
+        for warning in plan.warnings().iter().chain(checked.iter().flatten()) {
             print_line(Some(&plan.name), &format!("warning: {warning}"));
         }
-        check_templates(plan)
+        checked
             .map_err(|error| errors.push(format!("{}: error: {error}", plan.name)))
             .is_ok()
     });
     warn_of_keys_elsewhere(global, &subjects)?;
+    let mut skipped = Vec::new();
     if !plans.is_empty() {
         run(async || {
-            let skip = |reason: &str| {
-                print_line(None, &format!("warning: templates not rendered: {reason}"));
-            };
             let client = match open(global, &plans).await {
                 Ok(session) => session.client,
                 Err(exit) => {
-                    skip(&exit.message);
+                    skipped.push(exit.message);
                     return Ok(());
                 }
             };
@@ -73,11 +74,19 @@ pub(crate) fn check(
                 match previewer.preview(plan, &client, print_line).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
-                    Err(error) => skip(&error.explain(&plan.subject)),
+                    Err(error) => skipped.push(error.explain(&plan.subject)),
                 }
             }
             Ok(())
         })?;
+    }
+    for reason in skipped {
+        let reason = reason.lines().map(str::trim).collect::<Vec<_>>().join("; ");
+        if must_render {
+            errors.push(format!("error: templates not rendered: {reason}"));
+        } else {
+            print_line(None, &format!("warning: templates not rendered: {reason}"));
+        }
     }
     if errors.is_empty() {
         Ok(())

@@ -102,6 +102,7 @@ pub(super) fn command() -> Command {
                 .args([
                     directory.clone(),
                     names.clone().help("Hooks to check (default: all)."),
+                    args::switch("render", "Fail if the keys cannot be read to render the templates (default: warn)."),
                 ]),
         )
         .subcommand(
@@ -176,7 +177,12 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     match matches.subcommand() {
         Some(("check", matches)) => {
             let hooks = open_directory(matches)?;
-            hook_check::check(global, &hooks, &names_or_all(&hooks, matches)?)
+            hook_check::check(
+                global,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                matches.get_flag("render"),
+            )
         }
         Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
         Some(("convert", matches)) => hook_convert::run(matches),

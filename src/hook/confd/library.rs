@@ -9,7 +9,6 @@ use super::format::{print, printf, show};
 use super::value::{entries, from_json, integer, is_nil, list, mismatch, text};
 use crate::hook::reconcile::memory::{charge_json, reserve_items, reserve_parts};
 use crate::hook::reconcile::text::{Layout, check_size, find_control, invalid, is_printable};
-use crate::yaml::report::quoted;
 use crate::yaml::scalar::decode_base64;
 
 /// The longest result of `seq`.
@@ -173,7 +172,7 @@ fn parse(name: &str, text: &str) -> Result<Value, Error> {
         ("parseBool", "0" | "f" | "F" | "false" | "FALSE" | "False") => Some(false.into()),
         ("parseBool", _) => None,
         ("base64Decode", _) => {
-            let bytes = decode_base64(text).map_err(invalid)?;
+            let bytes = decode_base64(text).map_err(|_| invalid("a value is not valid Base64"))?;
             Some(String::from_utf8(bytes).map_err(invalid)?.into())
         }
         _ => {
@@ -185,11 +184,15 @@ fn parse(name: &str, text: &str) -> Result<Value, Error> {
                     .map(|items| serde_json::Value::Array(items.unwrap_or_default()))
             };
             Some(from_json(json.map_err(|error| {
+                // The message about a wrong type quotes the value.
+                if error.is_data() {
+                    return invalid(format!("a value is JSON of another type than {name} reads"));
+                }
                 invalid(format!("not valid JSON: {error}"))
             })?))
         }
     };
-    value.ok_or_else(|| invalid(format!("{name} cannot parse {}", quoted(text))))
+    value.ok_or_else(|| invalid(format!("{name} cannot parse a value")))
 }
 
 fn calculate(name: &str, x: i64, y: i64) -> Result<Value, Error> {
@@ -241,7 +244,7 @@ fn index(x: &Value, at: &Value) -> Result<Value, Error> {
     }
     let (at, length) = (integer(at)?, length(x)?);
     let found = usize::try_from(at).ok().filter(|at| *at < length);
-    let at = found.ok_or_else(|| invalid(format!("the index {at} is out of range")))?;
+    let at = found.ok_or_else(|| invalid("the index is out of range"))?;
     x.as_str().map_or_else(
         || x.get_item_by_index(at),
         |text| Ok(text.as_bytes()[at].into()),

@@ -6,6 +6,7 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 use minijinja::{Error, ErrorKind};
 
 use crate::hook::reconcile::text::invalid;
+use crate::hook::reconcile::trace;
 
 /// A key with its value.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ impl Object for Pair {
     fn get_value(self: &Arc<Self>, field: &Value) -> Option<Value> {
         match field.as_str()? {
             "Key" => Some(Arc::clone(&self.key).into()),
-            "Value" => Some(Arc::clone(&self.value).into()),
+            "Value" => Some(trace::read_again(&self.value).into()),
             _ => None,
         }
     }

@@ -13,8 +13,8 @@ use super::value::{Pair, text};
 use crate::hook::reconcile::pattern::Pattern;
 use crate::hook::reconcile::readers::{charge_scan, glob};
 use crate::hook::reconcile::text::{Layout, invalid};
+use crate::hook::reconcile::trace;
 use crate::hook::reconcile::tree::{Tree, TreeNode, clean, is_within};
-use crate::user_file::excerpt;
 
 #[derive(Debug)]
 struct View {
@@ -37,7 +37,7 @@ pub(in crate::hook) fn add(
         Layout::default().measure(state, &options.peek("keys")?)?;
         let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
         let keys = options.get::<Value>("keys")?.try_iter()?;
-        let keys = keys.map(|key| tree.watched(&format!("{prefix}/{key}")).map_err(invalid));
+        let keys = keys.map(|key| trace::check_watched(&tree, &format!("{prefix}/{key}")));
         options.assert_all_used()?;
         Ok::<_, Error>(Value::from_object(View {
             keys: keys.collect::<Result<_, _>>()?,
@@ -61,9 +61,8 @@ impl Object for View {
     ) -> Result<Value, Error> {
         let missing = |key: &Value| {
             invalid(format!(
-                "the key {}{} does not exist, or is not among `keys`",
-                self.prefix,
-                excerpt(&key.to_string())
+                "the key {} does not exist, or is not among `keys`",
+                trace::show_key(&self.tree, &format!("{}{key}", self.prefix))
             ))
         };
         Ok(match (name, arguments) {
@@ -96,7 +95,7 @@ impl Object for View {
             }
             _ => {
                 library::reserve(state, name, arguments)?;
-                library::call(name, arguments)?
+                library::call(name, arguments).inspect_err(|_| trace::blame(arguments.first()))?
             }
         })
     }
@@ -114,7 +113,9 @@ impl View {
     }
 
     fn to_pair(&self, node: &TreeNode) -> Option<Pair> {
-        let value = node.value.clone().filter(|_| self.is_visible(node))?;
+        let value = Some(node)
+            .filter(|node| self.is_visible(node))
+            .and_then(trace::read)?;
         let key = node.key.strip_prefix(&self.prefix)?;
         let key = if key.is_empty() { "/" } else { key }.into();
         Some(Pair { key, value })
@@ -128,8 +129,12 @@ impl View {
 
     fn matches(&self, state: &State, pattern: &str) -> Result<Vec<Pair>, Error> {
         let parsed = Pattern::with_classes(pattern);
-        let parsed = parsed
-            .ok_or_else(|| invalid(format!("{} is not a valid pattern", excerpt(pattern))))?;
+        let parsed = parsed.ok_or_else(|| {
+            invalid(format!(
+                "{} is not a valid pattern",
+                trace::show_key(&self.tree, pattern)
+            ))
+        })?;
         let nodes = glob(state, &self.tree, &parsed.below(&self.prefix))?;
         Ok(nodes
             .into_iter()

@@ -9,11 +9,11 @@ use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
 
 use super::memory::{reserve, reserve_format, reserve_items, reserve_parts};
-use super::quote;
 use super::text::{
     Layout, as_text, check_complete, check_defined, check_size, find_control, invalid,
-    is_printable, measure_text,
+    is_printable, keywords, measure_text,
 };
+use super::{ansible, quote, trace};
 
 /// The prefix of the name of a checked filter.
 pub(super) const CHECKED: &str = "__checked_";
@@ -38,11 +38,12 @@ pub(super) const PRETTY: Layout = Layout {
 const OF_TEXT: &[&str] = &[
     "b64decode", "b64encode", "basename", "capitalize", "center", "dirname", "e", "escape", "forceescape", "format",
     "indent", "lines", "lower", "quote_haproxy", "quote_haproxy_format", "quote_nginx", "replace", "safe", "split",
-    "string", "striptags", "title", "trim", "truncate", "upper", "urlencode", "wordcount", "wordwrap",
+    "string", "striptags", "title", "trim", "truncate", "upper", "urlencode", "wordcount", "wordwrap", "quote", "regex_replace",
 ];
 
 /// Filters that use all items of their input.
-const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "tojson"];
+#[rustfmt::skip]
+const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "tojson"];
 
 /// All others, except `default`. A missing item of their input is passed on, so that `select` can drop it.
 #[rustfmt::skip]
@@ -67,6 +68,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     engine.set_unknown_method_callback(call_method);
     add_conversions(engine);
     add_quoting(engine);
+    ansible::add(engine);
     engine.add_filter(OPERAND, as_text);
     engine.add_function(DEFINED, |state: &mut State, value: Value| {
         check_text(&value)?;
@@ -77,7 +79,10 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     });
     for name in checked_names() {
         let twin = move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-            let result = apply_checked(state, name, arguments.into_values())?;
+            let arguments = arguments.into_values();
+            let input = arguments.first().cloned();
+            let result = apply_checked(state, name, arguments)
+                .inspect_err(|_| trace::blame(input.as_ref()))?;
             check_text(&result).map(|()| result)
         };
         engine.add_filter(format!("{CHECKED}{name}"), twin);
@@ -184,24 +189,6 @@ fn reserve_wrapped(state: &State, text: &str, options: &Kwargs) -> Result<(), Er
     reserve(state, lines.saturating_mul(separator))
 }
 
-/// Returns all arguments by name; `names` are those of the positional ones.
-fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
-    let mut all = Vec::new();
-    for (index, argument) in arguments.iter().enumerate() {
-        if argument.is_kwargs() {
-            for name in argument.try_iter()? {
-                all.push((name.to_string(), argument.get_item(&name)?));
-            }
-        } else {
-            let name = names
-                .get(index)
-                .ok_or_else(|| invalid("too many arguments"))?;
-            all.push((String::from(*name), argument.clone()));
-        }
-    }
-    Ok(all.into_iter().collect())
-}
-
 fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Error> {
     let mut items = input.clone();
     if let Some(attribute) = options.get::<Option<Value>>("attribute")? {
@@ -291,7 +278,9 @@ fn add_conversions(engine: &mut Environment<'static>) {
     });
     engine.add_filter("b64encode", |text: &str| STANDARD.encode(text));
     engine.add_filter("b64decode", |text: &str| {
-        let bytes = STANDARD.decode(text).map_err(invalid)?;
+        let bytes = STANDARD
+            .decode(text)
+            .map_err(|_| invalid("a value is not valid Base64"))?;
         String::from_utf8(bytes).map_err(invalid)
     });
     engine.add_filter("wordcount", |text: String| {

@@ -6,7 +6,10 @@
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is guarded: `guard` carries out what `rollout::Machine` decides, with
 //! the steps of `trial` and the last good files of `good`. `registration` leaves the rollouts of removed hooks.
+//!
+//! `ansible` has further filters, `trace` names the key in an error, and `lint` has the warnings of `hook check`.
 
+mod ansible;
 mod apply;
 mod backup;
 mod claim;
@@ -15,6 +18,7 @@ mod feed;
 mod filters;
 mod good;
 mod guard;
+mod lint;
 pub(super) mod memory;
 mod origin;
 mod output;
@@ -32,6 +36,7 @@ mod schedule;
 mod source;
 mod state;
 pub(super) mod text;
+pub(super) mod trace;
 pub(super) mod tree;
 mod trial;
 

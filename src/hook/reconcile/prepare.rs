@@ -120,12 +120,15 @@ fn render_all(plan: &StatePlan, tree: &Arc<Tree>) -> Result<Vec<Rendered>, Prepa
     plan.files.iter().map(render).collect()
 }
 
-/// Checks the templates of a hook as far as that needs no keys.
-pub(crate) fn check_templates(plan: &StatePlan) -> Result<(), PrepareError> {
-    plan.files.iter().try_for_each(|file| {
+/// Checks the templates of a hook as far as that needs no keys, and returns the warnings.
+pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareError> {
+    let mut warnings = Vec::new();
+    for file in &plan.files {
         let (name, text) = read_template(plan, file)?;
-        Ok(check_syntax(&name, &text)?)
-    })
+        check_syntax(&name, &text)?;
+        warnings.extend(super::lint::find_bare_conditions(&name, &text));
+    }
+    Ok(warnings)
 }
 
 /// Returns the name and the text of a template.

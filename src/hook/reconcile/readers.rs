@@ -10,6 +10,7 @@ use minijinja::{Environment, Error, State};
 
 use super::pattern::Pattern;
 use super::text::invalid;
+use super::trace;
 use super::tree::{Tree, TreeNode};
 
 /// The number of keys that are scanned for one unit of fuel.
@@ -23,7 +24,7 @@ pub(super) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
         if let Some(node) = node.filter(|node| node.binary.is_some()) {
             return Err(invalid(node.describe_binary()));
         }
-        let value = node.and_then(|node| node.value.clone());
+        let value = node.and_then(|node| trace::read(node));
         Ok::<_, Error>(value.map(Value::from).or(default).unwrap_or_default())
     });
     let mut add = |name: &'static str, read: fn(&Tree, &str) -> Value| {
@@ -79,7 +80,7 @@ impl Object for TreeNode {
         match field.as_str()? {
             "key" => Some(Value::from(self.stored_key())),
             "name" => Some(Value::from(self.name())),
-            "value" => self.value.clone().map(Value::from),
+            "value" => trace::read(self).map(Value::from),
             "dir" => Some(Value::from(self.is_dir)),
             "base64" => {
                 let bytes = self.bytes()?;
@@ -114,5 +115,5 @@ fn to_key(tree: &Tree, value: &Value) -> Result<String, Error> {
             value.kind()
         ))
     })?;
-    tree.watched(key).map_err(invalid)
+    trace::check_watched(tree, key).inspect_err(|_| trace::blame(Some(value)))
 }

@@ -13,7 +13,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Template, Unde
 
 use super::text::{self, TEXT_BYTES_MAX, invalid};
 use super::tree::Tree;
-use super::{filters, memory, readers, source};
+use super::{filters, memory, readers, source, trace};
 use crate::hook::confd;
 use crate::user_file::excerpt;
 
@@ -46,7 +46,9 @@ impl Renderer {
         engine.set_fuel(Some(FUEL));
         engine.set_debug(true);
         engine.set_auto_escape_callback(|_| AutoEscape::Custom("one line".into()));
-        engine.set_formatter(text::print);
+        engine.set_formatter(|out, state, value| {
+            text::print(out, state, value).inspect_err(|_| trace::blame(Some(value)))
+        });
         readers::add(&mut engine, tree);
         confd::add_functions(&mut engine, tree, variables);
         let variables = Arc::clone(variables);
@@ -92,6 +94,7 @@ fn with_template<T: Send>(
 ) -> Result<T, RenderError> {
     let text = source::instrument(text).map_err(|error| RenderError(format!("{name}:{error}")))?;
     let run = || {
+        trace::begin(&text);
         let done = engine.template_from_named_str(name, &text).and_then(work);
         done.map_err(|error| RenderError(describe(name, &text, &error)))
     };
@@ -128,7 +131,10 @@ fn parse_json(state: &mut State, text: Arc<str>, default: Option<Value>) -> Resu
     memory::charge_json(state, &text)?;
     match serde_json::from_str::<serde_json::Value>(&text) {
         Ok(value) => Ok(Value::from(Serde(&value))),
-        Err(error) => default.ok_or_else(|| invalid(format!("not valid JSON: {error}"))),
+        Err(error) => default.ok_or_else(|| {
+            trace::blame(Some(&text.into()));
+            invalid(format!("not valid JSON: {error}"))
+        }),
     }
 }
 
@@ -138,16 +144,19 @@ fn describe(name: &str, source: &str, error: &Error) -> String {
         .line()
         .map(|line| format!("{line}:"))
         .unwrap_or_default();
+    let tag = error
+        .range()
+        .and_then(|range| find_tag(source, range.start));
     let reason = match (error.kind(), error.detail()) {
-        (ErrorKind::InvalidOperation | ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
+        (ErrorKind::InvalidOperation, Some(detail)) => trace::remove_operands(detail).to_owned(),
+        // `**` makes the names of arguments from a value.
+        (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
+        (ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
         (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
         (ErrorKind::WriteFailure, _) => {
             format!("the file is longer than {} MiB", TEXT_BYTES_MAX >> 20)
         }
         (ErrorKind::UndefinedError, _) => {
-            let tag = error
-                .range()
-                .and_then(|range| find_tag(source, range.start));
             let tag = excerpt(&source::restore(tag.unwrap_or("an expression")));
             format!(
                 "there is no value, and no default, for `{}`",
@@ -156,6 +165,17 @@ fn describe(name: &str, source: &str, error: &Error) -> String {
         }
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
+    };
+    let is_about_value = matches!(
+        error.kind(),
+        ErrorKind::InvalidOperation | ErrorKind::CannotUnpack | ErrorKind::UndefinedError
+    );
+    // The tag of a missing key names it.
+    let is_named =
+        error.kind() == ErrorKind::UndefinedError && tag.is_some_and(|tag| tag.contains("get("));
+    let reason = match trace::describe() {
+        Some(keys) if is_about_value && !is_named => format!("{reason} ({keys})"),
+        _ => reason,
     };
     format!(
         "{name}:{line} {}",

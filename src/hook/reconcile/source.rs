@@ -26,6 +26,34 @@ type Insertions = Vec<(usize, &'static str)>;
 
 /// Returns the template with its checks. Syntax errors are left to the engine.
 pub(super) fn instrument(text: &str) -> Result<String, TooComplex> {
+    let mut insertions = scan(text, |_, _| {})?;
+    insertions.sort_by_key(|(at, _)| *at);
+    let (mut result, mut copied) = (String::new(), 0);
+    for (at, insertion) in insertions {
+        result.extend([&text[copied..at], insertion]);
+        copied = at;
+    }
+    Ok(result + &text[copied..])
+}
+
+/// Returns the offset and the tokens of each expression and statement. It stops at an exceeded limit.
+pub(super) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
+    let mut tags = Vec::new();
+    let _ = scan(text, |start, end| {
+        let mut rest = text[start..end].trim_matches(['-', '+']).trim();
+        let mut tokens = Vec::new();
+        while !rest.is_empty() {
+            let first = token(rest);
+            tokens.push(first);
+            rest = rest[first.len()..].trim_start();
+        }
+        tags.push((start, tokens));
+    });
+    tags
+}
+
+/// Returns the checks to insert, and calls `visit` with the bounds of the inside of each tag.
+fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, TooComplex> {
     let mut insertions = Insertions::new();
     let mut blocks = Blocks::default();
     let mut at = 0;
@@ -48,18 +76,14 @@ pub(super) fn instrument(text: &str) -> Result<String, TooComplex> {
             tags.find(|tag| statement(&text[*tag..]) == "endraw")
                 .unwrap_or(text.len())
         } else if rest.starts_with("{{") || rest.starts_with("{%") {
-            instrument_tag(text, start + 2, &mut insertions).ok_or_else(too_complex)?
+            let end = instrument_tag(text, start + 2, &mut insertions).ok_or_else(too_complex)?;
+            visit(start + 2, end);
+            end
         } else {
             start + 1
         };
     }
-    insertions.sort_by_key(|(at, _)| *at);
-    let (mut result, mut copied) = (String::new(), 0);
-    for (at, insertion) in insertions {
-        result.extend([&text[copied..at], insertion]);
-        copied = at;
-    }
-    Ok(result + &text[copied..])
+    Ok(insertions)
 }
 
 /// The open `if` and `for` blocks.

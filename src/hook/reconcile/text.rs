@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use minijinja::value::{Value, ValueKind};
+use minijinja::value::{Kwargs, Value, ValueKind};
 use minijinja::{AutoEscape, Error, ErrorKind, Output, State};
 
 use super::tree::TreeNode;
@@ -75,6 +75,24 @@ impl Layout {
 /// Returns an error of a template.
 pub(in crate::hook) fn invalid(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.to_string())
+}
+
+/// Returns all arguments by name; `names` are those of the positional ones.
+pub(super) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
+    let mut all = Vec::new();
+    for (index, argument) in arguments.iter().enumerate() {
+        if argument.is_kwargs() {
+            for name in argument.try_iter()? {
+                all.push((name.to_string(), argument.get_item(&name)?));
+            }
+        } else {
+            let name = names
+                .get(index)
+                .ok_or_else(|| invalid("too many arguments"))?;
+            all.push((String::from(*name), argument.clone()));
+        }
+    }
+    Ok(all.into_iter().collect())
 }
 
 /// Fails if a text of this size is too long.
@@ -165,6 +183,9 @@ pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Resul
     let text = as_text(state, value)?.to_string();
     let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
     match find_control(&text).filter(|_| is_checked) {
+        Some('\n' | '\r') if find_control(text.trim_end()).is_none() => Err(invalid(
+            "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
+        )),
         Some('\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') => Err(invalid(
             "a value has a line break; write `| safe` after it if it may have several lines",
         )),

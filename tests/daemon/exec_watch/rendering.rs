@@ -43,7 +43,8 @@ fn a_missing_key_is_an_error_through_every_filter() {
         dirname e escape filesizeformat first float forceescape format groupby('a') indent int items join last length \
         lines list lower map('upper') max min pluralize pprint quote_haproxy quote_haproxy_format quote_nginx reject \
         rejectattr('a') replace('a','b') reverse round safe select selectattr('a') slice(1) sort split string striptags \
-        sum title tojson trim truncate unique upper urlencode values wordcount wordwrap zip([])";
+        sum title tojson trim truncate unique upper urlencode values wordcount wordwrap zip([]) \
+        quote regex_replace('a') to_json to_nice_json to_nice_yaml to_yaml";
     let others = [
         "X",
         "[X, 'a'] | join(':')",
@@ -90,7 +91,10 @@ fn values_stay_text() {
         ("get('/a/lines') | wordwrap", Err("line break")),
         ("get('/a/separator')", Err("line break")),
         ("get('/a/separator') | tojson", Ok(r#""a\u2028b: c""#)),
-        ("get(get('/a/lines'))", Err(r"/a\nb is not below")),
+        (
+            "get(get('/a/lines'))",
+            Err("/... is not below /a, the key of the hook (key /a/lines)"),
+        ),
         (
             "j.t | quote_nginx ~ j.t | quote_haproxy",
             Ok("\"true\"'true'"),

@@ -5,7 +5,6 @@ use super::document::{self, FileEntry, Sections};
 use super::form::{self, Form};
 use super::node::{Node, Value};
 use super::paths::{self, DOCUMENT};
-use super::prepare::read_nodes;
 use super::report::{Position, Report, quoted};
 use super::{check, read, substitute};
 
@@ -196,14 +195,11 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         );
         return report.reject(start, message);
     };
-    let read = |text: &str, report: &mut Report| {
-        read_nodes(text, &substitute::substitute(text, addresses), report)
-    };
     let node = if let Some(aligned) = align(&text, outer, start.line) {
-        read(&aligned, report)?
+        substitute::read_nodes(&aligned, addresses, report)?
     } else {
         let mut found = Report::default();
-        let node = read(&text, &mut found);
+        let node = substitute::read_nodes(&text, addresses, &mut found);
         for finding in found.findings() {
             report.error(start, format!("in this content: {}", finding.message));
         }

@@ -8,7 +8,6 @@ use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::node::Node;
 use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
 use super::plan::{self, Announcements, File, Notify, Plan, Step};
-use super::read;
 use super::report::Report;
 use super::{embedded, specifiers, substitute};
 
@@ -52,8 +51,7 @@ pub(super) fn prepare_with(
 ) -> Option<Outcome> {
     let document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
-            let substituted = substitute::substitute(&text, &context.addresses);
-            let mut node = read_nodes(&text, &substituted, report)?;
+            let mut node = substitute::read_nodes(&text, &context.addresses, report)?;
             embedded::lift(
                 &mut node,
                 &text,
@@ -84,7 +82,13 @@ pub(super) fn prepare_with(
         &context.host.accounts,
         &context.host.hooks.recorded,
     );
-    plan.keep_edits(&checked, context, read_file, report);
+    plan.keep_edits(
+        &checked,
+        &context.host.hooks,
+        &context.addresses,
+        read_file,
+        report,
+    );
     plan.add_credentials(&merged.document, read_file, report);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
@@ -95,18 +99,6 @@ pub(super) fn prepare_with(
         }
     }
     Some(Outcome::Plan(plan))
-}
-
-/// Reads the substituted document. An error that the document as written has too is reported at its position
-/// there.
-pub(super) fn read_nodes(written: &str, substituted: &str, report: &mut Report) -> Option<Node> {
-    let (mut findings, mut findings_as_written) = (Report::default(), Report::default());
-    let node = read::read(substituted, &mut findings);
-    if node.is_none() && read::read(written, &mut findings_as_written).is_none() {
-        findings = findings_as_written;
-    }
-    report.append(findings);
-    node
 }
 
 fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {

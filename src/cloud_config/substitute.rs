@@ -10,7 +10,9 @@
 use twox_hash::XxHash3_64;
 
 use super::addresses::{Addresses, Kind};
-use crate::yaml::report::UNKNOWN;
+use crate::yaml::node::Node;
+use crate::yaml::read::read;
+use crate::yaml::report::{Report, UNKNOWN};
 
 /// The document with the addresses in place of the variables.
 pub fn substitute(text: &str, addresses: &Addresses) -> String {
@@ -46,6 +48,22 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
     }
     replaced.push_str(rest);
     replaced
+}
+
+/// Reads a document with its addresses substituted. An error that the document as written has too is reported at its
+/// position there.
+pub(super) fn read_nodes(
+    written: &str,
+    addresses: &Addresses,
+    report: &mut Report,
+) -> Option<Node> {
+    let (mut findings, mut findings_as_written) = (Report::default(), Report::default());
+    let node = read(&substitute(written, addresses), &mut findings);
+    if node.is_none() && read(written, &mut findings_as_written).is_none() {
+        findings = findings_as_written;
+    }
+    report.append(findings);
+    node
 }
 
 /// The variable for the name of the host.

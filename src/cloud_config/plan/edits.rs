@@ -1,14 +1,12 @@
 //! Protection of the hook files and templates that were edited on the host.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::Path;
 
 use fancy_regex::{Regex, escape};
 
 use super::step::{Notify, Plan, Step};
-use crate::cloud_config::Context;
-use crate::cloud_config::addresses::Kind;
+use crate::cloud_config::addresses::{Addresses, Kind};
 use crate::cloud_config::check::Checked;
 use crate::cloud_config::hook_record::{HostHooks, strip_header};
 use crate::cloud_config::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
@@ -19,16 +17,11 @@ impl Plan {
     pub(in crate::cloud_config) fn keep_edits(
         &mut self,
         checked: &Checked,
-        context: &Context,
+        hooks: &HostHooks,
+        addresses: &Addresses,
         read_file: &dyn Fn(&str) -> Option<String>,
         report: &mut Report,
     ) {
-        let hooks = &context.host.hooks;
-        let own = Vec::from_iter(
-            Kind::ALL
-                .into_iter()
-                .filter_map(|kind| context.addresses.get(kind)),
-        );
         let earlier: BTreeMap<String, String> =
             serde_json::from_str(&read_file(FILE_RECORD).unwrap_or_default()).unwrap_or_default();
         let mut record = earlier.clone();
@@ -65,7 +58,9 @@ impl Plan {
                 }
                 Some(current) if written.is_some_and(|written| written == current) => {}
                 // Releases before 0.3.0 kept no record of `write_files`.
-                Some(_) if written.map_or(is_listed, |written| is_same(written, new, &own)) => {
+                Some(_)
+                    if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
+                {
                     let message = format!(
                         "{path} was changed on this host, and is kept; remove it to get the document's version"
                     );
@@ -111,7 +106,8 @@ fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
 }
 
 /// Returns whether two texts differ at most in the addresses of this host, which may change from boot to boot.
-fn is_same(old: &str, new: &str, own: &[IpAddr]) -> bool {
+fn is_same(old: &str, new: &str, addresses: &Addresses) -> bool {
+    let own = Vec::from_iter(Kind::ALL.into_iter().filter_map(|kind| addresses.get(kind)));
     let is_same_line = |(old, new): (&str, &str)| {
         old == new || {
             let pattern = own

@@ -10,7 +10,7 @@ rollout_make_disks() {
   local host work
   # shellcheck disable=SC2016 # for the shell of the host
   fleet_make_disks 'umask 077; etcdctl secret new >fleet.secret
-    sed "s/@SECRET@/$(cat fleet.secret)/; s,^    worker: .*,    worker: {read: [/config/*]\, write: [/services/web/*]}," \
+    sed "s/@SECRET@/$(cat fleet.secret)/; s, worker: {.*, worker: {read: [/config/*]\, write: [/services/web/*]}," \
       fleet-member.yaml >member.user-data
     for role in worker balancer; do etcdctl token new --secret-file fleet.secret --role $role >$role.token; done' member member member
   install_on_disk h7

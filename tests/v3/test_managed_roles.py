@@ -104,7 +104,10 @@ def test_a_path_is_granted_and_revoked_in_both_keyspaces(programs, processes, cl
         assert reader.find_rights("/config/a") == rights, change
         assert warning in printed and bool(printed) == bool(warning), change
     # Repeating a change of 0.2.0 completes it, once.
-    for role, verb, before, after, status in [("left", "revoke", ("", "r"), "", 400), ("later", "grant", ("r", ""), "r", 409)]:
+    for role, verb, before, after, status in [
+        ("left", "revoke", ("", "r"), "", 400),
+        ("later", "grant", ("r", ""), "r", 409),
+    ]:
         client = Client(fleet, role, role)
         assert client.find_rights("/config/a") == before
         assert [put_role(member, role, **{verb: config}) for _ in range(2)] == [200, status]

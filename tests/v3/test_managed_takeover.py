@@ -12,7 +12,9 @@ from fixture.switch import SwitchingCluster, read_state
 def to_command(cluster, fleet, member, plain=None):
     """Return etcd's command line with managed TLS, and https in all options but `plain`."""
     old = list(map(str, cluster.to_options(member)))
-    new = [text if flag == plain else text.replace("http:", "https:") for flag, text in zip(["", *old], old, strict=False)]
+    new = [
+        text if flag == plain else text.replace("http:", "https:") for flag, text in zip(["", *old], old, strict=False)
+    ]
     managed = ["-tls", "managed", "-peer-secret-file", fleet.secret_file, "-roles-file", fleet.roles_file]
     return [cluster.ours, *new, *managed, "-unix-socket", fleet.folder / f"{member.name}.sock"]
 
@@ -38,7 +40,12 @@ def test_three_members_turn_it_on_one_at_a_time(start_etcd, programs, processes,
     wait_for_voters(first.gateway, 3, "http:")
 
     first.stop()
-    for plain in "--listen-client-urls", "--advertise-client-urls", "--listen-peer-urls", "--initial-advertise-peer-urls":
+    for plain in (
+        "--listen-client-urls",
+        "--advertise-client-urls",
+        "--listen-peer-urls",
+        "--initial-advertise-peer-urls",
+    ):
         assert "After a switch from etcd" in run(*to_command(cluster, fleet, first, plain), status=78), plain
     assert "auto-tls" in run(*to_command(cluster, fleet, first), "--auto-tls", status=78)
     admin = start_managed(cluster, fleet, first).wait_until_served()
@@ -55,17 +62,36 @@ def test_three_members_turn_it_on_one_at_a_time(start_etcd, programs, processes,
     after = read_state(gateway)
     assert after == {**before, "roles": after["roles"] | before["roles"]}
 
-    etcdctl = [theirs / "etcdctl", "--cacert", files / "etcd.ca", "--cert", files / "etcd.cert", "--key", files / "etcd.key"]
+    etcdctl = [
+        theirs / "etcdctl",
+        "--cacert",
+        files / "etcd.ca",
+        "--cert",
+        files / "etcd.cert",
+        "--key",
+        files / "etcd.key",
+    ]
     for member in cluster.members:
-        at = [*etcdctl, "--command-timeout=30s", "--dial-timeout=30s", f"--endpoints=https://127.0.0.1:{member.v3_port}"]
+        at = [
+            *etcdctl,
+            "--command-timeout=30s",
+            "--dial-timeout=30s",
+            f"--endpoints=https://127.0.0.1:{member.v3_port}",
+        ]
         assert run(*at, "get", "/config/a") == "/config/a\nkept\n"
         assert "permission denied" in run(*at, "put", "/config/a", "2", status=1)
         assert request(connect(member.v3_port), "POST", "/v3/kv/range", {"key": "AA=="})[0] == 403
         assert '"etcdserver":"3.' in request(connect(member.v3_port, files), "GET", "/version")[1]
 
+    as_etcd = ["env", "ETCDCTL_DEFAULT_API=3", f"ETCDCTL_ENDPOINTS=unix://{admin.socket}", programs / "etcdctl"]
+    assert run(*as_etcd, "get", "/config/a") == "/config/a\nkept\n"
+    run(*as_etcd, "role", "grant", "reader", "--path", "/own/${host}", "--read")
+    assert "/own/${host}" in run(*as_etcd, "role", "get", "reader")
+
     fleet.peers = ",".join(f"127.0.0.1:{member.v3_port}" for member in cluster.members)
     worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
     assert "kept" in worker.ctl("v3", "get", "/config/a")
+    wait_for(lambda: "silent" not in admin.ctl("host", "list"), "the worker reports, although the v2 API is off")
     added = Member(cluster, "m3")
     cluster.members.append(added)
     admin.ctl("member", "add", "m3", "--peer-urls", f"https://{added.peer_address}")
@@ -110,6 +136,8 @@ def to_context(files):
 def wait_for_voters(gateway, count, scheme):
     def list_urls():
         members = (gateway.try_call("cluster/member/list") or {}).get("members", [])
-        return [url for one in members if not one.get("isLearner") for url in one["peerURLs"] + one.get("clientURLs", [])]
+        return [
+            url for one in members if not one.get("isLearner") for url in one["peerURLs"] + one.get("clientURLs", [])
+        ]
 
     wait_for(lambda: sum(url.startswith(scheme) for url in list_urls()) == 2 * count, f"{count} voters use {scheme}")

@@ -4,20 +4,14 @@
 
 use bytes::Bytes;
 
-use super::Refusal;
-
 /// The variable.
 pub(crate) const HOST: &str = "${host}";
 
-/// The refusal of a pattern that would give a host the keys of another.
-pub(crate) const AMBIGUOUS: Refusal = Refusal::Invalid(
-    "${host} must be in one key, or in a prefix with a / after it, such as /web/${host}/*: otherwise w1 would get the keys of w10",
-);
+/// The reason for refusing a pattern that would give a host the keys of another.
+pub(crate) const AMBIGUOUS: &str = "${host} must be in one key, or in a prefix with a / after it, such as /web/${host}/*: otherwise w1 would get the keys of w10";
 
-/// The refusal of the variable while some members would take it literally.
-pub(crate) const NEEDS_VERSION: Refusal = Refusal::Invalid(
-    "${host} in a role needs cluster version 5: upgrade all members, and run etcdctl cluster-version raise",
-);
+/// The reason for refusing the variable while some members would take it literally.
+pub(crate) const NEEDS_VERSION: &str = "${host} in a role needs cluster version 5: upgrade all members, and run etcdctl cluster-version raise";
 
 /// Returns whether a text has the variable.
 pub(crate) fn is_in(text: &[u8]) -> bool {

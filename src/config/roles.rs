@@ -53,7 +53,7 @@ fn read_role(role: &Entry<'_>, report: &mut Report) -> Permissions {
             }
             let range = KeyRange::of_pattern(&text);
             if range.mentions_host() && !range.is_template() {
-                report.error(pattern.position, host_variable::AMBIGUOUS.to_string());
+                report.error(pattern.position, host_variable::AMBIGUOUS);
             }
             permissions
                 .write

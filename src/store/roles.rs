@@ -26,9 +26,9 @@ impl Store {
         if !range.mentions_host() {
             Ok(())
         } else if !range.is_template() {
-            Err(host_variable::AMBIGUOUS)
+            Err(Refusal::Invalid(host_variable::AMBIGUOUS))
         } else if self.version < ClusterVersion::V5 {
-            Err(host_variable::NEEDS_VERSION)
+            Err(Refusal::Invalid(host_variable::NEEDS_VERSION))
         } else {
             Ok(())
         }

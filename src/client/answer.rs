@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::error::Error;
 use super::response::{Response, read_number};
 use crate::cluster::Address;
+use crate::net::http::OWN_SERVER;
 
 /// The prefix of this project's `Server` header.
 const SERVER_PREFIX: &[u8] = b"oxetcd/";
@@ -90,7 +91,8 @@ impl Answer {
             raft_term: read_number(&response.headers, "x-raft-term"),
             is_oxetcd: response
                 .headers
-                .get(SERVER)
+                .get(OWN_SERVER)
+                .or_else(|| response.headers.get(SERVER))
                 .is_some_and(|name| name.as_bytes().starts_with(SERVER_PREFIX)),
             body: response.body,
         }
@@ -99,6 +101,21 @@ impl Answer {
     /// Whether the status is 2xx.
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
+    }
+
+    /// Returns the error of a response that is no success: that of the API, or else its text.
+    pub(crate) fn to_error(&self) -> Error {
+        let invalid = |_| Error::InvalidResponse {
+            member: self.member.clone(),
+            status: self.status,
+            cause: Vec::from_iter(
+                String::from_utf8_lossy(&self.body)
+                    .split_whitespace()
+                    .take(40),
+            )
+            .join(" "),
+        };
+        serde_json::from_slice(&self.body).map_or_else(invalid, Error::Api)
     }
 
     /// The event in the body.

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 
 use super::error::{Cause, Failure};
 use super::response::{BODY_BYTES_MAX, Response};
 use super::sync::lock;
 use super::{Client, Request, v3};
 use crate::cluster::Address;
-use crate::net::http::{Connection, SendError};
+use crate::net::http::{Connection, OWN_AGENT, SendError};
 use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
@@ -187,7 +187,8 @@ impl Transport {
     ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
         let mut message = hyper::Request::builder()
             .method(request.method.clone())
-            .uri(target);
+            .uri(target)
+            .header(USER_AGENT, OWN_AGENT);
         let authorization = match request.target.as_str() {
             v3::AUTHENTICATE if !self.trusts(member) => {
                 let cause = format!("{member} is not a member, and is not sent the password");

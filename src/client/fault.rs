@@ -37,6 +37,11 @@ impl Answer {
     pub(crate) fn is_unavailable(&self) -> bool {
         self.fault() == Some(Fault::Unavailable)
     }
+
+    /// Returns whether a request about keys may succeed at another member: also after the 501 of a read-only worker.
+    pub(crate) fn is_worth_failover(&self) -> bool {
+        self.is_unavailable() || self.status == 501
+    }
 }
 
 impl Error {

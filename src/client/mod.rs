@@ -16,6 +16,7 @@ mod failover;
 mod fault;
 mod fleet;
 mod probe;
+mod proxied;
 mod records;
 mod redirect;
 mod refusal;
@@ -106,6 +107,10 @@ pub struct Client {
     is_local: AtomicBool,
     /// Whether a redirect has led to a server that is not known to be a member.
     has_left_cluster: AtomicBool,
+    /// Whether requests are repeated during an outage of a proxy.
+    is_patient: bool,
+    /// The addresses that are known to be reverse proxies.
+    proxies: Mutex<Vec<Address>>,
     last_refusal: Mutex<Option<Refusal>>,
     credential_source: Mutex<Option<ReadCredentials>>,
     reloads: tokio::sync::watch::Sender<()>,
@@ -127,6 +132,8 @@ impl Client {
             server_deduplicates: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
             has_left_cluster: AtomicBool::new(false),
+            is_patient: false,
+            proxies: Mutex::default(),
             last_refusal: Mutex::default(),
             credential_source: Mutex::default(),
             reloads: tokio::sync::watch::Sender::default(),
@@ -279,7 +286,11 @@ impl Client {
     /// response came: it may have been executed. A response with any status is not an error here.
     pub async fn send(&self, request: &Request) -> Result<Answer, Error> {
         let request = self.add_key(request);
-        let mut result = self.send_until_authorized(&request).await;
+        let sending = self.outlast_proxy(
+            || self.send_until_authorized(&request),
+            |sent| sent.as_ref().is_ok_and(Answer::is_proxy_outage),
+        );
+        let mut result = sending.await;
         for _ in 0..REPEATS_MAX {
             let is_lost = matches!(&result, Err(Error::NoResponse { cause, .. })
                 if !matches!(**cause, Cause::Timeout(_)));
@@ -420,16 +431,20 @@ impl Client {
         }
         self.note_cluster_id(&response);
         self.note_refusal(&response);
+        self.note_proxy(&responder, &response);
         let answer = Answer::new(responder, response);
-        self.server_deduplicates
-            .store(answer.is_oxetcd, Ordering::Relaxed);
+        if !answer.is_proxy_outage() {
+            self.server_deduplicates
+                .store(answer.is_oxetcd, Ordering::Relaxed);
+        }
         Ok(answer)
     }
 }
 
 /// Returns whether a repeated write was refused before the member looked for its first attempt.
 fn is_inconclusive(answer: &Answer) -> bool {
-    matches!(answer.status, 401 | 408 | 413 | 429 | 500..)
+    // 409 says that it has found the first attempt.
+    answer.is_worth_failover() && answer.status != 409 || matches!(answer.status, 401 | 413)
 }
 
 /// A random idempotency key; none if the system has no random numbers.

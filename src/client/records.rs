@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Answer, Client, Error, Request};
+use super::{Answer, Client, Error, Fault, Request};
 use crate::cluster::Address;
 use crate::rollout::{
     self, Cause, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName, OwnRecords,
@@ -15,9 +15,6 @@ use crate::rollout::{
 
 /// The number of times that a request is sent while others change the same records.
 const ATTEMPTS_MAX: usize = 20;
-
-/// The client ports of etcd 0.4 and of its later releases.
-const DEFAULT_PORTS: [u16; 2] = [4001, 2379];
 
 /// The failure of a request about rollouts or drains.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -35,9 +32,26 @@ pub(crate) enum RecordError {
     Unavailable(String),
     #[error("{0}")]
     Refused(String),
+    /// The caller lacks a permission, or gave a wrong password.
+    #[error("{0}")]
+    Unauthorized(String),
+    /// A proxy in front of the member has refused the request, with this status.
+    #[error(
+        "{0} refuses requests about rollouts and drains with status {1}: let that proxy pass all of /v2"
+    )]
+    Blocked(Address, u16),
 }
 
 impl RecordError {
+    pub(crate) fn fault(&self) -> Fault {
+        match self {
+            Self::Client(error) => error.fault(),
+            Self::Unavailable(_) => Fault::Unavailable,
+            Self::Refused(_) | Self::Unauthorized(_) => Fault::Refused,
+            Self::Unsupported(_) | Self::Hostless(_) | Self::Blocked(..) => Fault::Unsupported,
+        }
+    }
+
     /// Returns whether the cluster version is below 4, or the server is of another kind.
     pub(crate) fn is_unsupported(&self) -> bool {
         matches!(self, Self::Unsupported(_))
@@ -45,12 +59,12 @@ impl RecordError {
 
     /// Returns whether the cluster cannot tell which host the caller is on.
     fn is_hostless(&self) -> bool {
-        matches!(self, Self::Hostless(_))
+        matches!(self, Self::Hostless(_) | Self::Blocked(..))
     }
 
     /// Returns whether the caller cannot have records, so that neither a retry nor another member helps.
     pub(crate) fn is_final(&self) -> bool {
-        self.is_unsupported() || self.is_hostless()
+        self.fault() == Fault::Unsupported
     }
 }
 
@@ -165,14 +179,11 @@ impl Client {
             .ok_or_else(contended)
     }
 
-    /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that, and a
-    /// second daemon on this machine would give the caller another name.
+    /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that.
     async fn send_as_host<T: DeserializeOwned>(&self, request: &Request) -> Result<T, RecordError> {
-        let is_port = |one: &&Address| one.is_loopback() && !one.is_socket();
-        let first_port = self.configured.iter().find(is_port);
-        let endpoints = (self.configured.iter()).filter(|one| {
-            !is_port(one) || first_port.is_some_and(|first| is_same_daemon(first, one))
-        });
+        let daemon = self.local_daemon();
+        let endpoints = (self.configured.iter())
+            .filter(|one| !one.is_loopback() || daemon.endpoints().contains(one));
         let (mut tried, mut hostless) = (Vec::new(), None);
         for member in endpoints {
             self.observe(member, request);
@@ -186,11 +197,14 @@ impl Client {
                 response = self.send_to(member, request).await;
             }
             match response.map(|response| parse(&response)) {
-                // Locally that is final: the endpoint is a tunnel or a container's port, or its daemon has no usable name.
-                Ok(Err(error))
-                    if error.is_hostless() && !member.is_socket() && !member.is_loopback() =>
-                {
-                    hostless = Some(error);
+                Ok(Err(error)) if error.is_hostless() && !member.is_socket() => {
+                    if !member.is_loopback() {
+                        hostless = Some(error);
+                        continue;
+                    }
+                    // The endpoint is a proxy, a tunnel or a container's port, or its daemon has no usable name.
+                    let socket = Box::pin(daemon.find_socket_in(self)).await.ok_or(error)?;
+                    return parse(&Box::pin(self.at_socket(socket).send(request)).await?);
                 }
                 Ok(result) => return result,
                 Err(failure) => tried.push((member.clone(), failure.cause)),
@@ -222,12 +236,6 @@ fn format_drain_path(host: &str) -> String {
     format!("/v2/hosts/{name}/drain")
 }
 
-/// Returns whether two loopback addresses are the same, or the default ports of one daemon, which may have only one of them.
-fn is_same_daemon(one: &Address, other: &Address) -> bool {
-    let has_default_port = |address: &Address| DEFAULT_PORTS.contains(&address.port);
-    one == other || (one.host == other.host && has_default_port(one) && has_default_port(other))
-}
-
 fn contended() -> RecordError {
     RecordError::Unavailable(
         "other hosts have changed the same records meanwhile; try again".to_owned(),
@@ -236,16 +244,20 @@ fn contended() -> RecordError {
 
 fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
     let member = &response.member;
-    if !response.is_oxetcd && response.status < 500 {
-        return Err(RecordError::Unsupported(format!(
-            "{member} is not oxetcd, and has no rollouts and drains"
-        )));
-    }
-    if response.is_success() {
+    let unsupported = || {
+        RecordError::Unsupported(format!(
+            "{member} is not oxetcd, or runs a release without rollouts and drains: upgrade it"
+        ))
+    };
+    let Some(fault) = response.fault() else {
         return serde_json::from_slice(&response.body).map_err(|error| {
-            RecordError::Refused(format!("{member}: incomplete response ({error})"))
+            if error.is_eof() {
+                RecordError::Unavailable(format!("{member}: incomplete response ({error})"))
+            } else {
+                unsupported()
+            }
         });
-    }
+    };
     let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let message = json["message"]
         .as_str()
@@ -255,13 +267,16 @@ fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
         });
     let status = response.status;
     let describe = || format!("{member}: response with status {status}");
-    Err(match (status, message) {
-        (404, _) | (405 | 501, None) => RecordError::Unsupported(format!(
-            "{member} runs a release without rollouts and drains: upgrade it"
-        )),
-        (501, Some(message)) => RecordError::Unsupported(message),
-        (421, Some(message)) => RecordError::Hostless(message),
-        (408 | 429 | 500.., message) => RecordError::Unavailable(message.unwrap_or_else(describe)),
-        (_, message) => RecordError::Refused(message.unwrap_or_else(describe)),
+    Err(match (fault, status, message) {
+        (Fault::Unavailable, _, message) => {
+            RecordError::Unavailable(message.unwrap_or_else(describe))
+        }
+        (Fault::Unsupported, 501, Some(message)) => RecordError::Unsupported(message),
+        (Fault::Unsupported, ..) | (_, 404, _) => unsupported(),
+        (Fault::Refused, 401, Some(message)) => RecordError::Unauthorized(message),
+        (Fault::Refused, 421, Some(message)) => RecordError::Hostless(message),
+        (Fault::Refused, _, Some(message)) => RecordError::Refused(message),
+        (Fault::Refused, _, None) if response.is_oxetcd => RecordError::Refused(describe()),
+        (Fault::Refused, _, None) => RecordError::Blocked(member.clone(), status),
     })
 }

@@ -1,7 +1,8 @@
 //! The report of this host, at the socket of its daemon: pushing the status of this process, and reading the whole.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
-use std::{env, io};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -10,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::daemon::SOCKET_VARIABLE;
-use super::{Client, random_key};
+use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 use crate::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
@@ -32,16 +33,11 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Starts the task in the current runtime, if the socket of the daemon is known.
-    pub(crate) fn start(client: &Client) -> Self {
-        Self::for_endpoints(&client.configured)
-    }
-
-    /// Starts the task as [`Publisher::start`] does, for a client with these endpoints.
-    pub(crate) fn for_endpoints(endpoints: &[Address]) -> Self {
+    /// Starts the task in the current runtime.
+    pub(crate) fn start(client: &Arc<Client>) -> Self {
         let (status, changes) = watch::channel((Items::default(), TTL));
-        if let Some((socket, source)) = find_socket(endpoints).ok().zip(random_key()) {
-            tokio::spawn(publish(socket, source, changes));
+        if let Some(source) = random_key() {
+            tokio::spawn(publish(Arc::clone(client), source, changes));
         }
         Self { status }
     }
@@ -63,19 +59,27 @@ impl Publisher {
     }
 }
 
-async fn publish(socket: Address, source: String, mut changes: watch::Receiver<(Items, u16)>) {
+async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiver<(Items, u16)>) {
     let mut is_open = changes.changed().await.is_ok();
+    let (daemon, mut socket) = (client.local_daemon(), None);
     while is_open {
+        if socket.is_none() {
+            // The daemon may start later than this process.
+            socket = daemon.find_report_socket(&client).await;
+        }
         let (items, ttl) = changes.borrow_and_update().clone();
         let source = source.clone();
-        let _ = push_to(&socket, &Push { source, ttl, items }).await;
+        if let Some(socket) = &socket {
+            let _ = push_to(socket, &Push { source, ttl, items }).await;
+        }
         is_open = ttl > 0 && !matches!(timeout(INTERVAL, changes.changed()).await, Ok(Err(_)));
     }
 }
 
 /// Pushes a status once.
 pub(crate) async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
-    push_to(&find_socket(endpoints)?, push).await
+    let socket = LocalDaemon::find(endpoints).socket();
+    push_to(&socket.ok_or_else(unknown_socket)?, push).await
 }
 
 async fn push_to(socket: &Address, push: &Push) -> io::Result<()> {
@@ -85,27 +89,16 @@ async fn push_to(socket: &Address, push: &Push) -> io::Result<()> {
 
 /// Reads the report of this host from its daemon.
 pub(crate) async fn read_own_report(client: &Client) -> io::Result<Report> {
-    let socket = find_socket(&client.configured)?;
+    let socket = client.local_daemon().find_report_socket(client).await;
+    let socket = socket.ok_or_else(unknown_socket)?;
     let json = send(&socket, Method::GET, OWN_REPORT_PATH, Vec::new()).await?;
     Ok(serde_json::from_slice(&json)?)
 }
 
-/// Returns the socket of the local daemon that the environment or the endpoints name.
-pub(crate) fn find_socket(endpoints: &[Address]) -> io::Result<Address> {
-    let named = env::var(SOCKET_VARIABLE)
-        .ok()
-        .filter(|path| !path.is_empty());
-    let named = named.map(|host| Address {
-        host,
-        port: 0,
-        tls: false,
-    });
-    let socket = named.or_else(|| endpoints.iter().find(|one| one.is_socket()).cloned());
-    socket.filter(Address::is_socket).ok_or_else(|| {
-        io::Error::other(format!(
-            "the unix socket of this host's etcd is not known: run this as root, or set {SOCKET_VARIABLE} to its absolute path"
-        ))
-    })
+fn unknown_socket() -> io::Error {
+    io::Error::other(format!(
+        "the unix socket of this host's etcd is not known: run this as root, or set {SOCKET_VARIABLE} to its absolute path"
+    ))
 }
 
 /// Sends one request. It follows no redirect, which a standby of an earlier release would send.

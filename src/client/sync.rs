@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::error::Cause;
+use super::proxied::is_proxy_outage;
 use super::{Client, Error, Request, Step};
 use crate::cluster::Address;
 
@@ -26,6 +27,14 @@ impl Client {
     ///
     /// [`Error::NoMember`] with a cause for each member if none returned the list.
     pub async fn sync(&self) -> Result<Vec<Address>, Error> {
+        let is_outage = |synced: &Result<_, Error>| {
+            matches!(synced, Err(Error::NoMember(tried))
+                if tried.iter().any(|(_, cause)| matches!(cause, Cause::Status(status) if is_proxy_outage(*status))))
+        };
+        self.outlast_proxy(|| self.sync_once(), is_outage).await
+    }
+
+    async fn sync_once(&self) -> Result<Vec<Address>, Error> {
         *lock(&self.sync_due) = Some(Instant::now() + SYNC_INTERVAL);
         let (mut known, mut tried) = (self.members(), Vec::new());
         let first = self.preferred() % known.len().max(1);
@@ -63,7 +72,7 @@ impl Client {
         let due = *lock(&self.sync_due);
         if due.is_some_and(|due| due <= Instant::now()) {
             // The next attempt may succeed.
-            let _ = self.sync().await;
+            let _ = self.sync_once().await;
         }
     }
 
@@ -76,6 +85,9 @@ impl Client {
             .send_to(member, &page)
             .await
             .map_err(|failure| failure.cause)?;
+        if answer.is_proxy_outage() {
+            return Err(Cause::Status(answer.status));
+        }
         if !answer.is_success() {
             return Err(Cause::NoMembers(answer.status));
         }

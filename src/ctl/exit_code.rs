@@ -4,6 +4,7 @@ use std::io;
 
 use serde_json::json;
 
+use crate::client::error_code::UNAUTHORIZED;
 use crate::client::{Answer, ApiError, Cause, Error, v3};
 use crate::net::ConnectError;
 
@@ -35,6 +36,8 @@ pub struct Exit {
     pub message: String,
     /// The API's error, if it is one.
     api: Option<ApiError>,
+    /// Whether the cluster refused the caller, with status 401.
+    pub(super) is_unauthorized: bool,
 }
 
 impl Exit {
@@ -82,6 +85,15 @@ impl Exit {
             code,
             message,
             api: None,
+            is_unauthorized: false,
+        }
+    }
+
+    /// Notes whether the cluster refused the caller.
+    pub(super) fn unauthorized_if(self, is_unauthorized: bool) -> Self {
+        Self {
+            is_unauthorized,
+            ..self
         }
     }
 
@@ -119,6 +131,7 @@ impl Exit {
             answer.status,
             text.trim()
         ))
+        .unauthorized_if(answer.status == 401)
     }
 
     fn error(code: u8, message: impl Into<String>) -> Self {
@@ -144,6 +157,7 @@ impl From<Error> for Exit {
             }
             Error::Api(error) => Self {
                 api: Some(error.clone()),
+                is_unauthorized: error.error_code == UNAUTHORIZED,
                 ..Self::refused(error.to_string())
             },
             Error::NoResponse { .. } | Error::InvalidResponse { .. } => {

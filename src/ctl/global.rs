@@ -37,6 +37,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) debug: bool,
     /// Whether the list of members is fetched first.
     pub(crate) sync: bool,
+    /// Whether requests are repeated during an outage of a reverse proxy.
+    pub(crate) is_patient: bool,
     /// The timeout for a response; none for the client's defaults.
     pub(crate) timeout: Option<Duration>,
     /// The timeout for the whole command; none for a command that runs until it is stopped.
@@ -273,6 +275,7 @@ impl GlobalOptions {
             output: Output::Simple,
             debug: false,
             sync: true,
+            is_patient: false,
             timeout: None,
             total_timeout: None,
             tls,
@@ -307,6 +310,7 @@ impl GlobalOptions {
         let verb = matches.subcommand_name().unwrap_or_default();
         let uses_cluster = uses_cluster(matches);
         let is_endless = is_endless(matches);
+        let is_patient = is_patient(matches);
         let follows_files = follows_credential_files(matches);
         let matches = innermost(matches);
         let mut config = ClientConfig::from_flags(matches, uses_cluster, mode, is_etcd_command)?;
@@ -351,6 +355,7 @@ impl GlobalOptions {
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
             sync: !config.no_sync,
+            is_patient,
             timeout: timeout("timeout")?,
             total_timeout: timeout("total-timeout")?.filter(|_| !is_endless),
             tls: config.connector()?,
@@ -367,6 +372,18 @@ fn is_endless(matches: &ArgMatches) -> bool {
         Some(("watch" | "lock" | "with-lock" | "announce", _)) => true,
         Some(("status", _)) => inner.get_flag("watch"),
         _ => false,
+    }
+}
+
+/// Returns whether a command acts on the fleet, by requests that may be repeated. Hooks and announcers retry by themselves.
+fn is_patient(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("v3" | "host", inner)) => is_patient(inner),
+        Some((verb, _)) => matches!(
+            verb,
+            "lock" | "with-lock" | "reboot" | "rollout" | "drain" | "resume"
+        ),
+        None => false,
     }
 }
 

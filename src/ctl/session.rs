@@ -16,9 +16,6 @@ use crate::cluster::Address;
 use crate::host::stderr;
 use crate::net::tls::Connector;
 
-/// The text of each response with status 401, by which [`Session::explain_refusal`] recognizes one.
-pub(super) const REFUSED: &str = "Insufficient credentials";
-
 /// A session with the cluster.
 pub(crate) struct Session {
     /// The client.
@@ -108,7 +105,7 @@ impl Session {
 
     /// Creates a session without sending a request.
     pub(crate) fn new(global: &GlobalOptions) -> Self {
-        let client = client(global, global.members.clone());
+        let client = client(global, global.members.clone()).with_patience(global.is_patient);
         follow_credential_files(global, &client);
         Self {
             client: Arc::new(client),
@@ -162,7 +159,7 @@ impl Session {
 
     /// Adds the cause to the error for a 401, whose own text is the same for a wrong password and a missing permission.
     pub(crate) fn explain_refusal(&self, mut exit: Exit) -> Exit {
-        if self.has_user() && exit.message.contains(REFUSED) {
+        if self.has_user() && exit.is_unauthorized {
             exit.message += match self.client.last_refusal() {
                 Some(Refusal::Password) => "\nhint: the user name or the password is wrong",
                 Some(Refusal::Permission) => {
@@ -221,9 +218,32 @@ impl Session {
         })
     }
 
-    /// Returns the options of the command.
-    pub(super) fn options(&self) -> &GlobalOptions {
-        &self.global
+    /// Returns whether the operator gave more than one endpoint.
+    pub(super) fn has_several_endpoints(&self) -> bool {
+        self.global.endpoints.len() > 1
+    }
+
+    /// Creates a client without a user, whose requests `--debug` does not show.
+    pub(super) fn anonymous_client_of(&self, members: Vec<Address>) -> Client {
+        let mut global = self.global.clone();
+        let user = global.credentials.take();
+        global.debug = false;
+        let client = client(&global, members);
+        if let Some(mut files) = global.credential_files {
+            // It needs a renewed certificate too. The command's own client reports the reload.
+            let mut current = Credentials {
+                user,
+                tls: global.tls,
+            };
+            client.set_credential_source(Box::new(move || {
+                current = files.read(&current).ok()??;
+                Some(Credentials {
+                    user: None,
+                    tls: current.tls.clone(),
+                })
+            }));
+        }
+        client
     }
 
     /// A client of the same members whose requests `--debug` does not show.

@@ -1,7 +1,7 @@
 //! The errors of both APIs, as hooks tell them apart.
 
 use super::subject::Subject;
-use crate::client::{self, v3};
+use crate::client::{self, Fault, v3};
 
 /// An error of reading or watching keys.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -80,10 +80,7 @@ impl ReadError {
     /// Returns whether no member can serve the request at present.
     pub(super) fn is_unavailable(&self) -> bool {
         match self {
-            Self::Client(error) => matches!(
-                error,
-                client::Error::NoMember(_) | client::Error::NoResponse { .. }
-            ),
+            Self::Client(error) => error.fault() == Fault::Unavailable,
             Self::V3(error) => error.is_transient(),
         }
     }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{CACHE_CONTROL, HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::header::{
+    CACHE_CONTROL, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT,
+};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinHandle;
@@ -16,7 +18,10 @@ use super::proxy::ProxyRule;
 use super::tls::Connector;
 use crate::cluster::Address;
 
-/// The `User-Agent` of our requests for administration. A member whose v2 API is off still serves them.
+/// The copy of the `Server` header in a response to [`OWN_AGENT`], since reverse proxies replace the original.
+pub(crate) const OWN_SERVER: HeaderName = HeaderName::from_static("x-oxetcd-server");
+
+/// The `User-Agent` of our clients. A member whose v2 API is off still serves their requests for administration.
 pub(crate) const OWN_AGENT: HeaderValue = HeaderValue::from_static("oxetcd");
 
 /// A connection to one server. It closes once it and the body of its last response are dropped.

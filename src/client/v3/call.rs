@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::error::{Error, parse, parse_line};
 use super::table::{Call, Failed, to_request, within};
+use crate::client::proxied::is_proxy_outage;
 use crate::client::request::RESPONSE_TIMEOUT;
 use crate::client::{self, Client, Step};
 use crate::cluster::Address;
@@ -71,6 +72,16 @@ impl Client {
 
     /// Makes a call with a timeout for each member, and also returns the member that responded.
     pub(super) async fn call_any<C: Call>(
+        &self,
+        call: &C,
+        limit: Option<Duration>,
+    ) -> Result<(Address, C::Response), Error> {
+        let is_outage = |called: &Result<_, Error>| matches!(called, Err(Error::Client(client::Error::InvalidResponse { status, .. })) if is_proxy_outage(*status));
+        self.outlast_proxy(|| self.call_in_turn(call, limit), is_outage)
+            .await
+    }
+
+    async fn call_in_turn<C: Call>(
         &self,
         call: &C,
         limit: Option<Duration>,

@@ -36,7 +36,7 @@ pub(crate) struct MemberStatus {
     pub(crate) index: u64,
     /// Its Raft index and term, if it sends them.
     pub(super) raft: (Option<u64>, Option<u64>),
-    /// Whether it is a server of this project.
+    /// Whether it is a server of this project, and not behind a proxy that may hold its streams back.
     pub(crate) is_oxetcd: bool,
 }
 
@@ -178,14 +178,15 @@ async fn fetch(client: &Client, member: &Address, path: &str) -> Result<MemberSt
     match answer.index {
         Some(index) if answer.status < 500 => Ok(MemberStatus {
             raft: (answer.raft_index, answer.raft_term),
+            is_oxetcd: answer.is_oxetcd && !client.is_proxy(&answer.member),
             member: answer.member,
             index,
-            is_oxetcd: answer.is_oxetcd,
         }),
         Some(_) => Err(match answer.event() {
             Err(Error::Api(error)) => Cause::Api(error),
             Ok(_) | Err(_) => Cause::Status(answer.status),
         }),
+        None if answer.is_unavailable() => Err(Cause::Status(answer.status)),
         None => Err(Cause::NotTheApi),
     }
 }

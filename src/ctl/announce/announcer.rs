@@ -2,8 +2,10 @@
 
 use std::future::pending;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -12,9 +14,8 @@ use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::{Action, Claim};
 use crate::announce::health::Health;
 use crate::client::report::Publisher;
-use crate::ctl::Exit;
+use crate::client::{Client, v3};
 use crate::ctl::drain::{DrainWatch, HostState};
-use crate::ctl::session::Session;
 use crate::host::{stderr, systemd};
 use crate::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, Items, Level};
 
@@ -28,9 +29,13 @@ pub(super) enum State {
     Stopping,
 }
 
+/// A function that fetches the list of members, or says why none responds.
+pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
+
 /// The writer of the key.
 pub(super) struct Announcer<'a, K> {
-    session: &'a Session,
+    client: &'a Arc<Client>,
+    connect: Connect<'a>,
     entry: Entry<'a>,
     publisher: &'a Publisher,
     drain: &'a DrainWatch,
@@ -48,13 +53,15 @@ pub(super) struct Announcer<'a, K> {
 
 impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     pub(super) fn new(
-        session: &'a Session,
+        client: &'a Arc<Client>,
+        connect: Connect<'a>,
         entry: Entry<'a>,
         publisher: &'a Publisher,
         drain: &'a DrainWatch,
     ) -> Self {
         Self {
-            session,
+            client,
+            connect,
             entry,
             publisher,
             drain,
@@ -68,7 +75,10 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     }
 
     /// Makes the key follow the health of the service, until it has been removed for a stop.
-    pub(super) async fn follow(mut self, mut changes: watch::Receiver<State>) -> Result<(), Exit> {
+    pub(super) async fn follow(
+        mut self,
+        mut changes: watch::Receiver<State>,
+    ) -> Result<(), v3::Error> {
         let Entry { key, ttl, .. } = self.entry;
         let mut drains = self.drain.subscribe();
         loop {
@@ -123,9 +133,9 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                         let _ = timeout(SECOND.min(ttl / 6), keyspace.client().sync_again()).await;
                     }
                 }
-                Err(Failure::Refused(exit)) => {
-                    self.publish("refused", Level::Problem, exit.reason());
-                    return Err(exit);
+                Err(Failure::Refused(error)) => {
+                    self.publish("refused", Level::Problem, &error.to_string());
+                    return Err(error);
                 }
                 Err(Failure::Drained) => continue,
                 Err(Failure::Unavailable(why)) => {
@@ -187,9 +197,10 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, Failure> {
         let mut keyspace = match self.keyspace.take() {
             Some(keyspace) => keyspace,
-            None => K::open(self.session, self.entry)
-                .await
-                .map_err(|exit| Failure::Unavailable(exit.message))?,
+            None => {
+                (self.connect)().await.map_err(Failure::Unavailable)?;
+                K::new(Arc::clone(self.client), self.entry)
+            }
         };
         let result = if is_wanted {
             self.announce(&mut keyspace).await.map(|()| None)

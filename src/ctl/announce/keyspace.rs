@@ -7,9 +7,7 @@ use tokio::time::timeout;
 
 use super::SECOND;
 use crate::announce::claim::Found;
-use crate::client::Client;
-use crate::ctl::Exit;
-use crate::ctl::session::Session;
+use crate::client::{Client, v3};
 
 /// The longest time for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,7 +24,8 @@ pub(super) struct Entry<'a> {
 pub(super) enum Failure {
     /// A retry may succeed.
     Unavailable(String),
-    Refused(Exit),
+    /// The error of either API.
+    Refused(v3::Error),
     /// The key was not written, since the host is drained.
     Drained,
 }
@@ -51,8 +50,7 @@ impl Entry<'_> {
 
 /// The announced key in one of the two keyspaces.
 pub(super) trait Keyspace<'a>: Sized {
-    /// Fetches the list of members.
-    async fn open(session: &Session, entry: Entry<'a>) -> Result<Self, Exit>;
+    fn new(client: Arc<Client>, entry: Entry<'a>) -> Self;
 
     /// Reads the key linearizably.
     async fn read(&mut self) -> Result<Found, Failure>;

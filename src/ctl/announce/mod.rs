@@ -14,13 +14,14 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::announcer::{Announcer, State};
 use self::check::Check;
 use self::keyspace::Entry;
-use super::drain::DrainWatch;
+use super::drain::watch_drains;
 use super::lock::{Signals, parse_ttl};
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, number, session};
@@ -137,25 +138,36 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 ttl.as_secs()
             ));
         };
-        let publisher = Publisher::for_endpoints(&global.members);
-        let session = Session::new(global);
-        let drain = DrainWatch::new(global, &session.client);
+        let session = &Session::new(global);
+        let (client, drain) = (&session.client, watch_drains(session));
+        let publisher = Publisher::start(client);
+        let connect = || {
+            let syncing = async move {
+                match api.unwrap_or_default() {
+                    Api::V2 => session.sync().await,
+                    Api::V3 => session.sync_v3().await,
+                }
+            };
+            syncing
+                .map(|synced| synced.map_err(|exit| exit.message))
+                .boxed_local()
+        };
         let announcing = async {
             match api.unwrap_or_default() {
                 Api::V2 => {
-                    Announcer::<v2::Key>::new(&session, entry, &publisher, &drain)
+                    Announcer::<v2::Key>::new(client, &connect, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }
                 Api::V3 => {
-                    Announcer::<v3::Key>::new(&session, entry, &publisher, &drain)
+                    Announcer::<v3::Key>::new(client, &connect, entry, &publisher, &drain)
                         .follow(changes)
                         .await
                 }
             }
         };
         let result = tokio::select! {
-            result = announcing => result,
+            result = announcing => result.map_err(Exit::from),
             () = control => Ok(()),
             never = drain.follow() => never,
         };

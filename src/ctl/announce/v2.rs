@@ -6,8 +6,6 @@ use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::Found;
 use crate::client::watch::{Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
-use crate::ctl::Exit;
-use crate::ctl::session::Session;
 
 const UNAUTHORIZED: u16 = 401;
 const NOT_FOUND: u16 = 404;
@@ -46,10 +44,8 @@ impl Key<'_> {
             Ok(response) if response.is_success() || expected.contains(&response.status) => {
                 return Ok(response);
             }
-            Ok(response) if matches!(response.status, 408 | 409 | 429 | 500..) => {
-                Exit::from_answer(&response).message
-            }
-            Ok(response) => return Err(Failure::Refused(Exit::from_answer(&response))),
+            Ok(response) if response.is_worth_failover() => response.to_error().to_string(),
+            Ok(response) => return Err(Failure::Refused(response.to_error().into())),
             Err(error) => error.to_string(),
         };
         client.prefer_next();
@@ -74,16 +70,15 @@ impl Key<'_> {
 }
 
 impl<'a> Keyspace<'a> for Key<'a> {
-    async fn open(session: &Session, entry: Entry<'a>) -> Result<Self, Exit> {
-        session.sync().await?;
-        Ok(Self {
-            client: Arc::clone(&session.client),
+    fn new(client: Arc<Client>, entry: Entry<'a>) -> Self {
+        Self {
+            client,
             entry,
             written: Written::Never,
             can_refresh: false,
             modified_index: None,
             index: 0,
-        })
+        }
     }
 
     async fn read(&mut self) -> Result<Found, Failure> {

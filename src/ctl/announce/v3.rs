@@ -7,10 +7,8 @@ use tonic::Code;
 
 use super::keyspace::{Entry, Failure, Keyspace};
 use crate::announce::claim::Found;
-use crate::client::Client;
 use crate::client::v3::{Call, Error, Watch, WatchEvent};
-use crate::ctl::Exit;
-use crate::ctl::session::Session;
+use crate::client::{Client, Fault};
 use crate::proto::{
     Compare, CompareTarget, DeleteRangeRequest, FilterType, LeaseGrantRequest,
     LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, OpRequest, PutRequest,
@@ -37,7 +35,7 @@ impl Key<'_> {
             if may_pass(&error) {
                 Failure::Unavailable(error.to_string())
             } else {
-                Failure::Refused(error.into())
+                Failure::Refused(error)
             }
         })
     }
@@ -49,26 +47,19 @@ impl Key<'_> {
 
 /// Returns whether an error may end by itself, as an outage, a full quota or the expiry of the lease does.
 fn may_pass(error: &Error) -> bool {
-    let is_temporary = matches!(
-        error.code(),
-        Some(Code::ResourceExhausted | Code::NotFound | Code::Unknown | Code::Internal)
-    );
-    (error.is_transient() || is_temporary)
-        && !error.is_too_large()
-        && !error.is_common_name_refused()
+    error.fault() == Fault::Unavailable || error.code() == Some(Code::NotFound)
 }
 
 impl<'a> Keyspace<'a> for Key<'a> {
-    async fn open(session: &Session, entry: Entry<'a>) -> Result<Self, Exit> {
-        session.sync_v3().await?;
-        Ok(Self {
-            client: Arc::clone(&session.client),
+    fn new(client: Arc<Client>, entry: Entry<'a>) -> Self {
+        Self {
+            client,
             entry,
             key: entry.key.to_owned().into(),
             lease: None,
             mod_revision: 0,
             revision: 0,
-        })
+        }
     }
 
     async fn read(&mut self) -> Result<Found, Failure> {

@@ -17,6 +17,7 @@ use super::args::variable;
 use super::mode::Mode;
 use super::terminal::password;
 use super::{Exit, args};
+use crate::client::LocalDaemon;
 use crate::cluster::{Address, InvalidAddress};
 use crate::config::TlsFiles;
 use crate::host::stderr;
@@ -28,9 +29,6 @@ pub const PORT: u16 = 4001;
 
 /// The default of `--config`.
 const FILE: &str = "/etc/etcd/client.conf";
-
-/// The unix socket of the packaged member.
-const SOCKET: &str = "/run/etcd/client.sock";
 
 /// The default of `--peers`.
 const LOOPBACK: &str = "http://127.0.0.1:4001";
@@ -295,33 +293,18 @@ fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
     if is_etcd && mode == Mode::Etcd {
         return vec![String::from(ETCD_LOOPBACK)];
     }
-    let uses_socket = match verb {
+    let socket = match verb {
         // It measures the port.
-        "bench" => false,
-        // These wait for a member that has not made its socket yet.
-        "hook" | "announce" | "reboot" => true,
-        _ => Path::new(SOCKET).exists(),
+        "bench" => None,
+        _ => LocalDaemon::default_socket(matches!(verb, "hook" | "announce" | "reboot")),
     };
-    let uses_socket = uses_socket && nix::unistd::geteuid().is_root();
-    let mut names = Vec::from_iter(uses_socket.then(|| format!("unix://{SOCKET}")));
+    let mut names = Vec::from_iter(socket.map(|socket| format!("unix://{}", socket.host)));
     names.push(String::from(LOOPBACK));
     if mode != Mode::Own {
         // A member with etcd's options has no other port.
         names.push(String::from(ETCD_LOOPBACK));
     }
     names
-}
-
-/// Returns the unix socket of this host's daemon, also for a command with other endpoints.
-pub(super) fn find_socket(endpoints: &[Address]) -> Option<Address> {
-    crate::client::report::find_socket(endpoints)
-        .ok()
-        .or_else(|| {
-            let is_usable = Path::new(SOCKET).exists() && nix::unistd::geteuid().is_root();
-            parse_endpoint(&format!("unix://{SOCKET}"), PORT)
-                .ok()
-                .filter(|_| is_usable)
-        })
 }
 
 /// Returns the items of a comma-separated list.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
-use crate::client::{Client, Request};
+use crate::client::{Client, LocalDaemon, Request};
 use crate::cluster::Address;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
@@ -25,9 +25,6 @@ Describes each step and asks for confirmation. Must be run as root.";
 
 /// The unit of the daemon.
 const UNIT: &str = "etcd.service";
-
-/// The client socket that the unit configures.
-const SOCKET: &str = "unix:///run/etcd/client.sock";
 
 /// The drop-in with which the daemon is started once. systemd keeps what it has read, so the file is removed before the
 /// daemon starts: no later start can repeat the recovery.
@@ -165,7 +162,7 @@ fn describe_next(join: Option<&Address>) -> String {
 
 /// Asks the recovered member, which leads its new cluster, for its peer address.
 fn read_peer_address() -> Option<Address> {
-    let client = Client::new(vec![Address::parse_server(SOCKET, 0).ok()?]);
+    let client = Client::new(vec![LocalDaemon::packaged_socket()]);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

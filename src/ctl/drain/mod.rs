@@ -17,6 +17,13 @@ use crate::rollout::Cause;
 /// The time for a host to withdraw its keys, after which the remaining ones are named.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Creates the observer of this host's drains.
+pub(super) fn watch_drains(session: &Session) -> DrainWatch {
+    DrainWatch::new(&session.client, session.has_several_endpoints(), |daemon| {
+        session.anonymous_client_of(daemon)
+    })
+}
+
 /// Returns the two subcommands of `host`.
 pub(super) fn commands() -> [Command; 2] {
     let name = || auth::name("NAME", "Name of the host.");

@@ -4,22 +4,20 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures_util::future::{Either, select_ok};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, Credentials, RecordError, Request};
+use crate::client::{Client, RecordError};
 use crate::cluster::Address;
-use crate::ctl::client_config::find_socket;
-use crate::ctl::terminal::output::escape_controls;
-use crate::ctl::{GlobalOptions, session};
+use crate::host::stderr::{self, escape_controls};
 use crate::rollout::HostDrains;
 
 /// The longest time for one check.
-pub(in crate::ctl) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a long poll, which the daemon ends after 30 s.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
@@ -35,7 +33,7 @@ const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(30);
 
 /// The result of the last check that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::ctl) enum HostState {
+pub(crate) enum HostState {
     Unknown,
     Active,
     /// Drained, with a sentence that has the reasons.
@@ -44,7 +42,7 @@ pub(in crate::ctl) enum HostState {
 
 impl HostState {
     /// Returns the reason for a drain.
-    pub(in crate::ctl) fn reason(&self) -> Option<&str> {
+    pub(crate) fn reason(&self) -> Option<&str> {
         match self {
             Self::Drained(reason) => Some(reason),
             Self::Unknown | Self::Active => None,
@@ -69,7 +67,7 @@ impl From<&HostDrains> for HostState {
 }
 
 /// An observer of this host's drains.
-pub(in crate::ctl) struct DrainWatch {
+pub(crate) struct DrainWatch {
     /// None if drains do not apply.
     daemon: Option<Daemon>,
     state: watch::Sender<HostState>,
@@ -97,52 +95,11 @@ struct Daemon {
 }
 
 impl Daemon {
-    fn find(global: &GlobalOptions, cluster: Arc<Client>) -> Option<Self> {
-        let user = global.credentials.clone();
-        // Each caller on the host may ask.
-        let global = GlobalOptions {
-            credentials: None,
-            debug: false,
-            ..global.clone()
-        };
-        let is_local = |address: &&Address| address.is_socket() || address.is_loopback();
-        let mut local = Vec::from_iter(global.members.iter().filter(is_local).cloned());
-        let is_endpoint = !local.is_empty();
-        let is_optional = !is_endpoint || global.endpoints.len() > 1;
-        if !is_endpoint {
-            local.push(find_socket(&[])?);
-        }
-        let client = session::client(&global, local);
-        if let Some(mut files) = global.credential_files {
-            // It needs a renewed certificate too. The command's own client reports the reload.
-            let mut current = Credentials {
-                user,
-                tls: global.tls,
-            };
-            client.set_credential_source(Box::new(move || {
-                current = files.read(&current).ok()??;
-                Some(Credentials {
-                    user: None,
-                    tls: current.tls.clone(),
-                })
-            }));
-        }
-        Some(Self {
-            client,
-            is_optional,
-            is_endpoint,
-            cluster,
-        })
-    }
-
     async fn is_foreign(&self) -> bool {
         if self.is_endpoint {
             return false;
         }
-        if self.cluster.cluster_id().is_none() {
-            let _ = self.cluster.send(&Request::page("/v2/machines")).await;
-        }
-        matches!((self.cluster.cluster_id(), self.client.cluster_id()), (Some(one), Some(other)) if one != other)
+        matches!((self.cluster.fetch_cluster_id().await, self.client.cluster_id()), (Some(one), Some(other)) if one != other)
     }
 
     /// Fetches the drains from the daemon or, if that fails or takes longer than `hedge`, from another member.
@@ -189,6 +146,14 @@ impl Daemon {
 }
 
 fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
+    static WARNING: Once = Once::new();
+    if matches!(error, RecordError::Blocked(..)) {
+        WARNING.call_once(|| {
+            stderr::line(format_args!(
+                "warning: a drain of this host has no effect: {error}"
+            ))
+        });
+    }
     if error.is_final() {
         Ok(Checked::Inapplicable)
     } else {
@@ -197,12 +162,29 @@ fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
 }
 
 impl DrainWatch {
-    pub(in crate::ctl) fn new(global: &GlobalOptions, cluster: &Arc<Client>) -> Self {
-        Self::of(Daemon::find(global, Arc::clone(cluster)))
+    /// Creates the observer for a client. `connect` makes a client of the daemon, which needs no user.
+    pub(crate) fn new(
+        cluster: &Arc<Client>,
+        has_several_endpoints: bool,
+        connect: impl FnOnce(Vec<Address>) -> Client,
+    ) -> Self {
+        let daemon = cluster.local_daemon();
+        let is_endpoint = !daemon.endpoints().is_empty();
+        let addresses = if is_endpoint {
+            Some(daemon.endpoints().to_vec())
+        } else {
+            daemon.socket().map(|socket| vec![socket])
+        };
+        Self::of(addresses.map(|addresses| Daemon {
+            client: connect(addresses),
+            is_optional: !is_endpoint || has_several_endpoints,
+            is_endpoint,
+            cluster: Arc::clone(cluster),
+        }))
     }
 
     /// Creates an observer that never reports a drain.
-    pub(in crate::ctl) fn disabled() -> Self {
+    pub(crate) fn disabled() -> Self {
         Self::of(None)
     }
 
@@ -217,16 +199,16 @@ impl DrainWatch {
         }
     }
 
-    pub(in crate::ctl) fn state(&self) -> HostState {
+    pub(crate) fn state(&self) -> HostState {
         self.state.borrow().clone()
     }
 
-    pub(in crate::ctl) fn subscribe(&self) -> watch::Receiver<HostState> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<HostState> {
         self.state.subscribe()
     }
 
     /// Waits until the host is drained, and returns the reason.
-    pub(in crate::ctl) async fn drained(&self) -> String {
+    pub(crate) async fn drained(&self) -> String {
         let mut changes = self.subscribe();
         loop {
             if let HostState::Drained(reason) = &*changes.borrow_and_update() {
@@ -237,7 +219,7 @@ impl DrainWatch {
     }
 
     /// Waits until the host is known not to be drained.
-    pub(in crate::ctl) async fn resumed(&self) {
+    pub(crate) async fn resumed(&self) {
         let _ = self
             .subscribe()
             .wait_for(|state| *state == HostState::Active)
@@ -245,7 +227,7 @@ impl DrainWatch {
     }
 
     /// Updates the state by a linearizable read.
-    pub(in crate::ctl) async fn check(&self, limit: Duration) -> Result<(), String> {
+    pub(crate) async fn check(&self, limit: Duration) -> Result<(), String> {
         let Some(daemon) = &self.daemon else {
             return Ok(());
         };
@@ -278,7 +260,7 @@ impl DrainWatch {
     }
 
     /// Keeps the state current. Never returns.
-    pub(in crate::ctl) async fn follow<T>(&self) -> T {
+    pub(crate) async fn follow<T>(&self) -> T {
         let Some(daemon) = &self.daemon else {
             return pending().await;
         };

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::health::backups::BackupStatus;
 use super::hook::STATE_DIRECTORY;
-use super::session::{self, REFUSED, Session};
+use super::session::{self, Session};
 use super::{Exit, GlobalOptions, args};
 use crate::client::{FleetError, report};
 use crate::hook::status::{self, Statuses};
@@ -89,7 +89,9 @@ impl From<FleetError> for Exit {
     fn from(error: FleetError) -> Self {
         match error {
             FleetError::Unreachable(error) => Self::from(error),
-            FleetError::Denied => Self::refused(format!("{REFUSED}: {error}")),
+            FleetError::Denied => {
+                Self::refused(format!("Insufficient credentials: {error}")).unauthorized_if(true)
+            }
             FleetError::Unsupported | FleetError::Other(_) => Self::refused(error.to_string()),
         }
     }

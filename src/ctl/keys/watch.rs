@@ -7,9 +7,8 @@ use bytes::Bytes;
 use clap::{ArgMatches, Command};
 use tokio::time::sleep;
 
-use crate::client::error_code;
 use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
-use crate::client::{Answer, Error};
+use crate::client::{Answer, Fault};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::hook::{self, Subject};
@@ -180,7 +179,7 @@ impl<'s> Following<'s> {
         let client = &self.session.client;
         let (index, existing) = loop {
             match hook::list_changes(client, &self.subject, since.saturating_sub(1)).await {
-                Err(error) if is_temporary(&error) => sleep(RETRY_AFTER).await,
+                Err(error) if error.fault() == Fault::Unavailable => sleep(RETRY_AFTER).await,
                 read => break read?,
             }
         };
@@ -202,13 +201,4 @@ fn start(session: &Session, subject: &Subject, since: Option<u64>) -> Watch {
         since,
     };
     Watch::start(Arc::clone(&session.client), subject)
-}
-
-/// Whether an error is about the current state of the cluster, and not about the key.
-fn is_temporary(error: &Error) -> bool {
-    match error {
-        Error::Api(error) => error_code::is_temporary(error.error_code),
-        Error::NoMember(_) | Error::NoResponse { .. } => true,
-        Error::InvalidResponse { status, .. } => *status >= 500,
-    }
 }

@@ -15,8 +15,7 @@ use rustix::process::{WaitOptions, wait};
 
 use super::queue::{KILL_AFTER, QueueNode};
 use super::terminal::Terminal;
-use super::{CODE_SIGNALLED, Signals, clock};
-use crate::ctl::Exit;
+use super::{CODE_SIGNALLED, LockError, Signals, clock};
 use crate::ctl::drain::DrainWatch;
 use crate::host::stderr;
 
@@ -60,7 +59,7 @@ impl Holder {
         node: &mut QueueNode<'_>,
         signals: &mut Signals,
         drain: &DrainWatch,
-    ) -> Result<i32, Exit> {
+    ) -> Result<i32, LockError> {
         signals.add_job_control()?;
         let mut holder = Self::start(words, node.index)?;
         let (result, is_lost) = tokio::select! {
@@ -75,7 +74,7 @@ impl Holder {
         result
     }
 
-    fn start(words: &[OsString], index: u64) -> Result<Self, Exit> {
+    fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
         // Zombies count as members of the group, and a container may have no init that reaps orphans.
         let _ = set_child_subreaper(true);
         let mut words = words.iter();
@@ -85,7 +84,7 @@ impl Holder {
             .env("ETCD_LOCK_INDEX", index.to_string())
             .process_group(0)
             .spawn()
-            .map_err(|error| Exit::usage(format!("cannot start {}: {error}", name.display())))?;
+            .map_err(|error| LockError::Start(name, error))?;
         let group = Pid::from_raw(child.id().cast_signed());
         Ok(Self {
             group,
@@ -104,14 +103,14 @@ impl Holder {
         &mut self,
         signals: &mut Signals,
         drain: &DrainWatch,
-    ) -> Result<i32, Exit> {
+    ) -> Result<i32, LockError> {
         let reason = tokio::select! {
             biased;
             code = self.supervise(signals) => return Ok(code),
             reason = drain.drained() => reason,
         };
         self.terminate(DRAIN_GRACE, signals).await;
-        Err(Exit::refused(format!("the command was stopped: {reason}")))
+        Err(LockError::Drained(reason))
     }
 
     /// Sends SIGTERM, and SIGKILL if the group is not empty after `grace`.

@@ -5,6 +5,7 @@
 //! keyspace, also for etcd's `lock`.
 
 mod clock;
+mod error;
 mod holder;
 mod queue;
 mod rival;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
-use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState};
+use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState, watch_drains};
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::announce::settings::SECONDS;
 use crate::client::Client;
@@ -29,6 +30,7 @@ use crate::client::report::Publisher;
 use crate::hook::Api;
 use crate::host::{stderr, systemd};
 use crate::report::{DRAINED, HOLDING, Item, Items, Level};
+pub(super) use error::LockError;
 pub(super) use holder::DRAIN_GRACE;
 use holder::Holder;
 use queue::QueueNode;
@@ -112,7 +114,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let drain = if matches.get_flag("ignore-drain") {
             DrainWatch::disabled()
         } else {
-            DrainWatch::new(global, &session.client)
+            watch_drains(session)
         };
         let job = Job {
             client: &session.client,
@@ -134,6 +136,22 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         Err(Exit::plain(u8::try_from(code).unwrap_or(u8::MAX), ""))
     })
+}
+
+impl From<LockError> for Exit {
+    fn from(error: LockError) -> Self {
+        let text = error.to_string();
+        match error {
+            LockError::Client(error) => error.into(),
+            LockError::NoRandomNumbers | LockError::Signal(..) | LockError::Start(..) => {
+                Self::usage(text)
+            }
+            LockError::NoResponse(..) => Self::unreachable(text),
+            LockError::Removed(_) | LockError::Drained(_) => Self::refused(text),
+            LockError::NotRenewed(_, cause) => Self::refused(text)
+                .unauthorized_if(cause.is_some_and(|cause| cause.is_unauthorized())),
+        }
+    }
 }
 
 /// A command and its lock.
@@ -196,6 +214,7 @@ impl Job<'_> {
                 Holder::run(self.words, &mut node, signals, self.drain)
                     .await
                     .map(Some)
+                    .map_err(Exit::from)
             }
             Ok(false) => Ok(None),
             Err(ended) => ended,

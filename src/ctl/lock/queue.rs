@@ -5,11 +5,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
-use super::{Contender, Rivals, Turn};
-use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND, is_temporary};
-use crate::client::{self, Client, Delete, Error, Get, Node, Put, Request};
+use super::{Contender, LockError, Rivals, Turn};
+use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND};
+use crate::client::{self, Client, Delete, Error, Fault, Get, Node, Put, Request};
 use crate::config::hostname;
-use crate::ctl::Exit;
 use crate::host::stderr;
 
 /// The time for a command to end after SIGTERM when its lock is lost; then it gets SIGKILL.
@@ -62,8 +61,8 @@ impl<'c> QueueNode<'c> {
         client: &'c Client,
         directory: &str,
         ttl: u64,
-    ) -> Result<Self, Exit> {
-        let token = client::random_key().ok_or_else(|| Exit::usage("no random numbers"))?;
+    ) -> Result<Self, LockError> {
+        let token = client::random_key().ok_or(LockError::NoRandomNumbers)?;
         let host = hostname().unwrap_or_default();
         let value = format!("pid {} {token} on {host}", std::process::id());
         let put = Put {
@@ -84,17 +83,15 @@ impl<'c> QueueNode<'c> {
             let sent = timeout(limit, client.send(&request)).await;
             let may_retry = (now() - started) < CREATE_TIMEOUT;
             match sent {
-                Some(Ok(response)) if response.status >= 500 && response.is_oxetcd && may_retry => {
-                }
+                Some(Ok(response))
+                    if response.is_worth_failover() && client.repeats_writes() && may_retry => {}
                 Some(Ok(response)) => break (response.event()?.node, response.is_oxetcd),
                 Some(Err(Error::NoResponse { .. })) | None
                     if client.repeats_writes() && may_retry => {}
                 Some(Err(error)) => return Err(error.into()),
                 None => {
                     let seconds = (now() - started).as_secs();
-                    let text =
-                        format!("cannot request the lock {directory}: no answer for {seconds} s");
-                    return Err(Exit::unreachable(text));
+                    return Err(LockError::NoResponse(directory.to_owned(), seconds));
                 }
             }
             client.prefer_next();
@@ -120,7 +117,7 @@ impl<'c> QueueNode<'c> {
     /// # Errors
     ///
     /// The node was removed or has expired; the queue cannot be read.
-    pub(super) async fn wait_for_lock(&mut self) -> Result<(), Exit> {
+    pub(super) async fn wait_for_lock(&mut self) -> Result<(), LockError> {
         let get = Get {
             quorum: true,
             consistent: true,
@@ -134,7 +131,7 @@ impl<'c> QueueNode<'c> {
                 self.renew().await?;
             }
             let response = match timeout(self.ttl / 3, self.client.send(&list)).await {
-                Some(Ok(response)) if response.status < 500 => response,
+                Some(Ok(response)) if !response.is_unavailable() => response,
                 _ => {
                     self.client.prefer_next();
                     sleep(RETRY_AFTER).await;
@@ -143,7 +140,7 @@ impl<'c> QueueNode<'c> {
             };
             let nodes = response.event()?.node.nodes;
             if !nodes.iter().any(|node| node.key == self.key) {
-                return Err(self.lost("its node was removed or has expired"));
+                return Err(LockError::Removed(self.directory.clone()));
             }
             let Some(before) = find_before(&nodes, self.index) else {
                 // The one that was granted the lock needs most of its time to live.
@@ -171,7 +168,7 @@ impl<'c> QueueNode<'c> {
     /// # Errors
     ///
     /// The node was removed, or cannot be renewed.
-    pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), Exit> {
+    pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), LockError> {
         loop {
             let own = Contender::new(self.index, self.value.as_bytes());
             let deciding = async {
@@ -197,15 +194,15 @@ impl<'c> QueueNode<'c> {
 
     /// Renew the node until that is no longer possible. Returns the reason, early enough to terminate a command before
     /// another process is granted the lock.
-    pub(super) async fn keep(&mut self) -> Exit {
+    pub(super) async fn keep(&mut self) -> LockError {
         let client = self.client;
         loop {
             tokio::select! {
                 () = wait_for_removal(client, &self.key, None) => {}
                 () = sleep_until(self.renew_at) => {}
             }
-            if let Err(exit) = self.renew().await {
-                return exit;
+            if let Err(lost) = self.renew().await {
+                return lost;
             }
         }
     }
@@ -230,7 +227,7 @@ impl<'c> QueueNode<'c> {
     }
 
     /// Renews the node, with its new value if it has one, and tries again until shortly before it may expire.
-    async fn renew(&mut self) -> Result<(), Exit> {
+    async fn renew(&mut self) -> Result<(), LockError> {
         // Time for the command to end.
         let last = self.deadline - (self.ttl / 4).min(KILL_AFTER);
         let mut failure = None;
@@ -249,7 +246,7 @@ impl<'c> QueueNode<'c> {
                 }
                 Some(Err(Error::Api(error))) if GONE.contains(&error.error_code) => {
                     if self.unconfirmed.is_none() {
-                        return Err(self.lost("its node was removed or has expired"));
+                        return Err(LockError::Removed(self.directory.clone()));
                     }
                     // An earlier attempt may have written it.
                     self.confirm_value();
@@ -265,17 +262,10 @@ impl<'c> QueueNode<'c> {
             self.client.prefer_next();
             sleep(RETRY_AFTER.min(self.ttl / 10)).await;
         }
-        Err(self.lost(&match failure {
-            Some(error) if is_refusal(&error) => {
-                format!("the cluster refused its renewal: {error}")
-            }
-            Some(error) => format!("the cluster did not confirm its renewal: {error}"),
-            None => String::from("the cluster did not confirm its renewal"),
-        }))
-    }
-
-    fn lost(&self, why: &str) -> Exit {
-        Exit::refused(format!("lock {} lost: {why}", self.directory))
+        Err(LockError::NotRenewed(
+            self.directory.clone(),
+            failure.map(Box::new),
+        ))
     }
 
     /// Remove the node, so that the next one is granted the lock at once.
@@ -288,7 +278,7 @@ impl<'c> QueueNode<'c> {
             let request = delete.request(&self.key);
             loop {
                 match timeout(RELEASE_TIMEOUT / 4, self.client.send(&request)).await {
-                    Some(Ok(response)) if !response.is_unavailable() => {
+                    Some(Ok(response)) if !response.is_worth_failover() => {
                         return response.is_success()
                             || matches!(response.event(), Err(Error::Api(error)) if GONE.contains(&error.error_code));
                     }
@@ -319,7 +309,7 @@ impl<'c> QueueNode<'c> {
 
 /// Returns whether the API has refused a request for another reason than an outage.
 fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Api(error) if !is_temporary(error.error_code))
+    error.fault() == Fault::Refused
 }
 
 /// Returns the last node before the one with this index; `None` if that is the first.

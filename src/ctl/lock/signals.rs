@@ -7,7 +7,7 @@ use nix::libc::{SIGRTMAX, SIGRTMIN};
 use nix::sys::signal::Signal::{self, *};
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::ctl::Exit;
+use super::LockError;
 
 /// The signals that terminate by default, except SIGPIPE, which is ignored, and those for faults of this program.
 const FATAL: [Signal; 16] = [
@@ -25,7 +25,7 @@ pub(in crate::ctl) struct Signals {
 
 impl Signals {
     /// Handles all fatal signals from now on. Real-time signals are reported as SIGTERM.
-    pub(in crate::ctl) fn fatal() -> Result<Self, Exit> {
+    pub(in crate::ctl) fn fatal() -> Result<Self, LockError> {
         let mut signals = Self::default();
         signals.add(FATAL.map(|signal| signal as i32))?;
         signals.add(SIGRTMIN()..=SIGRTMAX())?;
@@ -33,18 +33,18 @@ impl Signals {
     }
 
     /// Handles SIGINT and SIGTERM from now on. The others stay as they were inherited, as SIGHUP under `nohup`.
-    pub(in crate::ctl) fn interrupts() -> Result<Self, Exit> {
+    pub(in crate::ctl) fn interrupts() -> Result<Self, LockError> {
         let mut signals = Self::default();
         signals.add([SIGINT as i32, SIGTERM as i32])?;
         Ok(signals)
     }
 
     /// Also handles the signals of job control.
-    pub(super) fn add_job_control(&mut self) -> Result<(), Exit> {
+    pub(super) fn add_job_control(&mut self) -> Result<(), LockError> {
         self.add([SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH, SIGCHLD].map(|signal| signal as i32))
     }
 
-    fn add(&mut self, numbers: impl IntoIterator<Item = i32>) -> Result<(), Exit> {
+    fn add(&mut self, numbers: impl IntoIterator<Item = i32>) -> Result<(), LockError> {
         for number in numbers {
             match (
                 Signal::try_from(number),
@@ -52,7 +52,7 @@ impl Signals {
             ) {
                 (signal, Ok(stream)) => self.streams.push((signal.unwrap_or(SIGTERM), stream)),
                 (Ok(signal), Err(error)) => {
-                    return Err(Exit::usage(format!("cannot handle {signal}: {error}")));
+                    return Err(LockError::Signal(signal, error));
                 }
                 // Emulators reserve some real-time signals.
                 (Err(_), Err(_)) => {}

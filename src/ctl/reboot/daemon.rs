@@ -6,9 +6,7 @@ use serde_json::Value;
 use super::Failure;
 use crate::client::report::read_own_report;
 use crate::client::{Client, Request};
-use crate::cluster::Address;
 use crate::ctl::Exit;
-use crate::ctl::client_config::find_socket;
 use crate::ctl::session::Session;
 use crate::report::Report;
 use crate::rollout::{Cause, OwnRecords};
@@ -24,8 +22,7 @@ pub(super) struct Daemon {
 impl Daemon {
     /// Returns the daemon, if its socket exists.
     pub(super) fn find(session: &Session) -> Option<Self> {
-        let exists = |socket: &Address| std::path::Path::new(&socket.host).exists();
-        let socket = find_socket(session.endpoints()).filter(exists)?;
+        let socket = session.client.local_daemon().existing_socket()?;
         Some(Self {
             client: session.client_of(vec![socket]),
         })

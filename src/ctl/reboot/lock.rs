@@ -128,7 +128,7 @@ fn check(response: Answer) -> Result<Answer, Failure> {
         _ => Exit::from_answer(&response),
     };
     match response.status {
-        408 | 409 | 429 | 500 | 502.. => return Err(Failure::Unavailable(exit)),
+        _ if response.is_unavailable() => return Err(Failure::Unavailable(exit)),
         401 => {
             exit.message +=
                 &format!("\nhint: the reboot lock needs a role that may write {DIRECTORY}/*")

@@ -18,7 +18,7 @@ use clap::{Arg, ArgGroup, ArgMatches, Command};
 use tokio::time::{sleep, timeout};
 
 use super::{Exit, GlobalOptions, args, session};
-use crate::client::{self, Client, RecordError};
+use crate::client::{self, Client, Fault, RecordError};
 use crate::ctl::terminal::output::escape_controls;
 use crate::host::{stderr, systemd};
 use crate::report::Item;
@@ -52,7 +52,7 @@ impl From<client::Error> for Failure {
 
 impl From<RecordError> for Failure {
     fn from(error: RecordError) -> Self {
-        if matches!(error, RecordError::Client(_) | RecordError::Unavailable(_)) {
+        if error.fault() == Fault::Unavailable {
             Self::Unavailable(error.into())
         } else {
             Self::Fatal(error.into())

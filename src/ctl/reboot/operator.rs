@@ -87,7 +87,7 @@ pub(super) async fn release(session: &Session, host: &str) -> Result<(), Exit> {
 async fn end_drain(session: &Session, name: &str, is_own: bool) -> Result<(), Exit> {
     let why = match (session.client.set_drain(Some(name), Cause::Reboot, None)).await {
         Ok(()) | Err(RecordError::Unsupported(_)) => return Ok(()),
-        Err(RecordError::Refused(why)) => why,
+        Err(RecordError::Refused(why) | RecordError::Unauthorized(why)) => why,
         Err(error) => return Err(error.into()),
     };
     if let Some(daemon) = Daemon::find(session).filter(|_| is_own)

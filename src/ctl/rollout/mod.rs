@@ -159,6 +159,7 @@ impl From<RecordError> for Exit {
             return error.into();
         }
         Self::refused(error.to_string())
+            .unauthorized_if(matches!(error, RecordError::Unauthorized(_)))
     }
 }
 

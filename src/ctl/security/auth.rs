@@ -110,7 +110,7 @@ pub(crate) fn expect(answer: &Answer) -> Result<(), Exit> {
         Ok(error) => error.message,
         Err(_) => format!("{}: response with status {}", answer.member, answer.status),
     };
-    Err(fail(message))
+    Err(fail(message).unauthorized_if(answer.status == 401))
 }
 
 /// Parses the JSON of a successful response.

@@ -138,7 +138,8 @@ pub(super) fn expect(answer: Answer) -> Result<Answer, Exit> {
     }
     Err(verdict
         .message
-        .map_or_else(|| Exit::from_answer(&answer), Exit::refused))
+        .map_or_else(|| Exit::from_answer(&answer), Exit::refused)
+        .unauthorized_if(answer.status == UNAUTHORIZED))
 }
 
 async fn print_list(session: &Session) -> Result<(), Exit> {

@@ -1,10 +1,10 @@
 //! The output formats.
 
-use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
 use crate::client::{Answer, Event};
+pub(crate) use crate::host::stderr::escape_controls;
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,24 +103,6 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> io::Result<()> {
 /// Writes each byte as `\xNN`.
 pub(crate) fn escape_bytes(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
-}
-
-/// The text for a terminal: control characters other than line breaks and tabs as `\x1b`, since a value could otherwise
-/// change what the terminal shows, or what is typed into it.
-pub(crate) fn escape_controls(text: &str) -> Cow<'_, str> {
-    let is_escaped = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
-    if !text.contains(is_escaped) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        if is_escaped(c) {
-            escaped.push_str(&format!("\\x{:02x}", u32::from(c)))
-        } else {
-            escaped.push(c)
-        }
-    }
-    Cow::Owned(escaped)
 }
 
 fn format_extended(answer: &Answer, event: &Event) -> String {

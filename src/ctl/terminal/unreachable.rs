@@ -82,7 +82,7 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
             "access is refused (status 403); with -tls managed, a client needs a current certificate from etcdctl host add"
                 .to_owned(),
         ),
-        Cause::Timeout(_) | Cause::Api(_) => plain(cause.to_string()),
+        Cause::Timeout(_) | Cause::Api(_) | Cause::Status(_) => plain(cause.to_string()),
         Cause::Connection(_)
         | Cause::Interrupted(_)
         | Cause::Target(_)
@@ -93,7 +93,6 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         | Cause::NoMembers(_)
         | Cause::BadMember(..)
         | Cause::NotTheApi
-        | Cause::Status(_)
         | Cause::NotAnEvent(_)
         | Cause::RepeatedEvent => plain(if !member.tls && serves_tls(member, tls).await {
             format!(

@@ -19,7 +19,7 @@ use super::{Context, Outcome, bytes_arg, describe, read_bytes, read_number, ttl_
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::client::v3::{self, Watch, WatchEvent};
-use crate::ctl::drain::{CHECK_TIMEOUT, DrainWatch};
+use crate::ctl::drain::{CHECK_TIMEOUT, DrainWatch, watch_drains};
 use crate::ctl::lock::{Contender, Rivals, Signals, Turn, end_of, publish, report};
 use crate::ctl::{Exit, args};
 use crate::hook::Api;
@@ -82,7 +82,7 @@ pub(super) fn elect(context: &Context, matches: &ArgMatches) -> Outcome {
     match read_bytes(matches, "proposal") {
         Some(proposal) => contend(context, &prefix, Some(proposal), SESSION_TTL, &[]),
         None => context.run(async |session| {
-            let mut signals = Signals::interrupts()?;
+            let mut signals = Signals::interrupts().map_err(Exit::from)?;
             tokio::select! {
                 _ = signals.next() => Ok(()),
                 ended = observe(context, &session.client, &prefix) => ended,
@@ -111,7 +111,7 @@ fn contend(
         report(&format!("waiting for {name}"));
     }
     context.run(async |session| {
-        let (client, mut signals) = (&session.client, Signals::interrupts()?);
+        let (client, mut signals) = (&session.client, Signals::interrupts().map_err(Exit::from)?);
         let grant = LeaseGrantRequest { ttl, id: 0 };
         let lease = tokio::select! {
             _ = signals.next() => return Err(canceled()),
@@ -126,7 +126,7 @@ fn contend(
         let mut expiry = pin!(renew(client, lease.id, lease.ttl));
         let http = session.over_http1();
         let publisher = Publisher::start(&http.client);
-        let drain = DrainWatch::new(http.options(), &http.client);
+        let drain = watch_drains(&http);
         publish(&publisher, &name, "waiting", Level::Ok);
         let acquiring = async {
             let own = wait_until_first(client, prefix, &put).await?;

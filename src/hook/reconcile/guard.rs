@@ -14,7 +14,7 @@ use super::output::Signature;
 use super::prepare::Prepared;
 use super::registration::{REQUEST_TIMEOUT, Registration};
 use super::trial::Comparison;
-use crate::client::RecordError;
+use crate::client::Fault;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::sleep_until;
@@ -238,7 +238,7 @@ impl Guard {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
                     Ok(response) => response.map_err(|error| {
-                        if matches!(error, RecordError::Refused(_)) {
+                        if error.fault() == Fault::Refused {
                             self.machine.doubt_report();
                         }
                         error.to_string()

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER};
+use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER, USER_AGENT};
 use hyper::{HeaderMap, Method, Request};
 
 use super::activity::{Activity, RequestGuard};
@@ -17,6 +17,7 @@ use crate::http::reply::{self, Reply};
 use crate::http::standby::AtV3Address;
 use crate::http::v3::{self, Session};
 use crate::http::{Endpoint, ListenerOptions, Source, local};
+use crate::net::http::{OWN_AGENT, OWN_SERVER};
 use crate::report::LOCAL_PREFIX;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
@@ -180,6 +181,12 @@ impl Connection {
             cors::allow(reply.headers_mut(), origin);
         }
         reply.headers_mut().insert(SERVER, reply::SERVER_NAME);
+        if request
+            .get(USER_AGENT)
+            .is_some_and(|agent| agent == OWN_AGENT)
+        {
+            reply.headers_mut().insert(OWN_SERVER, reply::SERVER_NAME);
+        }
         if let Some(cluster) = &self.cluster {
             reply::name_cluster(reply, cluster.clone());
         }

@@ -1,0 +1,67 @@
+//! Members behind a reverse proxy, which replaces headers, may buffer streams, and has outages of its own.
+
+use std::time::{Duration, Instant};
+
+use super::response::Response;
+use super::sync::lock;
+use super::{Answer, Client};
+use crate::backoff::Backoff;
+use crate::cluster::Address;
+use crate::net::http::OWN_SERVER;
+
+/// The time for which a patient client repeats a request.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
+
+/// Returns whether a status is one with which a proxy reports a rate limit, or that it has no member.
+pub(super) fn is_proxy_outage(status: u16) -> bool {
+    matches!(status, 429 | 502..=504)
+}
+
+impl Answer {
+    /// Returns whether a proxy has sent it in place of a member, whose errors are JSON.
+    pub(super) fn is_proxy_outage(&self) -> bool {
+        is_proxy_outage(self.status) && !(self.is_oxetcd && self.body.starts_with(b"{"))
+    }
+}
+
+impl Client {
+    /// Repeats requests during an outage of a proxy. Only for a command whose writes may be applied twice.
+    pub(crate) fn with_patience(self, is_patient: bool) -> Self {
+        Self { is_patient, ..self }
+    }
+
+    /// Makes an attempt; if the client is patient, again while its result `is_outage`.
+    pub(super) async fn outlast_proxy<F: Future>(
+        &self,
+        attempt: impl Fn() -> F,
+        is_outage: fn(&F::Output) -> bool,
+    ) -> F::Output {
+        let (started, mut backoff) = (Instant::now(), BACKOFF);
+        loop {
+            let first = self.preferred();
+            let result = attempt().await;
+            if !self.is_patient || !is_outage(&result) || started.elapsed() > PATIENCE {
+                return result;
+            }
+            let count = self.members().len().max(1);
+            if self.preferred() % count == first % count {
+                self.prefer_next();
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    pub(super) fn note_proxy(&self, responder: &Address, response: &Response) {
+        let own = response.headers.get(OWN_SERVER);
+        if own.is_some() && own != response.headers.get("server") && !self.is_proxy(responder) {
+            lock(&self.proxies).push(responder.clone());
+        }
+    }
+
+    /// Returns whether a proxy at this address has changed the response of a member.
+    pub(super) fn is_proxy(&self, address: &Address) -> bool {
+        lock(&self.proxies).contains(address)
+    }
+}

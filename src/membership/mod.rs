@@ -38,5 +38,4 @@ pub use admission_policy::AdmissionPolicy;
 pub use answer::Answers;
 pub use join::Membership;
 pub use members_file::{keep_members, known_members};
-pub(crate) use permit::NOT_EXPECTED;
 pub use secrets::Secrets;

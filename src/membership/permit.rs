@@ -6,9 +6,6 @@ use super::version::admit_if_supported;
 use crate::cluster::{Address, JoinAnswer, JoinRequest, Member, MemberId, Refusal, RefusalKind};
 use crate::consensus::ClusterChange;
 
-/// The first words of the refusal of a host without a permit.
-pub(crate) const NOT_EXPECTED: &str = "no member with the peer URL";
-
 impl Membership {
     /// Returns the permit at one of whose addresses `joiner` responds with its key.
     ///
@@ -48,7 +45,7 @@ impl Membership {
         self.find_permit(joiner).await?.ok_or_else(|| Refusal::Reported {
             kind: RefusalKind::Unproved,
             message: format!(
-                "{NOT_EXPECTED} {peer_url} is expected: run etcdctl member add {name} --peer-urls \
+                "no member with the peer URL {peer_url} is expected: run etcdctl member add {name} --peer-urls \
                  {peer_url} on a member's host. If this host was a member and has lost its data, remove that member first"
             ),
         })

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
+use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
 /// An error of the TLS library, by its remedy. It is the payload of the I/O errors of TLS streams.
@@ -15,6 +17,8 @@ pub(crate) enum TlsError {
     InvalidCertificate(String),
     #[error("the other side rejected our certificate: {0}")]
     Rejected(String),
+    #[error("{}: {}", .0.heading(), .0)]
+    Expired(Expired),
     #[error("the server requires a client certificate")]
     CertificateRequired,
     #[error("the other side speaks plain HTTP, not TLS")]
@@ -28,11 +32,32 @@ pub(crate) enum TlsError {
 
 const UNKNOWN_CA: &str = "it is signed by an unknown CA";
 
-/// The words for an expired certificate of the other side. They reach `doctor` as text, through a relaying member.
-pub(crate) const EXPIRED: &str = "certificate expired on";
+/// The expiry that has failed a handshake. A relaying member passes it on to `doctor`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(tag = "certificate", rename_all = "lowercase")]
+pub(crate) enum Expired {
+    /// That of the other side.
+    #[error("certificate expired on {date}; renew it")]
+    Remote { date: String },
+    /// That of this side, as the other reports it.
+    #[error("it has expired or is not valid yet")]
+    Local,
+}
 
-/// The words for a certificate of this side that the other has found outdated.
-pub(crate) const REJECTED_AS_EXPIRED: &str = "it has expired or is not valid yet";
+impl Expired {
+    fn at(time: UnixTime) -> Self {
+        Self::Remote {
+            date: super::validity::show(time),
+        }
+    }
+
+    fn heading(&self) -> &'static str {
+        match self {
+            Self::Remote { .. } => "invalid peer certificate",
+            Self::Local => "the other side rejected our certificate",
+        }
+    }
+}
 
 pub(super) const IS_CA: &str = "it is marked as a CA (CA:TRUE), which is accepted only for a self-signed certificate \
     that is itself in the CA file";
@@ -80,6 +105,9 @@ fn classify(error: &Error) -> TlsError {
         Error::InvalidCertificate(
             error @ (CertificateError::UnknownIssuer | CertificateError::BadSignature),
         ) => TlsError::UnknownCa(describe_certificate(error)),
+        Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
+            TlsError::Expired(Expired::at(*not_after))
+        }
         Error::InvalidCertificate(error) => {
             TlsError::InvalidCertificate(describe_certificate(error))
         }
@@ -102,15 +130,13 @@ fn classify(error: &Error) -> TlsError {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library's enum is open")]
 fn describe_certificate(error: &CertificateError) -> String {
     use CertificateError as E;
-    let date = |time: &tokio_rustls::rustls::pki_types::UnixTime| super::validity::show(*time);
+    let date = |time: &UnixTime| super::validity::show(*time);
     match error {
         E::UnknownIssuer => UNKNOWN_CA.to_owned(),
         E::BadSignature => {
             format!("{UNKNOWN_CA} with the name of a trusted one, or by an RSA key below 2048 bits")
         }
-        E::ExpiredContext { not_after, .. } => {
-            format!("{EXPIRED} {}; renew it", date(not_after))
-        }
+        E::ExpiredContext { not_after, .. } => Expired::at(*not_after).to_string(),
         E::NotValidYetContext { not_before, .. } => {
             format!(
                 "it is not valid before {}; check the clocks",
@@ -165,7 +191,7 @@ fn classify_alert(alert: AlertDescription) -> TlsError {
     let reason = match alert {
         A::CertificateRequired => return TlsError::CertificateRequired,
         A::UnknownCA => "it must be signed by a CA in that side's CA file".to_owned(),
-        A::CertificateExpired => REJECTED_AS_EXPIRED.to_owned(),
+        A::CertificateExpired => return TlsError::Expired(Expired::Local),
         A::CertificateRevoked => "it is revoked".to_owned(),
         A::UnsupportedCertificate => describe_certificate(&CertificateError::InvalidPurpose),
         A::DecryptError => with_remedy(&format!(

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{io, iter};
 
-use super::explain::TlsError;
+use super::explain::{Expired, TlsError};
 use crate::cluster::Address;
 
 /// The number of servers that are remembered; the oldest failure makes room.
@@ -30,6 +30,20 @@ impl TlsFailures {
             failures.push_front((server.clone(), cause.clone()));
             failures.truncate(SERVERS_MAX);
         }
+    }
+
+    /// Clears the record of `server`, so that it does not explain a later failure.
+    pub(crate) fn forget(&self, server: &Address) {
+        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|(failed, _)| failed != server);
+    }
+
+    /// Returns the expiry with which the last failed connection to `server` ended.
+    pub(crate) fn last_expiry(&self, server: &Address) -> Option<Expired> {
+        let TlsError::Expired(expired) = self.last(server)? else {
+            return None;
+        };
+        Some(expired)
     }
 
     /// Returns the TLS error with which the last failed connection to `server` ended.

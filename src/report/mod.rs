@@ -78,6 +78,9 @@ pub(crate) struct Item {
     /// The index up to which a hook has handled changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
+    /// Whether the check of a drained service fails.
+    #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
+    pub(crate) is_failing: Option<bool>,
 }
 
 /// The statuses of one process, or of one host.
@@ -170,6 +173,7 @@ impl Item {
             detail: String::new(),
             key: None,
             index: None,
+            is_failing: None,
         }
     }
 

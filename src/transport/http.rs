@@ -73,6 +73,8 @@ pub async fn request(
         let response = connection
             .send(request)
             .await
+            // In TLS 1.3 the verdict on the client's certificate follows the handshake.
+            .inspect_err(|failed| tls.failures.record(to, &failed.error))
             .map_err(|failed| to_failure(&failed.error))?;
         let (head, body) = response.into_parts();
         let body = read_body(body, ANSWER_BYTES_MAX).await?;

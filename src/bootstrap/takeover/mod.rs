@@ -24,13 +24,13 @@ use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
 use super::peer_url::has_listener;
 use crate::backoff::Backoff;
-use crate::cluster::{Address, MemberId, MemberSpec, Permit};
+use crate::cluster::{Address, MemberId, MemberSpec, Permit, RefusalKind};
 use crate::config::{EtcdFiles, MemberConfig};
 use crate::consensus::wall_clock;
 use crate::etcd_data::{self, Content, Directory, Member};
 use crate::host::{Failure, systemd};
+use crate::membership::PeerAccess;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
-use crate::membership::{NOT_EXPECTED, PeerAccess};
 use crate::plural::counted;
 use crate::store::HistoryLimits;
 use crate::wal::{DataDir, Note};
@@ -437,10 +437,11 @@ fn explain_join(failure: &JoinFailure, spec: &MemberSpec) -> String {
     let MemberSpec { name, peer_url, .. } = spec;
     let reason = match failure {
         JoinFailure::Unavailable { reasons, .. } => list_reasons(reasons),
-        // The remedy in that refusal is for a host without data.
-        JoinFailure::Refused { by, refusal } if refusal.to_string().contains(NOT_EXPECTED) => {
+        // The remedy for a missing permit is written for a host without data.
+        JoinFailure::Refused { by, refusal } if refusal.kind() == RefusalKind::Unproved => {
             format!(
-                "the cluster at {by} does not expect this host. To join it without the data here: stop this host, move 'member' and \
+                "the cluster at {by} has refused: {refusal}. If it does not expect this host, that can join only without the \
+             data here: stop this host, move 'member' and \
              'oxetcd' away from its data directory, remove {name} from the cluster if it is listed, run 'etcdctl member add \
              {name} --peer-urls {peer_url}', and start with initial-cluster-state=existing"
             )

@@ -14,6 +14,14 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// etcd's text for a request that was refused before it was proposed.
 const NO_LEADER: &str = "etcdserver: no leader";
 
+/// The beginnings of etcd's texts for a missing quorum.
+const NO_QUORUM: [&str; 4] = [
+    NO_LEADER,
+    "etcdserver: leader changed",
+    "etcdserver: request timed out",
+    "context deadline exceeded",
+];
+
 /// etcd's text for a missing token.
 const NO_USER: &str = "etcdserver: user name is empty";
 
@@ -129,6 +137,13 @@ impl Error {
             ),
             Self::NotServed(_) | Self::Compacted(_) | Self::Replaced(_) => false,
         }
+    }
+
+    /// Returns whether the member refused the request as it does without a quorum.
+    pub(crate) fn may_lack_quorum(&self) -> bool {
+        NO_QUORUM
+            .iter()
+            .any(|text| self.message().starts_with(text))
     }
 
     /// Returns whether a new token may help.

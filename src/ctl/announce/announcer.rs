@@ -112,7 +112,10 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                                 Health::Failing(reason) => reason.to_string(),
                                 Health::Passing | Health::Unknown => String::new(),
                             };
-                            self.publish(DRAINED, Level::Ok, &detail);
+                            self.publish_item(Item {
+                                is_failing: Some(matches!(health, Health::Failing(_))),
+                                ..self.to_item(DRAINED, Level::Ok, &detail)
+                            });
                         }
                         State::Running(Health::Passing) => self.publish(ANNOUNCED, Level::Ok, ""),
                         State::Running(Health::Failing(reason)) => {
@@ -171,15 +174,24 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         pending().await
     }
 
-    /// Sets the status in the report of this host. A key below `/services/NAME` is listed as NAME.
+    /// Sets the status in the report of this host.
     fn publish(&self, state: &str, level: Level, detail: &str) {
+        self.publish_item(self.to_item(state, level, detail));
+    }
+
+    /// Returns a status of the service. A key below `/services/NAME` is listed as NAME.
+    fn to_item(&self, state: &str, level: Level, detail: &str) -> Item {
         let key = self.entry.key;
         let below = key
             .strip_prefix("/services/")
             .and_then(|rest| rest.split_once('/'));
         let item = Item::new(below.map_or(key, |(name, _)| name), state, level);
+        item.with_key(key).with_detail(detail)
+    }
+
+    fn publish_item(&self, item: Item) {
         self.publisher.set(Items {
-            services: vec![item.with_key(key).with_detail(detail)],
+            services: vec![item],
             ..Items::default()
         });
     }

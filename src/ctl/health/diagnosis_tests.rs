@@ -190,12 +190,16 @@ fn memory_is_short_if_much_is_in_use_or_there_is_no_quota() {
 
 #[test]
 fn an_expiry_comes_first_and_is_no_reason_to_remove_or_recover() {
-    let expired = "invalid peer certificate: certificate expired on 2026-01-01T00:00:00Z; renew it";
-    let all = [
-        answered("n1", Ok(GOOD)),
-        answered("n2", Err(expired)),
-        answered("n3", Err(expired)),
-    ];
+    let date = String::from("2026-01-01T00:00:00Z");
+    let absence = Absence::Expired(
+        String::from("no handshake"),
+        crate::net::explain::Expired::Remote { date },
+    );
+    let expired = |name| Answered {
+        answer: Err(absence.clone()),
+        ..answered(name, Ok(GOOD))
+    };
+    let all = [answered("n1", Ok(GOOD)), expired("n2"), expired("n3")];
     for (has_quorum, level) in [(true, Level::Warning), (false, Level::Problem)] {
         let findings = super::diagnose(&all, Vec::new(), has_quorum);
         assert_eq!(

@@ -6,11 +6,11 @@ use jiff::Timestamp;
 
 use super::finding::{Finding, Level, finding};
 use super::metrics::Metrics;
-use super::survey::Answered;
+use super::survey::{Absence, Answered};
 use crate::client::Request;
 use crate::ctl::session::Session;
 use crate::net::Expiry;
-use crate::net::explain::{EXPIRED, REJECTED_AS_EXPIRED};
+use crate::net::explain::Expired;
 use crate::plural::counted;
 
 /// The name of the check.
@@ -75,25 +75,19 @@ async fn check_endpoint(session: &Session) -> Vec<Finding> {
 /// Checks the certificates of a member, by its metrics, or by the handshake that has kept them from us.
 pub(super) fn check_member(one: &Answered) -> Vec<Finding> {
     let name = &one.member.name;
-    let cause = match &one.answer {
-        Ok(report) => return check_ports(name, &report.metrics, MEMBER_ADVICE),
-        Err(absence) => absence.to_string(),
-    };
-    let date = cause
-        .split_once(EXPIRED)
-        .and_then(|(_, rest)| rest.split_once(';'));
-    Vec::from_iter(date.map(|(date, _)| {
-        let text = format!("{name}: its certificate has expired, on{date}");
-        finding(Level::Problem, CHECK, text, MEMBER_ADVICE)
-    }))
+    match &one.answer {
+        Ok(report) => check_ports(name, &report.metrics, MEMBER_ADVICE),
+        Err(Absence::Expired(_, Expired::Remote { date })) => {
+            let text = format!("{name}: its certificate has expired, on {date}");
+            vec![finding(Level::Problem, CHECK, text, MEMBER_ADVICE)]
+        }
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Returns whether a member has not responded because its certificate or ours has expired.
 pub(super) fn is_cause(one: &Answered) -> bool {
-    one.answer.as_ref().is_err_and(|absence| {
-        let cause = absence.to_string();
-        cause.contains(EXPIRED) || cause.contains(REJECTED_AS_EXPIRED)
-    })
+    matches!(one.answer, Err(Absence::Expired(..)))
 }
 
 /// Checks the certificate and the CA of a server that expire first, by that server's clock.

@@ -15,6 +15,7 @@ use crate::ctl::cluster::members::{self, Member};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, PORT};
 use crate::membership::status::MemberStatus;
+use crate::net::explain::Expired;
 
 /// The timeout for the response of one member.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,6 +64,9 @@ pub(crate) enum Route {
 pub(crate) enum Absence {
     #[error("{0}")]
     Unreachable(String),
+    /// It is unreachable because a certificate has expired.
+    #[error("{0}")]
+    Expired(String, Expired),
     /// Another cluster responds at its address.
     #[error("{0}")]
     Foreign(String),
@@ -72,6 +76,13 @@ pub(crate) enum Absence {
 }
 
 impl Absence {
+    fn new(cause: String, expired: Option<Expired>) -> Self {
+        match expired {
+            Some(expired) => Self::Expired(cause, expired),
+            None => Self::Unreachable(cause),
+        }
+    }
+
     /// Returns whether the member itself did not respond.
     pub(crate) fn is_absent(&self) -> bool {
         !matches!(self, Self::Unsupported(_))
@@ -81,7 +92,7 @@ impl Absence {
     pub(crate) fn state(&self) -> &'static str {
         match self {
             Self::Foreign(_) => "other cluster",
-            Self::Unreachable(_) | Self::Unsupported(_) => "no answer",
+            Self::Unreachable(_) | Self::Expired(..) | Self::Unsupported(_) => "no answer",
         }
     }
 }
@@ -176,10 +187,17 @@ async fn ask(session: &Session, member: &Member) -> Result<Report, Absence> {
     {
         routes.reverse();
     }
-    let (mut causes, mut can_relay) = (Vec::new(), true);
+    let (mut causes, mut can_relay, mut expired) = (Vec::new(), true, None);
     for route in routes {
         match report(session, member, route).await {
             Err(Absence::Unreachable(cause)) => causes.push(cause),
+            Err(Absence::Expired(cause, found)) => {
+                causes.push(cause);
+                // The member's own certificate says more about it.
+                expired = expired
+                    .filter(|known| *known != Expired::Local)
+                    .or(Some(found));
+            }
             Err(Absence::Unsupported(_)) if route == Route::Relayed => can_relay = false,
             decided => return decided,
         }
@@ -187,7 +205,7 @@ async fn ask(session: &Session, member: &Member) -> Result<Report, Absence> {
     if !can_relay && let Some(report) = summary(session, member).await {
         return Ok(report);
     }
-    Err(Absence::Unreachable(causes.join(", ")))
+    Err(Absence::new(causes.join(", "), expired))
 }
 
 async fn report(session: &Session, member: &Member, route: Route) -> Result<Report, Absence> {
@@ -240,7 +258,12 @@ async fn get(session: &Session, address: &Address, path: &str) -> Result<Answer,
         timeout: Some(TIMEOUT),
         ..Request::page(path)
     };
-    let response = send(&client, &request).await;
+    let failures = &session.tls().failures;
+    failures.forget(address);
+    let response = match send(&client, &request).await {
+        Err(Absence::Unreachable(cause)) => Err(Absence::new(cause, failures.last_expiry(address))),
+        response => response,
+    };
     match (client.cluster_id(), session.client.cluster_id()) {
         (Some(other), Some(own)) if other != own => {
             let url = address.url();
@@ -267,7 +290,10 @@ async fn send(client: &Client, request: &Request) -> Result<Answer, Absence> {
         (503, _) if response.is_oxetcd || json.is_object() => Ok(response),
         (404, _) => Err(Absence::Unsupported(path.clone())),
         (409, Some(message)) => Err(Absence::Foreign(message.to_owned())),
-        (502, Some(message)) => Err(Absence::Unreachable(message.to_owned())),
+        (502, Some(message)) => {
+            let expired = serde_json::from_value(json["expired"].clone());
+            Err(Absence::new(message.to_owned(), expired.ok()))
+        }
         (status, _) => Err(Absence::Unreachable(format!(
             "{path}: response with status {status}"
         ))),

@@ -242,7 +242,8 @@ impl Reboot {
     /// drain of an attempt that has just given the lock back.
     fn note_services(&mut self, items: &Items) -> Result<(), Exit> {
         let mut healthy = items.services.clone();
-        healthy.retain(|service| service.detail.is_empty());
+        // Announcers and daemons of 0.2.0 lack the field, and have a detail only for a failure.
+        healthy.retain(|service| !service.is_failing.unwrap_or(!service.detail.is_empty()));
         self.save(|pending| {
             pending
                 .services

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::client::{Cause, Error};
 use crate::cluster::Address;
 use crate::ctl::Exit;
-use crate::net::explain::TlsError;
+use crate::net::explain::{Expired, TlsError};
 use crate::net::tls::Connector;
 use crate::net::{ConnectError, ConnectOptions, connect};
 
@@ -120,6 +120,18 @@ async fn serves_tls(member: &Address, tls: &Connector) -> bool {
 
 /// Describes a failed TLS connection, whose own message is `original`.
 fn describe_tls(member: &Address, error: Option<TlsError>, original: &str) -> Reason {
+    let invalid = |why| {
+        (
+            format!("the server's certificate is not valid: {why}"),
+            true,
+        )
+    };
+    let rejected = |why| {
+        (
+            format!("the server rejected the client certificate (--cert-file): {why}"),
+            true,
+        )
+    };
     let (text, is_certificate) = match error {
         Some(TlsError::UnknownCa(why)) => (
             format!(
@@ -127,14 +139,10 @@ fn describe_tls(member: &Address, error: Option<TlsError>, original: &str) -> Re
             ),
             true,
         ),
-        Some(TlsError::InvalidCertificate(why)) => (
-            format!("the server's certificate is not valid: {why}"),
-            true,
-        ),
-        Some(TlsError::Rejected(why)) => (
-            format!("the server rejected the client certificate (--cert-file): {why}"),
-            true,
-        ),
+        Some(TlsError::InvalidCertificate(why)) => invalid(why),
+        Some(TlsError::Expired(why @ Expired::Remote { .. })) => invalid(why.to_string()),
+        Some(TlsError::Rejected(why)) => rejected(why),
+        Some(TlsError::Expired(why @ Expired::Local)) => rejected(why.to_string()),
         Some(error @ TlsError::CertificateRequired) => {
             (format!("{error}: set --cert-file and --key-file"), true)
         }

@@ -123,6 +123,7 @@ impl Context {
             if is_final || is_late && !is_endless {
                 let mut failure = Failure::from(unreachable::explain_v3(&error, &global.tls).await);
                 if !is_final {
+                    failure.may_lack_quorum = true;
                     failure.reason = format!("{DEADLINE_EXCEEDED}\n{}", failure.reason);
                 }
                 return Err(status.of(failure));

@@ -184,6 +184,7 @@ async fn call_all<'e, C: Call>(
             own,
             status,
             reason: String::new(),
+            may_lack_quorum: last.may_lack_quorum,
         })
     });
     (responses, outcome)

@@ -27,6 +27,8 @@ pub(super) struct Failure {
     pub(super) status: u8,
     /// Its message; empty for none.
     pub(super) reason: String,
+    /// Whether a member has timed out, or has no leader.
+    pub(super) may_lack_quorum: bool,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, Failure>;
@@ -74,6 +76,7 @@ impl From<Exit> for Failure {
             status: exit.code.min(Status::Error as u8),
             reason: exit.reason().to_owned(),
             own: Box::new(exit),
+            may_lack_quorum: false,
         }
     }
 }
@@ -87,6 +90,7 @@ impl From<v3::Error> for Failure {
         };
         Self {
             reason,
+            may_lack_quorum: is_timeout(&error) || error.may_lack_quorum(),
             ..Exit::from(error).into()
         }
     }

@@ -398,6 +398,7 @@ async fn run_command(
         code => Err(Failure {
             own: Box::new(Exit::plain(code, "")),
             status: code,
+            may_lack_quorum: false,
             reason: status.to_string().replace(':', ""),
         }),
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
-use super::failure::{DEADLINE_EXCEEDED, Failure, Status};
+use super::failure::{Failure, Status};
 use super::json::Object;
 use super::print::field;
 use super::report::{Report, format_size};
@@ -119,22 +119,11 @@ fn save(context: &Context, path: &Path) -> Outcome {
 /// Names the way to a backup if the login may have failed for lack of a quorum.
 fn suggest_local(context: &Context, mut failure: Failure) -> Failure {
     const HINT: &str = "\na login needs a quorum; without one, 'ETCDCTL_API=2 etcdctl snapshot save --local' saves what one member has";
-    if context.global.credentials.is_some() && may_lack_quorum(&failure.reason) {
+    if context.global.credentials.is_some() && failure.may_lack_quorum {
         failure.reason += HINT;
         failure.own.message += HINT;
     }
     failure
-}
-
-/// Returns whether an error has one of etcd's texts for a missing quorum. It may also have a path or a host name.
-fn may_lack_quorum(reason: &str) -> bool {
-    let signs = [
-        "etcdserver: no leader",
-        "etcdserver: leader changed",
-        "etcdserver: request timed out",
-        DEADLINE_EXCEEDED,
-    ];
-    signs.iter().any(|sign| reason.contains(sign))
 }
 
 fn invalid<E: Display>(path: &Path) -> impl Fn(E) -> Exit {
@@ -284,15 +273,17 @@ fn is_same_url(first: &str, second: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::may_lack_quorum;
+    use super::{Exit, Failure};
+    use crate::client::v3::Error;
     use crate::service::Refused;
 
     #[test]
     fn only_the_refusals_of_a_member_point_to_the_quorum() {
         for refused in [Refused::NoLeader, Refused::Unanswered] {
-            assert!(may_lack_quorum(tonic::Status::from(refused).message()));
+            let status = tonic::Status::from(refused);
+            let (code, message) = (status.code(), status.message().to_owned());
+            assert!(Failure::from(Error::Status { code, message }).may_lack_quorum);
         }
-        assert!(!may_lack_quorum("cannot write /backups/leader.db"));
-        assert!(!may_lack_quorum("TLS handshake timed out"));
+        assert!(!Failure::from(Exit::usage("cannot write etcdserver: no leader")).may_lack_quorum);
     }
 }

@@ -69,7 +69,11 @@ pub(crate) async fn respond<B>(
     };
     let response = match fetch(api, &member, endpoint).await {
         Ok(response) => response,
-        Err(error) => return reply::bad_gateway(format!("{}: {error}", member.peer_url)),
+        Err(error) => {
+            let address = peer_address(&member.peer_url).ok();
+            let expired = address.and_then(|address| api.member.tls.failures.last_expiry(&address));
+            return reply::bad_gateway(format!("{}: {error}", member.peer_url), expired);
+        }
     };
     let own = api.member.cluster.to_short();
     let cluster = response.headers.get("x-etcd-cluster-id");
@@ -79,7 +83,7 @@ pub(crate) async fn respond<B>(
             reply::refused_member_change(&format!("{url} belongs to cluster {other}, not to {own}"))
         }
         Some(_) => reply::relayed(response),
-        None => reply::bad_gateway(format!("{}: not a member yet", member.peer_url)),
+        None => reply::bad_gateway(format!("{}: not a member yet", member.peer_url), None),
     }
 }
 
@@ -89,6 +93,7 @@ async fn fetch(
     endpoint: MonitoringRoute,
 ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
     let address = peer_address(&member.peer_url)?;
+    api.member.tls.failures.forget(&address);
     let name = if endpoint == MonitoringRoute::Metrics {
         "metrics"
     } else {

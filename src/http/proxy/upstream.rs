@@ -221,7 +221,12 @@ impl Connection {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendError> {
-        let sent = self.http.send(request).await;
+        Self::accept(self.http.send(request).await)
+    }
+
+    fn accept(
+        sent: Result<Response<Incoming>, http::SendError>,
+    ) -> Result<Response<Incoming>, SendError> {
         let response =
             sent.map_err(|failed| SendError::from_http(failed.is_sent, &failed.error))?;
         if response.headers().contains_key(STOP_NOTICE.0) {
@@ -239,16 +244,20 @@ impl Connection {
         self.fetch(request).await
     }
 
-    /// Sends a request of the proxy itself, and reads its short response.
+    /// Sends a request of the proxy itself, and reads its short response. One that is not HTTP is
+    /// [`io::ErrorKind::InvalidData`], as a failed TLS handshake is.
     pub(crate) async fn fetch(
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> io::Result<Response<Bytes>> {
         let fetched = timeout(self.time_limit, async {
-            let (head, body) = self
-                .send(request)
-                .await
-                .map_err(io::Error::other)?
+            let sent = self.http.send(request).await;
+            let kind = match &sent {
+                Err(failed) if failed.error.is_parse() => io::ErrorKind::InvalidData,
+                Ok(_) | Err(_) => io::ErrorKind::Other,
+            };
+            let (head, body) = Self::accept(sent)
+                .map_err(|error| io::Error::new(kind, error))?
                 .into_parts();
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
             let body = body.map_err(io::Error::other)?;

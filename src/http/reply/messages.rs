@@ -11,6 +11,7 @@ use crate::cluster::{Refusal, RefusalKind};
 use crate::http::auth::denied::Denied;
 use crate::http::v2::json;
 use crate::membership::enrolment::Verdict;
+use crate::net::explain::Expired;
 use crate::rollout;
 use crate::service::Refused;
 use crate::service::hosts::HostError;
@@ -152,8 +153,16 @@ pub(in crate::http) fn busy_passwords_message() -> Reply {
 }
 
 /// Reports that another member did not respond.
-pub(in crate::http) fn bad_gateway(why: String) -> Reply {
-    message(StatusCode::BAD_GATEWAY, why)
+pub(in crate::http) fn bad_gateway(why: String, expired: Option<Expired>) -> Reply {
+    let Some(expired) = expired else {
+        return message(StatusCode::BAD_GATEWAY, why);
+    };
+    let body = serde_json::json!({"message": why, "expired": expired});
+    whole(
+        StatusCode::BAD_GATEWAY,
+        JSON,
+        bytes::Bytes::from(format!("{body}\n")),
+    )
 }
 
 /// Returns an error with a message.

@@ -8,7 +8,7 @@ use super::files::add_ca_certificates;
 use super::*;
 use crate::config::TlsFiles;
 use crate::net::authority::Authority;
-use crate::net::explain::{EXPIRED, REJECTED_AS_EXPIRED, io_error};
+use crate::net::explain::{Expired, TlsError, io_error};
 
 fn folder() -> TempDir {
     tempfile::tempdir().expect("a folder")
@@ -167,7 +167,6 @@ fn expire(files: &TlsFiles) {
     std::fs::write(&files.key, key.serialize_pem()).expect("written");
 }
 
-/// `doctor` recognizes an expiry by these words.
 #[tokio::test]
 async fn both_sides_name_an_expiry() {
     let folder = folder();
@@ -177,10 +176,16 @@ async fn both_sides_name_an_expiry() {
     expire(&own);
     let client = Connector::open(Trust::Only(authority.certificate()), Some(own));
     let (called, served) = exchange(&client.expect("good files"), &port, "localhost").await;
-    for (result, words) in [(called, REJECTED_AS_EXPIRED), (served, EXPIRED)] {
-        let error = io_error(result.expect_err("expired")).to_string();
-        assert!(error.contains(words), "{error}");
-    }
+    let [called, served] = [called, served]
+        .map(|result| io_error(result.expect_err("expired")).downcast::<TlsError>());
+    assert!(
+        matches!(called, Ok(TlsError::Expired(Expired::Local))),
+        "{called:?}"
+    );
+    assert!(
+        matches!(served, Ok(TlsError::Expired(Expired::Remote { .. }))),
+        "{served:?}"
+    );
 }
 
 #[test]

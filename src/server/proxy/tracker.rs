@@ -39,8 +39,11 @@ const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
 enum NoRoute {
     #[error("no member is listed or registered")]
     NoAddress,
-    #[error("{}", list_reasons(.0))]
-    Unusable(Vec<(Address, String)>),
+    #[error("{}", list_reasons(.reasons))]
+    Unusable {
+        reasons: Vec<(Address, String)>,
+        has_met_tls: bool,
+    },
 }
 
 /// The background task of a proxy, or of a standby that forwards.
@@ -164,7 +167,15 @@ impl Tracker {
     /// Describes a failed search, with advice for a proxy that has no TLS settings and meets TLS.
     fn explain(&self, fault: &NoRoute) -> String {
         let mut text = self.upstream.name_expiry(fault.to_string());
-        if text.contains("TLS") && !self.has_tls && self.refusal.is_none() && self.leader.is_none()
+        if matches!(
+            fault,
+            NoRoute::Unusable {
+                has_met_tls: true,
+                ..
+            }
+        ) && !self.has_tls
+            && self.refusal.is_none()
+            && self.leader.is_none()
         {
             text.push_str("; if the members run with -tls managed, give this worker a join token");
         }
@@ -260,6 +271,8 @@ struct Search<'a> {
     asked: Vec<Address>,
     leaderless: Option<Route>,
     foreign: Vec<Route>,
+    /// Whether a handshake has failed, or a plain request got a response that is not HTTP.
+    has_met_tls: bool,
     reasons: Vec<(Address, String)>,
 }
 
@@ -280,6 +293,7 @@ impl<'a> Search<'a> {
             asked: Vec::new(),
             leaderless: None,
             foreign: Vec::new(),
+            has_met_tls: false,
             reasons: Vec::new(),
         }
     }
@@ -308,7 +322,10 @@ impl<'a> Search<'a> {
                 Ok(Found::Member(route)) => {
                     self.leaderless = self.leaderless.take().or(Some(route))
                 }
-                Err(reason) => self.reasons.push((address, reason.to_string())),
+                Err(reason) => {
+                    self.has_met_tls |= reason.kind() == io::ErrorKind::InvalidData;
+                    self.reasons.push((address, reason.to_string()));
+                }
             }
         }
     }
@@ -332,7 +349,10 @@ impl<'a> Search<'a> {
             return Err(NoRoute::NoAddress);
         }
         self.reasons.sort();
-        Err(NoRoute::Unusable(self.reasons))
+        Err(NoRoute::Unusable {
+            reasons: self.reasons,
+            has_met_tls: self.has_met_tls,
+        })
     }
 }
 

@@ -6,7 +6,8 @@
 
 use std::fmt;
 
-use data_encoding::BASE64URL_NOPAD;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::{digest, hmac};
 
 use super::hex;
@@ -127,7 +128,7 @@ impl JoinToken {
 
     fn decode(text: &str) -> Option<Self> {
         let (id, data) = text.split_once('.')?;
-        let data = BASE64URL_NOPAD.decode(data.as_bytes()).ok()?;
+        let data = URL_SAFE_NO_PAD.decode(data.as_bytes()).ok()?;
         let (rest, checksum) = data.split_last_chunk::<4>()?;
         let (rest, signature) = rest.split_last_chunk()?;
         let (ca, rest) = rest.split_first_chunk()?;
@@ -147,7 +148,7 @@ impl JoinToken {
     /// Returns its text. Do not log it.
     pub(crate) fn to_text(&self) -> String {
         let id = self.claims.id;
-        let data = BASE64URL_NOPAD.encode(&self.to_bytes()[id.0.len()..]);
+        let data = URL_SAFE_NO_PAD.encode(&self.to_bytes()[id.0.len()..]);
         format!("{PREFIX}{id}.{data}")
     }
 

@@ -9,7 +9,8 @@ use std::marker::PhantomData;
 use std::str::FromStr;
 
 use base64::display::Base64Display;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use base64::{DecodeError, Engine};
 use bytes::Bytes;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde::ser::SerializeMap;
@@ -225,25 +226,33 @@ impl Visitor<'_> for Input<Bytes> {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Bytes, E> {
-        let decoded = BASE64.decode(text.as_bytes());
-        let invalid = |error: data_encoding::DecodeError| {
-            E::custom(format_args!(
-                "illegal base64 data at input byte {}",
-                error.position
-            ))
+        let unwrapped = || text.replace(['\r', '\n'], "");
+        let decoded = BASE64.decode(text).or_else(|_| BASE64.decode(unwrapped()));
+        let invalid = |error| {
+            let offset = if let DecodeError::InvalidByte(offset, _) = error {
+                offset
+            } else {
+                unwrapped().len() / 4 * 4
+            };
+            let mut symbols = text
+                .bytes()
+                .enumerate()
+                .filter(|(_, byte)| !b"\r\n".contains(byte));
+            let position = symbols
+                .nth(offset)
+                .map_or(text.len(), |(position, _)| position);
+            E::custom(format_args!("illegal base64 data at input byte {position}"))
         };
         decoded.map(Bytes::from).map_err(invalid)
     }
 }
 
-/// Base64 as Go reads it, with the line breaks that the program `base64` adds. Without the padding and the one alphabet,
+/// Base64 as Go reads it, which also skips line breaks. Without the padding and the one alphabet,
 /// most keys that a user forgot to encode would pass.
-static BASE64: std::sync::LazyLock<data_encoding::Encoding> = std::sync::LazyLock::new(|| {
-    let mut specification = data_encoding::BASE64.specification();
-    specification.check_trailing_bits = false;
-    specification.ignore.push_str("\r\n");
-    specification.encoding().unwrap_or(data_encoding::BASE64)
-});
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
+);
 
 /// Implements [`Value`] for types that are written as serde writes them.
 macro_rules! plain {

@@ -1,6 +1,7 @@
 //! The bytes of the requests.
 
-use data_encoding::BASE64;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 
 use super::{Plan, Workload};
 
@@ -20,7 +21,7 @@ impl Requests {
     /// The requests of client number `number`.
     pub(super) fn new(plan: &Plan, credentials: Option<&(String, String)>, number: usize) -> Self {
         let authorization = credentials.map(|(name, password)| {
-            let encoded = BASE64.encode(format!("{name}:{password}").as_bytes());
+            let encoded = STANDARD.encode(format!("{name}:{password}").as_bytes());
             let members = plan.members.iter().map(ToString::to_string).collect();
             (format!("Authorization: Basic {encoded}\r\n"), members)
         });

@@ -8,7 +8,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use data_encoding::BASE64;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::backup;
@@ -170,7 +171,7 @@ impl Entry {
             ));
         }
         Ok(Self::File {
-            base64: BASE64.encode(&output::read_file(&path)?),
+            base64: STANDARD.encode(output::read_file(&path)?),
             mode: found.mode() & MODE_BITS,
             user: found.uid(),
             group: found.gid(),
@@ -194,7 +195,9 @@ impl Entry {
                 group,
                 extended,
             } => {
-                let content = BASE64.decode(base64.as_bytes()).map_err(io::Error::other)?;
+                let content = STANDARD
+                    .decode(base64.as_bytes())
+                    .map_err(io::Error::other)?;
                 let (user, group) = (Some(*user), Some(*group));
                 let attributes = Attributes {
                     mode: *mode,
@@ -217,7 +220,7 @@ impl Entry {
         let Self::File { base64, .. } = self else {
             return false;
         };
-        let content = BASE64.decode(base64.as_bytes());
+        let content = STANDARD.decode(base64.as_bytes());
         content.is_ok_and(|content| digest([&content[..]]) == expected)
     }
 

@@ -109,6 +109,8 @@ pub struct Client {
     has_left_cluster: AtomicBool,
     /// Whether requests are repeated during an outage of a proxy.
     is_patient: bool,
+    /// Whether the last response was about such an outage.
+    has_proxy_outage: AtomicBool,
     /// The addresses that are known to be reverse proxies.
     proxies: Mutex<Vec<Address>>,
     last_refusal: Mutex<Option<Refusal>>,
@@ -133,6 +135,7 @@ impl Client {
             is_local: AtomicBool::new(false),
             has_left_cluster: AtomicBool::new(false),
             is_patient: false,
+            has_proxy_outage: AtomicBool::new(false),
             proxies: Mutex::default(),
             last_refusal: Mutex::default(),
             credential_source: Mutex::default(),
@@ -433,7 +436,9 @@ impl Client {
         self.note_refusal(&response);
         self.note_proxy(&responder, &response);
         let answer = Answer::new(responder, response);
-        if !answer.is_proxy_outage() {
+        let is_outage = answer.is_proxy_outage();
+        self.has_proxy_outage.store(is_outage, Ordering::Relaxed);
+        if !is_outage {
             self.server_deduplicates
                 .store(answer.is_oxetcd, Ordering::Relaxed);
         }

@@ -1,5 +1,6 @@
 //! Members behind a reverse proxy, which replaces headers, may buffer streams, and has outages of its own.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::response::Response;
@@ -30,6 +31,11 @@ impl Client {
     /// Repeats requests during an outage of a proxy. Only for a command whose writes may be applied twice.
     pub(crate) fn with_patience(self, is_patient: bool) -> Self {
         Self { is_patient, ..self }
+    }
+
+    /// Returns whether a caller with timeouts of its own should go on after `elapsed`, since a proxy has an outage.
+    pub(crate) fn is_awaiting_proxy(&self, elapsed: Duration) -> bool {
+        self.has_proxy_outage.load(Ordering::Relaxed) && elapsed < PATIENCE
     }
 
     /// Makes an attempt; if the client is patient, again while its result `is_outage`.

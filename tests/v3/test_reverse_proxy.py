@@ -114,7 +114,7 @@ def test_locks_are_released_and_passed_on(machine, folder):
     assert request(machine.host.as_root(), "POST", "/v2/keys/job", "value=gap")[0] == 201
     jobs.append(machine.start("lock", "/job", *JOB))
     wait_for(lambda: len(machine.read_node("/job")["nodes"]) == 3, "it is queued")
-    with machine.outage("GET /v2/keys/job\n"):
+    with machine.outage("GET /v2/keys/job"):
         machine.host.ctl("rm", next(node["key"] for node in machine.read_node("/job")["nodes"] if node["value"] == "gap"))
     with machine.outage("DELETE /v2/keys/job/", "POST /v3/"):
         (folder / "end").touch()

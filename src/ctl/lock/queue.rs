@@ -1,5 +1,6 @@
 //! The node of this process in a lock's queue.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -296,7 +297,12 @@ impl<'c> QueueNode<'c> {
                 None => is_removed,
             }
         };
-        if timeout(RELEASE_TIMEOUT, removing).await != Some(true) {
+        let (started, mut removing) = (now(), pin!(removing));
+        let mut removed = timeout(RELEASE_TIMEOUT, &mut removing).await;
+        while removed.is_none() && self.client.is_awaiting_proxy(now() - started) {
+            removed = timeout(RELEASE_TIMEOUT, &mut removing).await;
+        }
+        if removed != Some(true) {
             let left = self.deadline.saturating_sub(now());
             stderr::line(format_args!(
                 "etcdctl: cannot release the lock {}; it expires within {} s",

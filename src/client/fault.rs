@@ -76,3 +76,8 @@ impl v3::Error {
         }
     }
 }
+
+/// Returns whether a status is one with which a proxy reports a rate limit, or that it has no member.
+pub(super) fn is_proxy_outage(status: u16) -> bool {
+    matches!(status, 429 | 502..=504)
+}

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::fault::is_proxy_outage;
 use super::response::Response;
 use super::sync::lock;
 use super::{Answer, Client};
@@ -14,11 +15,6 @@ use crate::net::http::OWN_SERVER;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
-
-/// Returns whether a status is one with which a proxy reports a rate limit, or that it has no member.
-pub(super) fn is_proxy_outage(status: u16) -> bool {
-    matches!(status, 429 | 502..=504)
-}
 
 impl Answer {
     /// Returns whether a proxy has sent it in place of a member, whose errors are JSON.

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::error::Cause;
-use super::proxied::is_proxy_outage;
+use super::fault::is_proxy_outage;
 use super::{Client, Error, Request, Step};
 use crate::cluster::Address;
 

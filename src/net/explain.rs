@@ -2,7 +2,6 @@
 
 use std::io;
 
-use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
@@ -33,8 +32,7 @@ pub(crate) enum TlsError {
 const UNKNOWN_CA: &str = "it is signed by an unknown CA";
 
 /// The expiry that has failed a handshake. A relaying member passes it on to `doctor`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(tag = "certificate", rename_all = "lowercase")]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Expired {
     /// That of the other side.
     #[error("certificate expired on {date}; renew it")]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::error::{Error, parse, parse_line};
 use super::table::{Call, Failed, to_request, within};
-use crate::client::proxied::is_proxy_outage;
+use crate::client::fault::is_proxy_outage;
 use crate::client::request::RESPONSE_TIMEOUT;
 use crate::client::{self, Client, Step};
 use crate::cluster::Address;

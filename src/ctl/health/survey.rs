@@ -291,8 +291,15 @@ async fn send(client: &Client, request: &Request) -> Result<Answer, Absence> {
         (404, _) => Err(Absence::Unsupported(path.clone())),
         (409, Some(message)) => Err(Absence::Foreign(message.to_owned())),
         (502, Some(message)) => {
-            let expired = serde_json::from_value(json["expired"].clone());
-            Err(Absence::new(message.to_owned(), expired.ok()))
+            let expired = json
+                .get("expired")
+                .map(|expired| match expired["date"].as_str() {
+                    Some(date) => Expired::Remote {
+                        date: date.to_owned(),
+                    },
+                    None => Expired::Local,
+                });
+            Err(Absence::new(message.to_owned(), expired))
         }
         (status, _) => Err(Absence::Unreachable(format!(
             "{path}: response with status {status}"

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::{now, sleep_until, timeout};
+use super::rival::queued;
 use super::{Contender, LockError, Rivals, Turn};
 use crate::client::error_code::{COMPARE_FAILED, NOT_FOUND};
 use crate::client::{self, Client, Delete, Error, Fault, Get, Node, Put, Request};
@@ -25,7 +26,7 @@ const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout of one attempt: longer than a member waits for a leader.
-pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout of the release; after it the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -323,17 +324,6 @@ fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
     queued(nodes)
         .filter(|node| node.created_index < index)
         .max_by_key(|node| node.created_index)
-}
-
-/// Returns the nodes that hold or wait for the lock: the keys with in-order names.
-pub(super) fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
-    let is_in_order = |node: &Node| {
-        let name = node.key.rsplit('/').next().unwrap_or_default();
-        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    nodes
-        .iter()
-        .filter(move |node| !node.dir && is_in_order(node))
 }
 
 /// Wait until a key may be gone; the caller checks it.

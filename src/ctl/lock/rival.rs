@@ -8,18 +8,20 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::queue::{ATTEMPT_TIMEOUT, queued};
 use super::tie::{Contender, Turn};
 use crate::backoff::Backoff;
 use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::v3::{self, is_etcd_3, prefix_end};
-use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Request, clean_key};
+use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};
 use crate::hook::Api;
 use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 
 /// The delays between reads. Only the first contender of a queue reads, and only while both keyspaces are in use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+
+/// The timeout for reading the queues: longer than a member waits for a leader.
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The consecutive failed reads after which the failure is reported.
 const FAILURES_MAX: u32 = 5;
@@ -140,7 +142,7 @@ impl Rivals {
                 Api::V3 => read_v2(&self.client, &self.name).await,
             }
         };
-        let read = timeout(ATTEMPT_TIMEOUT, Box::pin(reading)).await;
+        let read = timeout(READ_TIMEOUT, Box::pin(reading)).await;
         read.unwrap_or_else(|_| Err(Unread::Unavailable(String::from("no response"))))
     }
 }
@@ -269,4 +271,15 @@ pub(in crate::ctl) fn end_of(prefix: &Bytes, order: SortOrder) -> RangeRequest {
         sort_order: order as i32,
         ..RangeRequest::default()
     }
+}
+
+/// Returns the nodes that hold or wait for the lock: the keys with in-order names.
+pub(super) fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+    let is_in_order = |node: &Node| {
+        let name = node.key.rsplit('/').next().unwrap_or_default();
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    nodes
+        .iter()
+        .filter(move |node| !node.dir && is_in_order(node))
 }

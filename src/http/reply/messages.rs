@@ -154,8 +154,12 @@ pub(in crate::http) fn busy_passwords_message() -> Reply {
 
 /// Reports that another member did not respond.
 pub(in crate::http) fn bad_gateway(why: String, expired: Option<Expired>) -> Reply {
-    let Some(expired) = expired else {
-        return message(StatusCode::BAD_GATEWAY, why);
+    let expired = match expired {
+        None => return message(StatusCode::BAD_GATEWAY, why),
+        Some(Expired::Local) => serde_json::json!({"certificate": "local"}),
+        Some(Expired::Remote { date }) => {
+            serde_json::json!({"certificate": "remote", "date": date})
+        }
     };
     let body = serde_json::json!({"message": why, "expired": expired});
     whole(

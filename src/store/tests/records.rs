@@ -89,7 +89,8 @@ fn records_need_cluster_version_4() {
 
 #[test]
 fn records_are_in_the_hash_keep_their_bytes_and_move_no_index() {
-    let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+    let mut store = Store::new(HistoryLimits::default());
+    store.upgrade(crate::cluster::ClusterVersion::V4);
     let indices = (store.index(), store.keyspace().revision());
     for change in all_changes() {
         let hash = store.hash();

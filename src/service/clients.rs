@@ -2,8 +2,8 @@
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::Service;
-use super::hosts::{HostError, unix_time};
+use super::hosts::HostError;
+use super::{Service, unix_time};
 use crate::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, KeyId, Terms};
 use crate::cluster::join_token::P256Key;
 use crate::membership::enrolment::Issued;

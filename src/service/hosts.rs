@@ -9,14 +9,14 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::last_use::Uses;
-use super::{Refused, Service};
+use super::{Refused, Service, unix_time};
 use crate::access::hosts::{
     Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity,
 };
 use crate::access::{Principal, ROOT};
 use crate::cluster::ClusterVersion;
 use crate::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
-use crate::consensus::{Role, wall_clock};
+use crate::consensus::Role;
 use crate::membership::Administration;
 use crate::membership::enrolment::TokenState;
 use crate::membership::presence::{KEYS_MAX, Presence};
@@ -44,6 +44,9 @@ const UPDATES: Rate = Rate {
 
 /// The longest time between the loss of a key's rights and the end of its connections. Its requests fail at once.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
+
+/// The longest wait for an enrolment that another member has just committed.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of managed TLS that is not replicated.
 pub(super) struct Registrar {
@@ -520,11 +523,6 @@ impl Service {
     pub(super) fn registrar(&self) -> Result<&Registrar, HostRefusal> {
         self.registrar.as_ref().ok_or(HostRefusal::NotManaged)
     }
-}
-
-/// Returns the seconds since 1970.
-pub(crate) fn unix_time() -> u64 {
-    wall_clock().as_nanos() / 1_000_000_000
 }
 
 #[cfg(test)]

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Service;
-use super::hosts::unix_time;
+use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
 
 /// The shortest time between two log entries of a member.

@@ -36,9 +36,9 @@ pub(crate) use watch::{Watch, WatchRequest, WatchStart};
 
 use crate::access::{self, Rules};
 use crate::config::V3Limits;
-use crate::consensus::Handle;
 use crate::consensus::input::DriverHealth;
 pub(crate) use crate::consensus::{AppliedState, Position, Refused};
+use crate::consensus::{Handle, wall_clock};
 use crate::membership::Administration;
 use crate::net::managed::MemberTls;
 use crate::store::{self, ClusterTime, WallTime};
@@ -179,4 +179,9 @@ impl Service {
     pub(crate) fn open_watches(&self) -> u64 {
         self.watches.load(Ordering::Relaxed)
     }
+}
+
+/// Returns the seconds since 1970.
+pub(crate) fn unix_time() -> u64 {
+    wall_clock().as_nanos() / 1_000_000_000
 }

@@ -9,7 +9,7 @@ use super::finding::{Finding, Level, finding};
 use super::survey::Survey;
 use crate::access::ROOT;
 use crate::ctl::Exit;
-use crate::ctl::security::{host, role};
+use crate::ctl::security::{host_api, role};
 use crate::ctl::session::Session;
 use crate::membership::enrolment::ListedHost;
 
@@ -32,7 +32,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
     }
     let mut findings = Vec::new();
     // A member without managed TLS may have disabled it.
-    if matches!(host::has_access_control(session).await, Ok(false)) {
+    if matches!(host_api::has_access_control(session).await, Ok(false)) {
         let text = "access control is disabled, so members with -tls managed serve no host, and the others serve everybody";
         findings.push(finding(
             Level::Problem,
@@ -156,7 +156,7 @@ fn check_expiry(host: &ListedHost) -> Option<Finding> {
 async fn list_hosts_and_roles(
     session: &Session,
 ) -> Result<Option<(Vec<ListedHost>, Vec<String>)>, Exit> {
-    let Some(list) = host::list_if_allowed(session).await? else {
+    let Some(list) = host_api::list_if_allowed(session).await? else {
         return Ok(None);
     };
     Ok(Some((list.hosts, role::list_names(session).await?)))

@@ -2,16 +2,14 @@
 
 use clap::{ArgMatches, Command};
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::host_api::{list, send};
 use super::{auth, host_add, host_print};
 use crate::access::hosts::check_name;
-use crate::client::Answer;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, drain, fleet, session};
-use crate::membership::enrolment::{HostList, Issued, Verdict};
-
-const UNAUTHORIZED: u16 = 401;
+use crate::membership::enrolment::Issued;
 
 /// Returns the command line.
 pub(crate) fn command() -> Command {
@@ -95,53 +93,6 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     })
 }
 
-/// Fetches the enrolled hosts.
-pub(in crate::ctl) async fn list(session: &Session) -> Result<HostList, Exit> {
-    auth::parse(&send(session, Method::GET, "hosts", None).await?)
-}
-
-/// Fetches the enrolled hosts; none if the caller may not list them.
-pub(in crate::ctl) async fn list_if_allowed(session: &Session) -> Result<Option<HostList>, Exit> {
-    let answer = auth::request(session, Method::GET, "hosts", None).await?;
-    (answer.status != UNAUTHORIZED)
-        .then(|| auth::parse(&expect(answer)?))
-        .transpose()
-}
-
-/// Fetches whether access control is enabled.
-pub(in crate::ctl) async fn has_access_control(session: &Session) -> Result<bool, Exit> {
-    let state: Value = auth::parse(&send(session, Method::GET, "auth/enable", None).await?)?;
-    Ok(state["enabled"] == true)
-}
-
-/// Sends a request to `path` below `/v2`, and fails unless it succeeds.
-pub(super) async fn send(
-    session: &Session,
-    method: Method,
-    path: &str,
-    json: Option<Value>,
-) -> Result<Answer, Exit> {
-    expect(auth::request(session, method, path, json).await?)
-}
-
-/// Fails unless a request has succeeded.
-pub(super) fn expect(answer: Answer) -> Result<Answer, Exit> {
-    if answer.is_success() {
-        return Ok(answer);
-    }
-    let verdict: Verdict = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if answer.status == 404 && verdict.message.is_none() {
-        return Err(Exit::refused(format!(
-            "{}: the release of this member has no records of hosts, or lacks this command: upgrade it, or ask another member",
-            answer.member
-        )));
-    }
-    Err(verdict
-        .message
-        .map_or_else(|| Exit::from_answer(&answer), Exit::refused)
-        .unauthorized_if(answer.status == UNAUTHORIZED))
-}
-
 async fn print_list(session: &Session) -> Result<(), Exit> {
     let list = list(session).await?;
     let text = host_print::format_hosts(&list.hosts, &list.revoked_tokens);
@@ -166,13 +117,6 @@ async fn show(session: &Session, name: &str) -> Result<(), Exit> {
     Ok(session
         .output
         .print_result(&host_print::format_client(client), &json!(client))?)
-}
-
-/// Returns the error for a feature that the member lacks.
-pub(super) fn outdated(feature: &str) -> Exit {
-    Exit::refused(format!(
-        "{feature} needs a member of 0.3.0 or later: upgrade this one, or ask another"
-    ))
 }
 
 async fn revoke(session: &Session, name: &str) -> Result<(), Exit> {

@@ -12,7 +12,7 @@ use serde_json::json;
 use x509_parser::pem::parse_x509_pem;
 
 use super::certificates::{CA, CERTIFICATE, KEY};
-use super::{auth, browser, host};
+use super::{auth, browser, host_api};
 use crate::access::hosts::{HostRefusal, KeyId};
 use crate::cluster::join_token::P256Key;
 use crate::ctl::session::Session;
@@ -39,9 +39,9 @@ struct Files<'a> {
 pub(super) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), Exit> {
     let files = Files::open(Path::new(args::text(matches, "dir").unwrap_or(name)))?;
     let (role, ttl) = (args::text(matches, "role"), matches.get_one("ttl").copied());
-    let list = host::list(session).await?;
+    let list = host_api::list(session).await?;
     if ttl.is_some() && list.tokens.is_none() {
-        return Err(host::outdated("--ttl"));
+        return Err(host_api::outdated("--ttl"));
     }
     let has_key = files.key.is_some() || list.get(name).is_none();
     if matches.get_flag("browser") && !has_key && role.is_none() {
@@ -54,7 +54,9 @@ pub(super) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
             let key = choose_key(known, &files, role.is_some())?.map(|key| key.to_string());
             let role = role.unwrap_or(&known.role).to_owned();
             let client = Some(json!(NewClient { role, key, ttl }));
-            auth::parse(&host::send(session, Method::PUT, &format!("hosts/{name}"), client).await?)?
+            auth::parse(
+                &host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?,
+            )?
         }
         (None, Some(role)) => {
             check_unused(&list, &files)?;
@@ -102,9 +104,9 @@ fn choose_key(
             "{}; to renew a client, leave out --role",
             HostRefusal::NameTaken(name)
         ))),
-        None if known.key_digest.is_none() => {
-            Err(host::outdated("a renewal without the files of the client"))
-        }
+        None if known.key_digest.is_none() => Err(host_api::outdated(
+            "a renewal without the files of the client",
+        )),
         key => Ok(key),
     }
 }
@@ -161,7 +163,7 @@ async fn enrol(
             directory.join(OLD_KEY).display()
         ));
     }
-    auth::parse(&host::expect(answer?)?)
+    auth::parse(&host_api::expect(answer?)?)
 }
 
 impl<'a> Files<'a> {

@@ -5,6 +5,7 @@ mod browser;
 pub(super) mod certificates;
 pub(super) mod host;
 mod host_add;
+pub(super) mod host_api;
 pub(super) mod host_print;
 pub(super) mod role;
 mod role_ranges;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
-use super::{host, role_ranges};
+use super::{host_api, role_ranges};
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, session};
@@ -144,7 +144,7 @@ pub(in crate::ctl) async fn list_names(session: &Session) -> Result<Vec<String>,
 
 /// Names the enrolled hosts that have a role that was removed. Other servers have no list of hosts.
 async fn warn_of_hosts(session: &Session, role: &str) {
-    let hosts = host::list(session).await.into_iter();
+    let hosts = host_api::list(session).await.into_iter();
     let hosts = hosts.flat_map(|list| list.hosts);
     let hosts = hosts.filter(|host| host.role == role && !host.revoked);
     let names: Vec<_> = hosts.map(|host| host.name).collect();

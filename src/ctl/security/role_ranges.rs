@@ -5,7 +5,7 @@ use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
 use super::auth::fail;
-use super::host;
+use super::host_api;
 use crate::access::ranges::KeyRange;
 use crate::client::v3::{self, prefix_end};
 use crate::ctl::session::Session;
@@ -144,7 +144,7 @@ pub(super) async fn complete_revocation(
 }
 
 async fn has_enrolled_hosts(session: &Session) -> bool {
-    (host::list(session).await).is_ok_and(|list| !list.hosts.is_empty())
+    (host_api::list(session).await).is_ok_and(|list| !list.hosts.is_empty())
 }
 
 /// Returns whether a permission allows reading, and writing.

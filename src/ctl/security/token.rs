@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use ring::rand::{SystemRandom, generate};
 use serde_json::json;
 
-use super::{auth, host, host_print};
+use super::{auth, host_api, host_print};
 use crate::access::{Change, Permissions, ROOT, Rules};
 use crate::cluster::join_token::{Claims, JoinToken, ShortId};
 use crate::cluster::secret::Secret;
@@ -133,8 +133,8 @@ fn read_secret(path: &Path) -> Result<Secret, Exit> {
 
 fn list(global: &GlobalOptions) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let tokens = host::list(session).await?.tokens;
-        let tokens = tokens.ok_or_else(|| host::outdated("token list"))?;
+        let tokens = host_api::list(session).await?.tokens;
+        let tokens = tokens.ok_or_else(|| host_api::outdated("token list"))?;
         let text = host_print::format_tokens(&tokens);
         Ok(session
             .output
@@ -148,8 +148,8 @@ fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         .map(ShortId::to_string)
         .unwrap_or_default();
     session::run(global, async |session| {
-        host::send(session, Method::PUT, &format!("tokens/{id}/revoked"), None).await?;
-        let list = host::list(session).await?;
+        host_api::send(session, Method::PUT, &format!("tokens/{id}/revoked"), None).await?;
+        let list = host_api::list(session).await?;
         let (mut hosts, mut tokens) = (list.hosts, list.tokens.iter().flatten());
         let is_known = tokens.any(|token| token.id == id && token.role.is_some())
             || hosts.iter().any(|host| host.token.as_ref() == Some(&id));

@@ -18,10 +18,7 @@ use crate::http::{ApiState, Endpoint, ListenerOptions, Port, Source, v2};
 use crate::membership::enrolment::ENROLMENT_PATH;
 use crate::net::managed::{MemberTls, identify_key};
 use crate::service::Service;
-use crate::service::hosts::HostError;
-
-/// The longest wait for an enrolment that another member has just committed.
-pub(in crate::http) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::service::hosts::{CATCH_UP_TIMEOUT, HostError};
 
 /// The limits of a connection that is not enrolled.
 pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);

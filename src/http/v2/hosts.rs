@@ -15,14 +15,14 @@ use crate::cluster::secret::SECRETS_MAX;
 use crate::http::auth::caller::is_via_proxy;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
-use crate::http::auth::gate::CATCH_UP_TIMEOUT;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
 use crate::membership::enrolment::{
     CheckIn, HostList, Issued, ListedHost, ListedToken, NewClient, Verdict, to_timestamp,
 };
-use crate::service::hosts::{Application, HostError, unix_time};
+use crate::service::hosts::{Application, CATCH_UP_TIMEOUT, HostError};
+use crate::service::unix_time;
 
 /// The limits of a check-in, which needs no rights.
 const CHECK_IN_LIMITS: Limits = Limits {

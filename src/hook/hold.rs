@@ -6,10 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use serde::{Deserialize, Serialize};
-
+use super::PrintLine;
 use super::notify::Notify;
-use super::{PrintLine, status};
+use super::status::{self, Hold};
 use crate::host::atomic_file;
 use crate::user_file::excerpt;
 
@@ -18,19 +17,6 @@ pub(super) const ACCEPT: &str = "accept";
 
 /// The lowest index of a store that was restored or recovered.
 pub(super) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
-
-/// The reason why a hook does not follow its cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hold {
-    /// The id of the cluster; empty if the server has none.
-    cluster: String,
-    /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
-    expected: usize,
-    missing: usize,
-    /// One of the missing keys, for the log: all users can read the status.
-    #[serde(skip)]
-    example: Option<String>,
-}
 
 /// The reason why `hook accept` has failed.
 #[derive(Debug, thiserror::Error)]
@@ -74,24 +60,6 @@ impl Hold {
     /// Returns whether the operator has accepted this cluster for the hook with this state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
-    }
-
-    /// Returns the cause and the remedies.
-    pub(super) fn describe(&self) -> String {
-        let Self {
-            cluster,
-            expected,
-            missing,
-            ..
-        } = self;
-        let keys = if missing == expected {
-            String::from("the keys")
-        } else {
-            format!("{missing} of the {expected} keys")
-        };
-        format!(
-            "the new cluster {cluster} lacks {keys} that the hook has acted on; restore a backup, or run etcdctl hook accept to go on without them"
-        )
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::hold::Hold;
 use crate::plural::counted;
 use crate::report::{DEAD, Item, Items, Level, NOT_RUNNING};
 use serde::{Deserialize, Serialize};
@@ -69,6 +68,19 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
+}
+
+/// The reason why a hook does not follow its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    /// The id of the cluster; empty if the server has none.
+    pub(super) cluster: String,
+    /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
+    pub(super) expected: usize,
+    pub(super) missing: usize,
+    /// One of the missing keys, for the log: all users can read the status.
+    #[serde(skip)]
+    pub(super) example: Option<String>,
 }
 
 /// Consecutive failed attempts.
@@ -244,6 +256,26 @@ impl HookStatus {
             parts.push(counted(self.omitted_keys, "key omitted", "keys omitted"));
         }
         parts.join(", ")
+    }
+}
+
+impl Hold {
+    /// Returns the cause and the remedies.
+    pub(super) fn describe(&self) -> String {
+        let Self {
+            cluster,
+            expected,
+            missing,
+            ..
+        } = self;
+        let keys = if missing == expected {
+            String::from("the keys")
+        } else {
+            format!("{missing} of the {expected} keys")
+        };
+        format!(
+            "the new cluster {cluster} lacks {keys} that the hook has acted on; restore a backup, or run etcdctl hook accept to go on without them"
+        )
     }
 }
 

@@ -6,7 +6,6 @@ use std::io;
 
 use rustix::fs::{self, IFlags, XattrFlags};
 use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
 
 /// The kernel's limit for a value, and for the list of names.
 const BYTES_MAX: usize = 64 << 10;
@@ -20,10 +19,10 @@ const OF_CONTENT: [&str; 3] = ["security.capability", "security.evm", "security.
 const FLAGS: IFlags = IFlags::NOATIME.union(IFlags::SYNC).union(IFlags::NODUMP);
 
 /// The attributes that a file passes on to its replacement.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExtendedAttributes {
-    values: BTreeMap<String, Vec<u8>>,
-    flags: u32,
+    pub(crate) values: BTreeMap<String, Vec<u8>>,
+    pub(crate) flags: u32,
 }
 
 impl ExtendedAttributes {

@@ -44,8 +44,15 @@ enum Entry {
         group: u32,
         /// None from 0.2.0, which also ignores it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        extended: Option<ExtendedAttributes>,
+        extended: Option<StoredAttributes>,
     },
+}
+
+/// The stored form of [`ExtendedAttributes`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredAttributes {
+    values: BTreeMap<String, Vec<u8>>,
+    flags: u32,
 }
 
 impl FileSet {
@@ -175,7 +182,8 @@ impl Entry {
             mode: found.mode() & MODE_BITS,
             user: found.uid(),
             group: found.gid(),
-            extended: output::read_extended(&path)?,
+            extended: output::read_extended(&path)?
+                .map(|ExtendedAttributes { values, flags }| StoredAttributes { values, flags }),
         })
     }
 
@@ -204,9 +212,11 @@ impl Entry {
                     owner: Owner { user, group },
                     chown: Chown::IfPermitted,
                 };
-                let extended = match extended {
-                    None => &output::read_extended(&path)?,
-                    kept @ Some(_) => kept,
+                let extended = match extended.clone() {
+                    None => output::read_extended(&path)?,
+                    Some(StoredAttributes { values, flags }) => {
+                        Some(ExtendedAttributes { values, flags })
+                    }
                 };
                 atomic_file::create_with(&new, &content[..], attributes, extended.as_ref())?;
                 output::install(&new, &path)?;

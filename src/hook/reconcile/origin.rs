@@ -12,7 +12,8 @@ use super::plan::StatePlan;
 use super::record::Record;
 use super::tree::Tree;
 use crate::hook::event::state::replace_file;
-use crate::hook::hold::{Hold, RESTORED_INDEX_MIN};
+use crate::hook::hold::RESTORED_INDEX_MIN;
+use crate::hook::status::Hold;
 
 /// The number of the format.
 const FORMAT: u32 = 1;

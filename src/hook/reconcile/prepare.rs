@@ -11,9 +11,9 @@ use super::output::{Rendered, Signature};
 use super::plan::{FilePlan, StatePlan};
 use super::render::{RenderError, Renderer, check_syntax};
 use super::tree::Tree;
-use crate::hook::hold::Hold;
 use crate::hook::schema::directory::{HookError, read_safe_text};
 use crate::hook::schema::template::TemplateText;
+use crate::hook::status::Hold;
 use crate::rollout::Gap;
 
 /// Permits for the hooks that render at the same time, which bound their memory.

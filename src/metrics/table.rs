@@ -166,6 +166,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_limit_refused_total", Counter, Count, &["port", "resource"], "Clients that were refused because of a limit."),
     row("oxetcd_certificate_expiry_timestamp_seconds", Gauge, Seconds, &["port"], "When the certificate of a port expires, in seconds since 1970."),
     row("oxetcd_ca_expiry_timestamp_seconds", Gauge, Seconds, &["port"], "When the CA in the CA file of a port expires, in seconds since 1970."),
+    row("oxetcd_expired_cas", Gauge, Count, &["port", "certificates"], "CAs in the CA file of a port that have expired, by whether their certificates are accepted or refused."),
     row("oxetcd_ca_info", Gauge, Count, &["id"], "1 for the CA of each secret with -tls managed; otherwise 0, with an empty id."),
 
     row("process_cpu_seconds_total", Counter, Seconds, &[], "Processor time that this process has used."),

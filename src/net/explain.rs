@@ -135,6 +135,7 @@ fn describe_certificate(error: &CertificateError) -> String {
             format!("{UNKNOWN_CA} with the name of a trusted one, or by an RSA key below 2048 bits")
         }
         E::ExpiredContext { not_after, .. } => Expired::at(*not_after).to_string(),
+        E::Expired => "its CA has expired or is not valid yet; renew the CA certificate".to_owned(),
         E::NotValidYetContext { not_before, .. } => {
             format!(
                 "it is not valid before {}; check the clocks",

@@ -7,6 +7,7 @@
 pub(crate) mod authority;
 mod certificate;
 mod connect;
+mod dated;
 pub(crate) mod explain;
 mod generated;
 mod guarded;

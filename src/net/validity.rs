@@ -1,5 +1,7 @@
 //! The validity period of a certificate.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -68,16 +70,43 @@ impl Expiry {
     }
 }
 
+/// Returns the subject and the expiry of each CA in a bundle. Of the certificates of one CA, the latest counts.
+pub(super) fn list_ca_expiries(
+    file: &Path,
+    bundle: &[CertificateDer<'_>],
+) -> Vec<(String, Expiry)> {
+    let mut latest = BTreeMap::new();
+    let issuers = bundle.iter().filter(|one| certificate::may_issue(one));
+    for (_, ca) in issuers.filter_map(|one| parse_x509_certificate(one).ok()) {
+        let end = ca.validity().not_after.timestamp();
+        let known = latest
+            .entry((ca.subject().to_string(), ca.public_key().raw.to_vec()))
+            .or_insert(end);
+        *known = end.max(*known);
+    }
+    latest
+        .into_iter()
+        .filter_map(|((subject, _), end)| Some((subject, Expiry::new(file, end)?)))
+        .collect()
+}
+
+/// Returns the validity period of a certificate; none if it cannot be parsed.
+pub(super) fn read_period(certificate: &CertificateDer<'_>) -> Option<RangeInclusive<UnixTime>> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let [not_before, not_after] = [parsed.validity().not_before, parsed.validity().not_after]
+        .map(|bound| u64::try_from(bound.timestamp()).unwrap_or(0))
+        .map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+    Some(not_before..=not_after)
+}
+
 /// Checks that a certificate is valid at `time`.
 pub(super) fn check(
     certificate: &CertificateDer<'_>,
     time: UnixTime,
 ) -> Result<(), CertificateError> {
-    let (_, parsed) =
-        parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let [not_before, not_after] = [parsed.validity().not_before, parsed.validity().not_after]
-        .map(|bound| u64::try_from(bound.timestamp()).unwrap_or(0))
-        .map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+    let (not_before, not_after) = read_period(certificate)
+        .ok_or(CertificateError::BadEncoding)?
+        .into_inner();
     if time < not_before {
         Err(CertificateError::NotValidYetContext { time, not_before })
     } else if time > not_after {

@@ -188,6 +188,7 @@ async fn supervise(
     mut hangups: signals::Hangups,
     reload: Reload<impl Fn() -> Result<Action, ConfigError>>,
 ) {
+    let mut expired_cas = reload.tls.describe_expired_cas();
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition, &reload.tls).await;
     }
@@ -205,7 +206,8 @@ async fn supervise(
                 Err(stalled) => error!("watchdog: {stalled}"),
             }
         }
-        if expiry_checked.elapsed() >= EXPIRY_INTERVAL {
+        let known = std::mem::replace(&mut expired_cas, reload.tls.describe_expired_cas());
+        if expiry_checked.elapsed() >= EXPIRY_INTERVAL || !expired_cas.is_subset(&known) {
             warn_of_expiry(&reload.tls);
             expiry_checked = Instant::now();
         }

@@ -1,5 +1,6 @@
 //! The TLS of a server: at its two ports, and to other servers.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 
 use jiff::Timestamp;
@@ -171,10 +172,19 @@ impl Tls {
         Timestamp::from_second(first).ok()
     }
 
-    /// A warning for each certificate that has expired, or expires soon.
+    /// A warning for each certificate that has expired or expires soon, and for each expired CA.
     pub fn expiry_warnings(&self) -> Vec<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
-        acceptors.filter_map(Acceptor::expiry_warning).collect()
+        acceptors
+            .filter_map(Acceptor::expiry_warning)
+            .chain(self.describe_expired_cas())
+            .collect()
+    }
+
+    /// Returns a warning for each CA of either port that has expired.
+    pub(super) fn describe_expired_cas(&self) -> BTreeSet<String> {
+        let acceptors = [&self.client, &self.peer].into_iter().flatten();
+        acceptors.flat_map(Acceptor::describe_expired_cas).collect()
     }
 }
 
@@ -245,7 +255,7 @@ pub(super) fn token_directory(config: &MemberConfig) -> Result<Option<TokenDirec
     } else {
         Ok(Connector::default())
     };
-    let tls = tls.map_err(|error| Failure::Options(format!("TLS to {url}: {error}")))?;
+    let tls = tls.map_err(|error| Failure::Options(format!("TLS to {}: {error}", url.service)))?;
     let proxy = config
         .discovery_proxy
         .clone()

@@ -14,8 +14,14 @@ pub struct Authority {
 impl Authority {
     /// Create an authority with the certificate `FOLDER/ca.crt`.
     pub fn new(folder: &Path) -> Self {
+        Self::with_expiry(folder, 4096)
+    }
+
+    /// Creates one whose own certificate expires at the start of `year`.
+    pub fn with_expiry(folder: &Path, year: i32) -> Self {
         fs::create_dir_all(folder).expect("a folder");
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("signed");

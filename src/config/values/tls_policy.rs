@@ -22,6 +22,8 @@ pub(crate) struct TlsPolicy {
     pub(crate) accepts_version_1: bool,
     /// Whether an issuer in the CA file must say that it is one, as Go requires.
     pub(crate) needs_marked_issuers: bool,
+    /// Whether a CA counts only within its validity period, as in Go.
+    pub(crate) checks_ca_dates: bool,
     /// Whether a server's own certificate may stand in the CA file, whoever has issued it, as Go permits.
     pub(crate) pins_servers: bool,
     /// Whether the port has no files, and a generated certificate instead.

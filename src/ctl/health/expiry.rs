@@ -19,6 +19,8 @@ pub(super) const CHECK: &str = "certificates";
 /// The timeout for the metrics of the endpoint.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+const EXPIRED_CAS: &str = "oxetcd_expired_cas";
+
 const MEMBER_ADVICE: &str = "renew it, then on one member at a time: systemctl restart etcd";
 
 const CA_ADVICE: &str = "replace the CA (see docs/security.md): most clients reject an expired one";
@@ -93,7 +95,10 @@ pub(super) fn is_cause(one: &Answered) -> bool {
 /// Checks the certificate and the CA of a server that expire first, by that server's clock.
 fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
     let now = metrics.number_or_0("oxetcd_clock_timestamp_seconds");
-    // Members and etcdctl accept an expired CA, so that is at most a warning.
+    // Only a member with etcd 3's options refuses the certificates of an expired CA.
+    let is_refused = metrics
+        .all(EXPIRED_CAS)
+        .any(|one| one.label("certificates") == "refused");
     let kinds = [
         (
             "certificate",
@@ -104,7 +109,11 @@ fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
         (
             "CA",
             "oxetcd_ca_expiry_timestamp_seconds",
-            Level::Warning,
+            if is_refused {
+                Level::Problem
+            } else {
+                Level::Warning
+            },
             CA_ADVICE,
         ),
     ];
@@ -120,7 +129,22 @@ fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
             );
             Some(finding(level.min(worst), CHECK, text, advice))
         });
-    findings.collect()
+    let trusted = metrics
+        .all(EXPIRED_CAS)
+        .filter(|one| one.number > 0.0 && !is_refused);
+    let trusted = trusted.map(|one| {
+        let text = format!(
+            "{server}: the {} port still accepts the certificates of an expired CA",
+            one.label("port")
+        );
+        finding(
+            Level::Warning,
+            CHECK,
+            text,
+            "renew that CA, or remove it from the CA file; the server's log names it",
+        )
+    });
+    findings.chain(trusted).collect()
 }
 
 /// Rates and describes an expiry within 30 days. Times are in seconds since 1970.

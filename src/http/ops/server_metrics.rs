@@ -81,6 +81,16 @@ impl ServerMetrics {
             if let Some(expiry) = tls.ca_expiry() {
                 let expiry = u64::try_from(expiry).unwrap_or(0);
                 sample.set_for("oxetcd_ca_expiry_timestamp_seconds", [*port], expiry);
+                let effect = if tls.checks_ca_dates() {
+                    "refused"
+                } else {
+                    "accepted"
+                };
+                sample.set_for(
+                    "oxetcd_expired_cas",
+                    [*port, effect],
+                    tls.describe_expired_cas().len() as u64,
+                );
             }
         }
         let mut ports = self.certificates.iter();

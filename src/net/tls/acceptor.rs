@@ -20,11 +20,12 @@ use super::files::{
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
+use crate::net::dated::Dated;
 use crate::net::guarded::Guarded;
 use crate::net::managed::MemberTls;
 use crate::net::pinned::Pinned;
 use crate::net::restricted::{Restricted, read_revoked};
-use crate::net::{explain, generated, validity};
+use crate::net::{Expiry, explain, generated, validity};
 
 /// Performs the handshake of accepted connections.
 #[derive(Clone)]
@@ -62,6 +63,8 @@ struct Accepting {
     expiry: i64,
     /// The same for its CA; none without a CA file.
     ca_expiry: Option<i64>,
+    /// The subject and the expiry of each CA in the CA file.
+    cas: Arc<[(String, Expiry)]>,
 }
 
 impl Acceptor {
@@ -182,6 +185,26 @@ impl Acceptor {
         self.current().ca_expiry
     }
 
+    /// Tells whether the certificates that an expired CA has signed are refused.
+    pub(crate) fn checks_ca_dates(&self) -> bool {
+        self.policy.checks_ca_dates
+    }
+
+    /// Returns a warning for each CA in use that has expired.
+    pub(crate) fn describe_expired_cas(&self) -> Vec<String> {
+        let effect = if self.checks_ca_dates() {
+            "refused"
+        } else {
+            "still accepted"
+        };
+        let cas = self.current().cas;
+        let expired = cas.iter().filter(|(_, expiry)| expiry.has_passed());
+        expired.map(|(subject, Expiry { file, time })| {
+  let file = file.display();
+  format!("the CA {subject:?} in {file} expired on {time}, and its certificates are {effect}: renew or remove it")
+ }).collect()
+    }
+
     fn current(&self) -> Accepting {
         let current = self.current.read();
         current.unwrap_or_else(PoisonError::into_inner).clone()
@@ -274,7 +297,12 @@ fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, E
         config.send_tls13_tickets = 0;
     }
     let ca = files.and_then(|files| read_ca_expiry(files.ca.as_ref()?, Some(files)));
+    let cas = files.and_then(|files| {
+        let path = files.ca.as_ref()?;
+        Some(validity::list_ca_expiries(path, &certificates(path).ok()?))
+    });
     Ok(Accepting {
+        cas: cas.unwrap_or_default().into(),
         ca_expiry: ca.map(|ca| ca.time.as_second()),
         ..Accepting::new(config, clients, expiry)
     })
@@ -298,6 +326,7 @@ impl Accepting {
             clients,
             expiry,
             ca_expiry: None,
+            cas: Arc::default(),
         }
     }
 }
@@ -323,13 +352,26 @@ pub(in crate::net) fn server_config(
         Some(ca) => {
             let mut roots = RootCertStore::empty();
             let listed = add_ca_certificates(&mut roots, ca)?;
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(to_issuers(&listed, policy), provider)
-                    .clear_root_hint_subjects()
-                    .add_root_hint_subjects(roots.subjects());
-            let verifier = verifier.build().map_err(|error| unusable(ca, &error))?;
-            let verifier: Arc<dyn ClientCertVerifier> = Pinned::new(verifier, listed.clone());
-            let verifier = Restricted::new(verifier, policy, listed);
+            let rules = policy.clone();
+            let build = move |listed: Vec<CertificateDer<'static>>| {
+                let builder = WebPkiClientVerifier::builder_with_provider(
+                    to_issuers(&listed, &rules),
+                    provider.clone(),
+                )
+                .clear_root_hint_subjects()
+                .add_root_hint_subjects(roots.subjects());
+                builder
+                    .build()
+                    .map(|chains| -> Arc<dyn ClientCertVerifier> {
+                        let chains: Arc<dyn ClientCertVerifier> =
+                            Pinned::new(chains, listed.clone());
+                        Restricted::new(chains, &rules, listed)
+                    })
+            };
+            let mut verifier = build(listed.clone()).map_err(|error| unusable(ca, &error))?;
+            if policy.checks_ca_dates {
+                verifier = Dated::new(verifier, &listed, Box::new(move |valid| build(valid).ok()));
+            }
             clients = Some(verifier.clone());
             builder.with_client_cert_verifier(verifier)
         }

@@ -20,6 +20,7 @@ use super::files::{
 };
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
+use crate::net::dated::Dated;
 use crate::net::generated::{self, AnyCertificate};
 use crate::net::pinned::Pinned;
 use crate::net::restricted::Restricted;
@@ -385,22 +386,31 @@ pub(in crate::net) fn client_config(
     if roots.is_empty() {
         return Err(Error::NoCaCertificates);
     }
-    let servers =
-        WebPkiServerVerifier::builder_with_provider(to_issuers(&listed, policy), provider.clone())
-            .build()
-            .map_err(|_| Error::NoCaCertificates)?;
-    let servers: Arc<dyn ServerCertVerifier> = if policy.pins_servers {
-        Pinned::with_any_issuer(servers, listed)
-    } else {
-        Pinned::new(servers, listed)
+    let (rules, algorithms) = (policy.clone(), provider.clone());
+    let build = move |listed: Vec<CertificateDer<'static>>| -> Option<Arc<dyn ServerCertVerifier>> {
+        let chains = WebPkiServerVerifier::builder_with_provider(
+            to_issuers(&listed, &rules),
+            algorithms.clone(),
+        )
+        .build()
+        .ok()?;
+        Some(if rules.pins_servers {
+            Pinned::with_any_issuer(chains, listed)
+        } else {
+            Pinned::new(chains, listed)
+        })
     };
+    let mut servers = build(listed.clone()).ok_or(Error::NoCaCertificates)?;
+    if policy.checks_ca_dates {
+        servers = Dated::new(servers, &listed, Box::new(build));
+    }
     let servers = Restricted::new(servers, policy, Vec::new());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(Error::library)?
         .dangerous()
         .with_custom_certificate_verifier(servers.clone());
-    let config = match policy.client_identity.as_ref().or(own) {
+    let mut config = match policy.client_identity.as_ref().or(own) {
         None => builder.with_no_client_auth(),
         Some(files) => {
             let (chain, key) = identity(files)?;
@@ -412,5 +422,9 @@ pub(in crate::net) fn client_config(
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
         }
     };
+    if policy.checks_ca_dates {
+        // A resumed session is not verified, and could outlast the CA.
+        config.resumption = Resumption::disabled();
+    }
     Ok((config, servers))
 }

@@ -243,3 +243,22 @@ fn errors_name_the_file() {
     let error = with(&|files| files.key.clone_from(&other_key));
     assert!(matches!(error, Error::Mismatch(..)), "{error}");
 }
+
+#[tokio::test]
+async fn with_the_options_of_etcd_a_member_calls_no_peer_of_an_expired_ca() {
+    let folder = folder();
+    let member = files(&Authority::with_expiry(folder.path(), 2020), "member", true);
+    let port = Acceptor::open(member.clone()).expect("good files");
+    for checks_ca_dates in [false, true] {
+        let policy = TlsPolicy {
+            checks_ca_dates,
+            ..TlsPolicy::default()
+        };
+        let peer = Connector::with_policy(Some(member.clone()), policy).expect("good files");
+        let (called, _) = exchange(&peer, &port, "localhost").await;
+        let refusal = called
+            .err()
+            .map(|error| error.to_string().contains("its CA has expired"));
+        assert_eq!(refusal, checks_ca_dates.then_some(true));
+    }
+}

@@ -83,6 +83,7 @@ impl Translation {
             cipher_suites: suites.unwrap_or_default(),
             accepts_version_1: self.is_etcd3,
             needs_marked_issuers: self.is_etcd3,
+            checks_ca_dates: self.is_etcd3,
             ..TlsPolicy::default()
         })
     }

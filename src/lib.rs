@@ -103,6 +103,7 @@ mod nearest;
 pub mod net;
 mod plural;
 mod proto;
+mod redact;
 mod report;
 mod rollout;
 #[doc(hidden)]

@@ -35,7 +35,10 @@ fn shorten(name: &str) -> String {
         let bare = word.trim_end_matches(['_', '-', '.']);
         let end = &word[bare.len()..];
         let lower = bare.to_ascii_lowercase();
-        let is_long = |(long, _): &&(&str, &str)| strsim::damerau_levenshtein(&lower, long) <= 2;
+        let is_long = |(long, _): &&(&str, &str)| {
+            lower.chars().count().abs_diff(long.len()) <= 2
+                && strsim::damerau_levenshtein(&lower, long) <= 2
+        };
         match SHORT_FORMS.iter().find(is_long) {
             Some((_, short)) if bare == lower => format!("{short}{end}"),
             Some((_, short)) => format!("{}{end}", short.to_ascii_uppercase()),

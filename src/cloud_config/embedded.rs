@@ -1,6 +1,7 @@
 //! The document that user-data embeds in `write_files`, since the schema of cloud-init has no `coreos` section; pure.
 
 use super::addresses::Addresses;
+use super::document::secured_files::list_items;
 use super::document::{self, FileEntry, Sections};
 use super::form::{self, Form};
 use super::node::{Node, Value};
@@ -77,15 +78,6 @@ pub(super) fn has_section(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text).replace(['"', '\'', ' '], "");
     text.split(['\n', '{'])
         .any(|line| line.starts_with("coreos:"))
-}
-
-fn list_items(document: &Node) -> Vec<&Node> {
-    let unused = &mut Report::default();
-    let entries = document.entries("", unused).into_iter();
-    let sections = entries.filter(|entry| entry.name == "write_files");
-    sections
-        .flat_map(|entry| entry.value.items("", unused))
-        .collect()
 }
 
 fn find_item(document: &Node) -> Option<&Node> {

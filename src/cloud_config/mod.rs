@@ -25,6 +25,8 @@ pub mod paths;
 pub mod plan;
 mod prepare;
 pub mod quote;
+#[cfg(test)]
+mod slip_tests;
 pub mod sources;
 mod specifiers;
 pub mod substitute;

@@ -66,6 +66,7 @@ pub(super) fn prepare_with(
         Form::Empty => Document::default(),
     };
     let merged = document.merge(&context.metadata, &context.host);
+    document::secured_files::check_written(&merged.document, read_file, report);
     let wanted = check::announcements(&merged.document, report);
     let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
     let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();

@@ -5,8 +5,8 @@ use std::io;
 use super::origin::Source;
 use super::table::etcd2;
 use super::values::InvalidValue;
-use crate::cluster::join_token::JoinToken;
 use crate::cluster::secret::Secret;
+use crate::redact;
 
 /// An invalid configuration. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ pub(crate) enum ConfigError {
     #[error("{0}: the value is not valid UTF-8")]
     NotUtf8(Source),
     /// A value that cannot be parsed, is out of range, or conflicts with another.
-    #[error("{source}: {} {what}; expected {expected}", quote(.value))]
+    #[error("{source}: {} {}; expected {expected}", quote(.value), redact::message(.what))]
     Invalid {
         /// The origin of the value.
         // The raw name tells thiserror that this is not the cause of the error.
@@ -60,7 +60,7 @@ pub(crate) enum ConfigError {
         why: FileError,
     },
     /// A configuration file that is not valid TOML.
-    #[error("{path}:{line}:{column}: {message}")]
+    #[error("{path}:{line}:{column}: {}", redact::message(.message))]
     Syntax {
         /// The path of the file.
         path: String,
@@ -144,9 +144,10 @@ fn advise_file(kind: io::ErrorKind) -> &'static str {
 /// Quote a text: on one line, and not longer than a line. A join token or a secret is left out.
 fn quote(text: &str) -> String {
     const SHOWN_MAX: usize = 200;
-    if JoinToken::resembles(text) || Secret::parse_list(text).is_ok() {
+    if Secret::parse_list(text).is_ok() {
         return "\"...\"".to_owned();
     }
+    let text = redact::value(text);
     let mut shown: String = text.chars().take(SHOWN_MAX).collect();
     if shown.len() < text.len() {
         shown.push_str("...");

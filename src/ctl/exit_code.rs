@@ -43,7 +43,8 @@ pub struct Exit {
 impl Exit {
     /// Invalid arguments, or a local error.
     pub fn usage(message: impl Into<String>) -> Self {
-        Self::error(USAGE, message)
+        // It may quote an argument, such as a secret in place of its file.
+        Self::error(USAGE, crate::redact::message(&message.into()))
     }
 
     /// No member could be reached.

@@ -45,6 +45,7 @@ pub(crate) fn run_until_signal(
     logging: Logging,
     read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
+    systemd::check_environment_files()?;
     other_etcd::check(&config.data_dir)?;
     let owned = config.etcd_files.as_ref().map(|files| &files.data_dir);
     match switch_to_owner(owned.unwrap_or(&config.data_dir)) {

@@ -123,6 +123,55 @@ impl Node {
         })
     }
 
+    /// Returns the items of a list, or the values of a mapping.
+    pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
+        let items = if let Value::List(items) = &self.value {
+            &items[..]
+        } else {
+            &[]
+        };
+        items
+            .iter()
+            .chain(self.pairs().iter().map(|(_, value)| value))
+    }
+
+    /// Returns the entries of a mapping, and reports nothing.
+    pub(crate) fn quiet_entries(&self) -> Vec<Entry<'_>> {
+        if !self.is_map() {
+            return Vec::new();
+        }
+        self.entries("", &mut Report::default())
+    }
+
+    /// Returns the entries of a mapping, or those of the mappings in a list.
+    pub(crate) fn nested_entries(&self) -> Vec<Entry<'_>> {
+        if self.is_map() {
+            return self.quiet_entries();
+        }
+        self.children().flat_map(Self::nested_entries).collect()
+    }
+
+    /// Finds a key that this mapping lacks because it is indented too far, and so has become the last line of the text or the
+    /// mapping before it. Returns the position of that, and the value.
+    pub(crate) fn find_swallowed(&self, name: &str) -> Option<(Position, &str)> {
+        if self.get(name).is_some() {
+            return None;
+        }
+        self.children().find_map(|child| {
+            if let [.., (before, _), (key, value)] = child.pairs() {
+                let is_meant =
+                    key.scalar() == Some(name) && before.position.line < key.position.line;
+                return is_meant.then_some(key.position).zip(value.scalar());
+            }
+            let (_, line) = child.scalar()?.trim_end().rsplit_once('\n')?;
+            let value = crate::user_file::strip_comment(line)
+                .strip_prefix(name)?
+                .strip_prefix(": ")?;
+            let value = value.trim().trim_matches(['"', '\'']);
+            (!value.contains(' ')).then_some((child.position, value))
+        })
+    }
+
     /// Whether the node is a mapping.
     pub(crate) fn is_map(&self) -> bool {
         matches!(self.value, Value::Map(_))
@@ -271,6 +320,7 @@ pub(crate) fn key_without_space(text: &str) -> Option<&str> {
 
 /// The message about a missing space.
 pub(crate) fn missing_space(key: &str) -> String {
+    let key = crate::redact::value(key);
     format!("missing space after the colon of {key}; write {key}: VALUE")
 }
 

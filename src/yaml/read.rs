@@ -81,7 +81,7 @@ pub(crate) fn read_first(text: &str) -> Result<(Node, bool), Unreadable> {
             line: at.line(),
             column: at.column(),
         });
-        let cause = error.to_string();
+        let cause = crate::redact::message(&error.to_string());
         let position = if cause.contains("control characters") {
             find_control_character(text).or(position)
         } else {

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use crate::redact;
+
 /// Stand-in for the `$` of a variable that could not be substituted; findings show it as `$`. It is a private-use
 /// character, so documents do not contain it by chance.
 pub(crate) const UNKNOWN: char = '\u{e000}';
@@ -118,7 +120,7 @@ impl Report {
     }
 
     fn add(&mut self, position: Position, severity: Severity, message: String) {
-        let message = restore(&message);
+        let message = redact::message(&restore(&message));
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(Finding {
                 position,
@@ -225,9 +227,10 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str
     }
 }
 
-/// A key or value of the document in quotes, shortened to fit on a line.
+/// A key or value of the document in quotes, without secrets, shortened to fit on a line.
 pub(crate) fn quoted(text: &str) -> String {
     const CHARS_MAX: usize = 60;
+    let text = redact::value(text);
     if text.chars().count() <= CHARS_MAX {
         return format!("{text:?}");
     }

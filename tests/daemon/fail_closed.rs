@@ -314,3 +314,50 @@ fn a_cloud_config_passes_verification_on_or_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_secret_in_the_wrong_place_is_refused_and_not_printed() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let secret = "cf86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
+    let body = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgxKfTq2LmZp0aWc7d";
+    let token = format!("oxetcd1.0123456789abcdef.{body}");
+    let key = format!("-----BEGIN PRIVATE KEY-----\n{body}\n-----END PRIVATE KEY-----");
+    let all = [secret, &secret[..63], &token];
+    // In the arguments and in the file `f`, `@` stands for each of the secrets.
+    for (program, arguments, file, secrets) in [
+        (ETCD, "-check -peer-secret-file=@", "", &all[..]),
+        (ETCD, "-check -secret:@", "", &all),
+        (ETCD, "-check -peers-file=f", "@", &all),
+        (ETCD, "-check -config=f", "secret = '@'", &all),
+        (
+            ETCD,
+            "-check -config=f",
+            "password = @",
+            &["hunter2hunter2"],
+        ),
+        (ETCD, "-check -config-file=f", "{peer-secret:@}", &all),
+        (ETCD, "-check -cert-file=f -key-file=@", "", &[&key]),
+        (ETCD, "-check -discovery=http://u:@@127.0.0.1:1/t", "", &all),
+        (ETCDCTL, "token new --role=a --secret-file=@", "", &all),
+        (ETCDCTL, "secret new @", "", &all),
+        (ETCDCTL, "--config=f ls", "no_sync = '@'", &all),
+        (ETCDCTL, "--config=f ls", "ca_file = ['@']", &all),
+        (ETCDCTL, "--config=f ls", "[tls]\nca_file = '@'", &all),
+        (ETCDCTL, "--config=f ls", "ca_flie = '@'", &all),
+    ] {
+        for secret in secrets {
+            fs::write(directory.path().join("f"), file.replace('@', secret)).expect("written");
+            let words = arguments
+                .split(' ')
+                .map(|word| word.replacen('@', secret, 1));
+            let (status, said) = run(Command::new(program)
+                .args(words)
+                .current_dir(directory.path()));
+            let middle = &secret[secret.len() / 2..][..6];
+            assert!(
+                matches!(status, 1 | 78) && !said.contains(middle),
+                "{arguments} {file}: {said}"
+            );
+        }
+    }
+}

@@ -14,6 +14,9 @@ case_protection() {
   host_boot h1
   within 30 is_active h1 etcd
 
+  host_run h1 'echo export ETCD_TLS=managed >/etc/default/etcd'
+  refuses_to_start h1 'systemd has not set ETCD_TLS'
+
   host_run h1 'groupadd apps; echo ETCD_UNIX_SOCKET_GROUP=apps >/etc/default/etcd'
   refuses_to_start h1 SupplementaryGroups=apps
   host_run h1 "set -e; $(print_block docs/security.md "The unix socket" 1)" >/dev/null
@@ -30,4 +33,11 @@ case_protection() {
   # As before systemd 251, which does not search the credential store.
   host_run h1 'printf "[Service]\nLoadCredential=\n" >/etc/systemd/system/etcd.service.d/old.conf; : >/etc/etcd/etcd.conf'
   refuses_to_start h1 'systemd 251'
+
+  # tls is indented too little.
+  host_run h1 'set -e; rm /etc/systemd/system/etcd.service.d/old.conf /etc/credstore/etcd.*; systemctl daemon-reload
+    printf "#cloud-config\ncoreos:\n  etcd:\n    bind-addr: 0.0.0.0\n  tls: managed\n" >/etc/credstore/etcd.cloud-config
+    ! systemctl start etcd 2>/dev/null'
+  is no host_run h1 systemctl show -P AssertResult etcd
+  within 10 host_run h1 "journalctl -u etcd-cloudinit -o cat | grep -F 'belongs directly below coreos.etcd'"
 }

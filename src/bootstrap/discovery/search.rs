@@ -85,11 +85,11 @@ impl Search<'_> {
         loop {
             match self.tokens.register(&self.spec).await {
                 Ok(before) => {
-                    info!(url = %self.tokens.url(), "registered with the discovery service");
+                    info!(url = %self.tokens.url().to_redacted(), "registered with the discovery service");
                     return Ok(Registered::Yes(before));
                 }
                 Err(error) if has_peers && !matches!(error, TokenError::NameTaken(..)) => {
-                    let url = self.tokens.url();
+                    let url = self.tokens.url().to_redacted();
                     warn!(%url, %error, "discovery failed, joining by -peers");
                     return Ok(Registered::No);
                 }
@@ -237,20 +237,20 @@ impl Search<'_> {
     }
 
     fn explain(&self, failure: JoinFailure) -> String {
-        let (url, token) = (self.tokens.url(), self.tokens.url().token());
+        let url = self.tokens.url().to_redacted();
         let advice = "if the cluster is lost, start a new one with a new token";
         match failure {
             JoinFailure::Unavailable { reasons, .. } if reasons.is_empty() => format!(
-                "the discovery token {token} was used before, and no other member is registered with it now \
+                "the discovery token was used before, and no other member is registered with it now \
                  ({url}): {advice}"
             ),
             JoinFailure::Unavailable { reasons, .. } => format!(
-                "the discovery token {token} was used before, and none of the members registered with it \
+                "the discovery token {url} was used before, and none of the members registered with it \
                  admitted this one ({}): {advice}",
                 list_reasons(&reasons)
             ),
             JoinFailure::NotAMember { at, answer } => format!(
-                "{at}, which is registered with the discovery token {token}, is not a member of a cluster that \
+                "{at}, which is registered with the discovery token {url}, is not a member of a cluster that \
                  can be joined: {answer}"
             ),
             refused @ JoinFailure::Refused { .. } => refused.to_string(),

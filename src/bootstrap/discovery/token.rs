@@ -119,6 +119,7 @@ impl ServiceRetry {
     pub(super) async fn pause(&mut self, url: &DiscoveryUrl, reason: &str) {
         let delay = self.0.next_delay();
         let retry_in = format!("{}s", delay.as_secs());
+        let (url, reason) = (url.to_redacted(), url.redact(reason));
         warn!(%url, %retry_in, reason, "discovery service unavailable");
         tokio::time::sleep(delay).await;
     }
@@ -275,7 +276,7 @@ impl TokenDirectory {
                 Some(other) if spec.is_at(&other.address) => {}
                 Some(other) => others.push(other),
                 None => {
-                    warn!(url = %self.url, name, "registration without a valid peer URL ignored")
+                    warn!(url = %self.url.to_redacted(), name, "registration without a valid peer URL ignored")
                 }
             }
         }
@@ -297,7 +298,7 @@ impl TokenDirectory {
         };
         let size = text.trim().parse();
         if size.is_err() {
-            warn!(url = %self.url, value = text, "_config/size is not a number, ignored");
+            warn!(url = %self.url.to_redacted(), value = text, "_config/size is not a number, ignored");
         }
         Ok(size.ok())
     }
@@ -308,7 +309,9 @@ impl TokenDirectory {
         let mut backoff = ServiceRetry::default();
         while !self.registered.load(Ordering::Relaxed) {
             match self.send_start_requests(spec, id).await {
-                Ok(()) => info!(url = %self.url, "registered with the discovery service"),
+                Ok(()) => {
+                    info!(url = %self.url.to_redacted(), "registered with the discovery service")
+                }
                 Err(TokenError::Unavailable(error)) => {
                     backoff.pause(&self.url, &error.to_string()).await;
                 }
@@ -329,7 +332,7 @@ impl TokenDirectory {
             wait = match self.register(spec).await {
                 Ok(_) => RENEW_EVERY,
                 Err(error) => {
-                    warn!(url = %self.url, %error, "registration not renewed");
+                    warn!(url = %self.url.to_redacted(), %error, "registration not renewed");
                     RENEW_RETRY
                 }
             };
@@ -382,7 +385,7 @@ impl TokenDirectory {
 
     /// The event in an answer to a valid request.
     fn check(&self, answer: Answer) -> Result<crate::client::Event, TokenError> {
-        let (status, url) = (answer.status, self.url.to_string());
+        let (status, url) = (answer.status, self.url.to_redacted());
         let event = answer.event();
         if status >= 500 {
             return event.map_err(TokenError::Unavailable);
@@ -391,7 +394,10 @@ impl TokenDirectory {
             Error::Api(api) if status == 404 && api.error_code == NOT_FOUND => {
                 TokenError::UnknownToken(url)
             }
-            Error::Api(api) => TokenError::Refused(url, api),
+            Error::Api(mut api) => {
+                api.cause = self.url.redact(&api.cause);
+                TokenError::Refused(url, api)
+            }
             error @ (Error::NoMember(_)
             | Error::NoResponse { .. }
             | Error::InvalidResponse { .. }) => TokenError::NotAToken(url, error),

@@ -126,7 +126,11 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
             let message = format!(
                 "user {} has the value {}, expected no colon and no line break",
                 name.value,
-                quoted(text)
+                quoted(if user.password.as_ref() == Some(text) {
+                    "..."
+                } else {
+                    text
+                })
             );
             return report.reject(user.position, message);
         }

@@ -4,8 +4,12 @@
 //! ignored), so each hook is first normalized to the nodes of its file.
 
 use crate::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
+use crate::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
-use crate::yaml::report::{Position, Report};
+use crate::yaml::report::{Position, Report, quoted};
+
+/// The keys without which a command runs as root, or a file is open to all.
+const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
 /// An item of `exec-watch`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +82,17 @@ fn settings(
 ) -> Normalized<Vec<(&'static str, Setting)>> {
     let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
     let pairs = entries.iter().filter_map(|entry| {
+        let name = entry.name.split([':', '=', ' ']).next().unwrap_or_default();
+        if let Some(meant) = nearest(&name.to_ascii_lowercase(), RESTRICTIONS)
+            && (!names.contains(&entry.written) || entry.value.scalar().is_none())
+        {
+            let message = format!(
+                "{} in {what} cannot be applied, and a security setting is never ignored; \
+                 write {meant}: TEXT (user in a hook; mode and owner in a template)",
+                quoted(entry.written)
+            );
+            return report.reject(entry.position, message);
+        }
         let Some(&(key, shape)) = known
             .iter()
             .find(|(key, _)| key.replace('-', "_") == entry.name)
@@ -165,7 +180,9 @@ fn variables(node: &Node, what: &str, report: &mut Report) -> Normalized {
         let [name, text] = [entry.written, &value].map(|text| scalar(entry.position, text, false));
         Some(((name, text), (entry.written.to_owned(), value)))
     });
-    let (pairs, variables) = pairs.unzip();
+    let (pairs, mut variables): (_, Vec<_>) = pairs.unzip();
+    // As the last line of the hook file it would look like a slip.
+    variables.sort_by_key(|(name, _)| name != "user");
     (with_value(node, Value::Map(pairs)), Setting::Map(variables))
 }
 

@@ -1,12 +1,15 @@
 //! The sections of a document as they are written; only the kinds of the values are checked.
 //!
-//! A value of the wrong kind and an unknown key are ignored with a warning; the rest is used.
+//! A value of the wrong kind and an unknown key are ignored with a warning; the rest is used. A security setting is
+//! never ignored.
 
 mod announce;
 mod credentials;
 mod etcd2;
 mod files;
 mod hooks;
+mod misplaced;
+pub(super) mod secured_files;
 mod units;
 mod users;
 mod variables;
@@ -39,6 +42,8 @@ pub struct Document {
     pub users: Vec<User>,
     /// `write_files`
     pub write_files: Vec<FileEntry>,
+    /// The paths in `write_files`, if that section is left to cloud-init.
+    pub(super) foreign_files: Vec<Located<String>>,
     /// `coreos.etcd`, or the options of `coreos.etcd2` as those of etcd.
     pub etcd: Variables,
     /// `coreos.etcd2`, until the whole document is read.
@@ -194,6 +199,15 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
     }
     document.use_etcd2(report);
     credentials::check(&document, report);
+    if sections.has_coreos("etcd") {
+        misplaced::check(node, &document, report);
+        if !sections.has_top("write_files") {
+            document.foreign_files = secured_files::list_paths(node);
+        }
+    }
+    if sections.has_coreos("etcd") || sections.has_top("write_files") {
+        secured_files::check(node, sections.has_top("write_files"), report);
+    }
     document
 }
 
@@ -247,6 +261,7 @@ impl Document {
                 let items = entry.value.items("coreos.units", report);
                 self.units
                     .extend(items.iter().filter_map(|item| units::parse(item, report)));
+                misplaced::check_units(entry.value, self, report);
             }
             "exec_watch" => {
                 let items = entry.value.items("coreos.exec-watch", report);

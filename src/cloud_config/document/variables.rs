@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::credentials::{self, Credentials};
+use super::misplaced::is_security_key;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
 use crate::config::etcd2;
 use crate::config::sources::protection;
 use crate::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
+use crate::redact;
 
 /// An environment variable of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,13 +181,26 @@ pub(super) fn refuse_unknown(
     } else {
         "..."
     };
-    match protection::describe(&entry.name, value) {
-        Some(problem) => report.error(
-            entry.position,
-            format!("{} in {section} {problem}", quoted(&entry.name)),
-        ),
-        None => entry.refuse_misspelled(section, known, report),
-    }
+    let has_secret = [entry.written, value]
+        .iter()
+        .any(|text| redact::message(text) != *text);
+    let key = entry
+        .name
+        .split([':', '=', ' '])
+        .next()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let is_restriction = has_secret || is_security_key(&key) && !protection::is_off(value);
+    let name = quoted(&entry.name);
+    let message = match protection::describe(&entry.name, value) {
+        Some(problem) => format!("{name} in {section} {problem}"),
+        None if value == "managed" => format!("unknown key {name} in {section}; did you mean tls?"),
+        None if is_restriction => {
+            format!("unknown key {name} in {section} has a secret or restricts access")
+        }
+        None => return entry.refuse_misspelled(section, known, report),
+    };
+    report.error(entry.position, message);
 }
 
 /// Reports the TLS options of an ignored `coreos.etcd2` that `coreos.etcd` lacks.
@@ -318,7 +333,17 @@ pub(super) fn value(
     report: &mut Report,
 ) -> Option<String> {
     let what = format!("{section}.{}", entry.name);
-    if let (Kind::List, Value::List(_)) = (kind, &entry.value.value) {
+    let is_list = kind == Kind::List && matches!(entry.value.value, Value::List(_));
+    let is_text = entry.value.scalar().is_some()
+        || is_list && entry.value.children().all(|item| item.scalar().is_some());
+    if !is_text && is_security_key(&entry.name) {
+        let message = format!(
+            "{what} is not text, and a security setting is never ignored; write {}: VALUE, or remove it",
+            entry.written
+        );
+        return report.reject(entry.position, message);
+    }
+    if is_list {
         let items = entry.texts(&what, report).into_iter();
         return Some(items.map(|item| item.value).collect::<Vec<_>>().join(","));
     }

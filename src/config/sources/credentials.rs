@@ -139,10 +139,12 @@ pub(crate) fn read_between(directory: &Path, above: &Layer, file: &mut Layer) ->
 
 /// Checks that systemd passed each credential of `etcd` that is in the credential store.
 pub(crate) fn check_passed(variables: &Variables) -> Result<(), ConfigError> {
-    check_store(
-        variables,
-        &[names(GROUPS), vec![CONFIG, PEER_SECRET]].concat(),
-    )
+    check_store(variables, &list_names())
+}
+
+/// Returns the names of the credentials of `etcd`.
+pub(crate) fn list_names() -> Vec<&'static str> {
+    [names(GROUPS), vec![CONFIG, PEER_SECRET]].concat()
 }
 
 fn names(groups: &[Group]) -> Vec<&'static str> {

@@ -106,9 +106,11 @@ pub(crate) fn report_unknown(
         return Ok(());
     };
     check_protection(PREFIX, source, name, value)?;
+    protection::check_prefix(source, name, value)?;
     for mut unknown in find_unknown([name.to_owned()]) {
         let similar = find_similar(short).filter(|_| dialect == Dialect::Etcd3);
         if let Some((similar, is_decisive)) = similar {
+            protection::check_similar(source, short, value)?;
             unknown = Unknown {
                 message: format!(
                     "{name}: unknown option, ignored; did you mean {}?",

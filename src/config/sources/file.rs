@@ -19,7 +19,8 @@ use crate::config::table::deprecated;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Kind, OptionId, OptionSpec, etcd3};
 use crate::duration;
 use crate::nearest::nearest;
-use crate::user_file::{self, SIZE_MAX, excerpt};
+use crate::redact::{self, excerpt};
+use crate::user_file::{self, SIZE_MAX};
 
 /// The configuration file that is read by default, if it exists.
 pub const SYSTEM_PATH: &str = "/etc/etcd/etcd.conf";
@@ -255,9 +256,18 @@ impl Parser<'_> {
             None => key.key.clone(),
         };
         if let Some(honoured) = Dialect::Released.find_flag(&name) {
+            if matches!(value, DeValue::Array(_) | DeValue::Table(_)) {
+                return Err(ConfigError::Invalid {
+                    source,
+                    value: show(value),
+                    what: String::from("has the wrong type"),
+                    expected: "one value",
+                });
+            }
             self.layer.set_etcd(honoured.name, source, &show(value));
             return Ok(());
         }
+        protection::check_prefix(&source, &key.key, &show(value))?;
         check_protection(&source, &name, value)?;
         check_protection(&source, &key.key, value)?;
         self.layer
@@ -397,10 +407,14 @@ fn find_position(text: &str, offset: usize) -> (usize, usize) {
 
 /// The text after the equals sign in this line, counted from 1, if it has no quotes and is not a value of TOML.
 fn find_unquoted(text: &str, line: usize) -> Option<&str> {
-    let (_, value) = text.lines().nth(line.checked_sub(1)?)?.split_once('=')?;
+    let (key, value) = text.lines().nth(line.checked_sub(1)?)?.split_once('=')?;
     let value = value.split('#').next()?.trim();
     let is_text = value.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
         || duration::parse(value).is_ok();
     (is_text && !matches!(value, "true" | "false" | "inf" | "nan") && !value.contains('"'))
-        .then_some(value)
+        .then_some(if redact::is_secret_name(key) {
+            "..."
+        } else {
+            value
+        })
 }

@@ -2,17 +2,23 @@
 
 use std::path::Path;
 
+use super::dialect::find_similar;
 use crate::cluster::join_token::JoinToken;
 use crate::cluster::secret::Secret;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
-use crate::config::table::etcd3::{Etcd3Option, Outcome};
+use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
 use crate::config::values::parse_bool;
 use crate::nearest::nearest;
-use crate::user_file::excerpt;
+use crate::redact::{self, excerpt};
+use crate::user_file::strip_comment;
+
+const UNKNOWN: &str = "is an unknown security option, which is never ignored";
 
 /// The options that restrict access; any name that resembles one counts.
 const OPTIONS: &[&str] = &[
+    "allowed_cn",
+    "allowed_hostname",
     "bind_addr",
     "ca_file",
     "cert_file",
@@ -28,6 +34,7 @@ const OPTIONS: &[&str] = &[
     "peer_secret_file",
     "peer_trusted_ca_file",
     "roles_file",
+    "tls",
     "trusted_ca_file",
     "unix_socket_group",
     "unix_socket_mode",
@@ -65,26 +72,98 @@ const HARMLESS: &[&str] = &[
 
 /// Describes the problem if the unknown option `name`, without `ETCD_`, asks for protection with this value.
 pub(crate) fn describe(name: &str, value: &str) -> Option<String> {
+    // In `{tls:managed}`, YAML takes the value for a part of the key.
+    let (name, value) = name.split_once([':', '=']).unwrap_or((name, value));
     let name = excerpt(name)
         .to_ascii_lowercase()
         .replace(['-', '.', ' '], "_");
-    if value.trim().is_empty()
-        || parse_bool(value) == Ok(false)
-        || HARMLESS.contains(&name.as_str())
-    {
+    if is_off(value) || HARMLESS.contains(&name.as_str()) {
         return None;
     }
+    let is_secret = nearest(&name, ["secret"]).is_some() && redact::value(value) != value;
     let joined = name.replace('_', "");
     let advice = match nearest(&name, OPTIONS.iter().copied()) {
         Some(option) if option == name => " (check its case, separators and section)".to_owned(),
         Some(option) => format!(" (did you mean {option}?)"),
         None if name.split('_').any(|word| WORDS.contains(&word)) => String::new(),
         None if FRAGMENTS.iter().any(|fragment| joined.contains(fragment)) => String::new(),
+        None if is_secret || JoinToken::resembles(value) => {
+            " (a secret belongs in a file)".to_owned()
+        }
         None => return None,
     };
-    Some(format!(
-        "is an unknown security option, which is never ignored{advice}"
-    ))
+    Some(format!("{UNKNOWN}{advice}"))
+}
+
+/// Tells whether a value asks for nothing.
+pub(crate) fn is_off(value: &str) -> bool {
+    value.trim().is_empty() || parse_bool(value) == Ok(false)
+}
+
+/// Tells whether `name`, in lower case and with `_`, is that of an option which restricts access.
+pub(crate) fn is_option(name: &str) -> bool {
+    OPTIONS.contains(&name)
+        || etcd3::find(&name.replace('_', "-")).is_some_and(|option| is_asked_by(option, "on"))
+}
+
+/// Returns the variable that restricts access in a line of a unit or of an environment file, however the line is written.
+pub(crate) fn find_variable(line: &str) -> Option<&str> {
+    let line = strip_comment(line).trim();
+    let mut starts = line
+        .match_indices("ETCD_")
+        .filter(|_| !line.starts_with(';'));
+    starts.find_map(|(at, prefix)| {
+        let (name, value) = line[at..].split_once(['=', ':', ' '])?;
+        let is_own_word = !line[..at].ends_with(|c: char| c.is_alphanumeric() || "_${".contains(c));
+        let is_on = !is_off(value.trim_matches(['=', ' ', '"', '\'']));
+        let short = name[prefix.len()..].to_ascii_lowercase().replace('-', "_");
+        (is_own_word && is_on && is_option(&short)).then_some(name)
+    })
+}
+
+/// Returns the line and the name of a variable in an environment file that restricts access and has not been set. systemd
+/// skips a line that it does not understand, such as one with `export`.
+pub(crate) fn find_skipped(text: &str, is_set: impl Fn(&str) -> bool) -> Option<(usize, &str)> {
+    text.lines().zip(1..).find_map(|(line, number)| {
+        let name = find_variable(line).filter(|name| !is_set(name))?;
+        // The unit may have unset it.
+        let is_understood =
+            line.split('=').next().map(str::trim) == Some(name) && !name.contains('-');
+        (!is_understood).then_some((number, name))
+    })
+}
+
+/// Fails for a variable that would restrict access if its `ETCD_` had no typing error.
+pub(super) fn check_prefix(source: &Source, name: &str, value: &str) -> Result<(), ConfigError> {
+    for (start, short) in (4..=6).filter_map(|at| name.split_at_checked(at)) {
+        // `ETCD3_` and `_ETCD_` are deliberate.
+        let is_typo = strsim::osa_distance(start, "ETCD_") == 1
+            && !start.ends_with("ETCD_")
+            && !start.contains(|c: char| c.is_ascii_digit());
+        if is_typo && is_option(&short.to_ascii_lowercase()) && !is_off(value) {
+            return Err(refuse(
+                source,
+                name,
+                format!("{UNKNOWN} (did you mean ETCD_{short}?)"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if an unknown name resembles an option of etcd 3 that asks for protection with this value.
+pub(super) fn check_similar(source: &Source, name: &str, value: &str) -> Result<(), ConfigError> {
+    match find_similar(name) {
+        Some((option, _)) if !is_off(value) && is_asked_by(option, value) => Err(refuse(
+            source,
+            name,
+            format!(
+                "{UNKNOWN} (check the spelling and the place of {})",
+                option.name
+            ),
+        )),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Names the kind of secret that is the value of an option's variable, as when it is given in place of its file.
@@ -92,7 +171,8 @@ pub(crate) fn find_secret(variable: &str, value: &str) -> Option<&'static str> {
     if JoinToken::resembles(value) {
         return Some("a join token");
     }
-    let is_secret = variable.ends_with("_FILE") && Secret::parse_list(value).is_ok();
+    let is_secret = variable.ends_with("_FILE")
+        && (Secret::parse_list(value).is_ok() || value.contains("PRIVATE KEY-----"));
     (is_secret && !Path::new(value).exists()).then_some("a secret")
 }
 
@@ -109,12 +189,14 @@ pub(crate) fn is_asked_by(option: &Etcd3Option, text: &str) -> bool {
 
 /// Fails if the unknown option `name` asks for protection. The error omits the value, which may be a secret.
 pub(crate) fn check(source: &Source, name: &str, value: &str) -> Result<(), ConfigError> {
-    describe(name, value).map_or(Ok(()), |what| {
-        Err(ConfigError::Invalid {
-            source: source.clone(),
-            value: name.to_owned(),
-            what,
-            expected: "an option that -h lists",
-        })
-    })
+    describe(name, value).map_or(Ok(()), |what| Err(refuse(source, name, what)))
+}
+
+fn refuse(source: &Source, name: &str, what: String) -> ConfigError {
+    ConfigError::Invalid {
+        source: source.clone(),
+        value: name.to_owned(),
+        what,
+        expected: "an option that -h lists",
+    }
 }

@@ -11,7 +11,7 @@ use crate::config::table::OptionId;
 use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
 use crate::config::values::InvalidValue;
 use crate::config::values::initial_cluster::split_members;
-use crate::user_file::excerpt;
+use crate::redact::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::read::read_first;
 use crate::yaml::report::escape_controls;
@@ -229,7 +229,10 @@ impl Parser<'_> {
         };
         let text = match (to_text(value), option.outcome) {
             (Some(text), _) => text,
-            (None, Outcome::NoEffect(_)) => String::from("{...}"),
+            (None, Outcome::NoEffect(_)) => {
+                check_protection(&source, name, value)?;
+                String::from("{...}")
+            }
             (None, Outcome::Same(_) | Outcome::Honoured(_) | Outcome::Refused(_)) => {
                 return Err(self.error(
                     key,
@@ -294,17 +297,15 @@ impl Parser<'_> {
 
 /// Fails if an unknown key, or one below it, asks for protection.
 fn check_protection(source: &Source, name: &str, value: &Node) -> Result<(), ConfigError> {
-    if value.pairs().is_empty() {
-        return protection::check(
-            source,
-            name,
-            &to_text(value).unwrap_or_else(|| "{...}".to_owned()),
-        );
+    let below = value.nested_entries();
+    if below.is_empty() || protection::is_option(&name.replace('-', "_")) {
+        let text = to_text(value).unwrap_or_else(|| "{...}".to_owned());
+        protection::check(source, name, &text)?;
+        protection::check_similar(source, name, &text)?;
     }
-    let mut below = value.pairs().iter();
-    below.try_for_each(|(key, value)| {
-        check_protection(source, key.scalar().unwrap_or_default(), value)
-    })
+    below
+        .iter()
+        .try_for_each(|entry| check_protection(source, entry.written, entry.value))
 }
 
 /// Returns a value as the text of a flag; `None` for a mapping or a nested list.

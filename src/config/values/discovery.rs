@@ -39,6 +39,20 @@ impl DiscoveryUrl {
         self.path.rsplit('/').next().unwrap_or_default()
     }
 
+    /// Returns the URL for a message, without its secret.
+    pub(crate) fn to_redacted(&self) -> String {
+        self.redact(&self.to_string())
+    }
+
+    /// Hides the token in a text, if it is the secret.
+    pub(crate) fn redact(&self, text: &str) -> String {
+        if self.key.is_empty() && self.secret().is_some() {
+            text.replace(self.token(), "...")
+        } else {
+            text.to_owned()
+        }
+    }
+
     /// The secret that hosts with the same URL share. A token is one in the form `https://HOST/TOKEN`: the discovery
     /// service lists no tokens, but a keys API does; there only the key after `#` is one.
     pub fn secret(&self) -> Option<Secret> {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use crate::cluster::{Address, InvalidAddress};
 use crate::duration::{self, Unit};
-use crate::user_file::{self, excerpt};
+use crate::redact::excerpt;
+use crate::user_file;
 
 /// Maximum length of a name, in bytes: with `.etcd` appended it is still a valid file name.
 pub(crate) const NAME_MAX: usize = 250;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{InvalidValue, TlsFiles, invalid, split_list};
-use crate::user_file::excerpt;
+use crate::redact::excerpt;
 
 /// The rules of a port's TLS besides its [`TlsFiles`]. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

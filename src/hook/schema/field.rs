@@ -7,7 +7,7 @@ use serde_yaml::Number;
 use super::keys::{AT_ONCE, WAIT_KEYS};
 use crate::hook::reconcile::Wait;
 use crate::hook::subject::Api;
-use crate::user_file::excerpt;
+use crate::redact::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::report::quoted;
 
@@ -181,8 +181,13 @@ pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected
             let what = "a name that does not begin with ETCD_WATCH_ or ETCD_HOOK_ (reserved)";
             return Err(Expected::inside(name, key, what, name));
         }
-        let refused =
-            || Expected::inside(name, key, "a string (put it in quotes)", &describe(value));
+        let is_secret = crate::redact::is_secret_name(name);
+        let found = if is_secret {
+            String::from("another type")
+        } else {
+            describe(value)
+        };
+        let refused = || Expected::inside(name, key, "a string (put it in quotes)", &found);
         Ok((name.to_owned(), as_word(value).ok_or_else(refused)?))
     });
     pairs.collect()

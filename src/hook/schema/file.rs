@@ -199,6 +199,7 @@ pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
         problems: Vec::new(),
     };
     fields.check_names();
+    fields.check_user();
     let hook = fields.read();
     if fields.problems.is_empty() {
         return Ok(hook);
@@ -302,6 +303,17 @@ impl Fields<'_> {
                     kind: ProblemKind::OtherKind(key.name, key.of),
                 });
             }
+        }
+    }
+
+    /// Reports a `user` that is indented too far: the command would run as root.
+    fn check_user(&mut self) {
+        if let Some((position, _)) = self.mapping.find_swallowed("user") {
+            self.problems.push(Problem { line: Some(position.line), kind: ProblemKind::Value {
+   key: String::from("user"),
+   expected: "it indented like `key` (if this line is meant, set the hook's `user` too)",
+   found: String::from("it at the end of another value"),
+  }});
         }
     }
 

@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::environment::{self, Environment};
+use crate::config::sources::protection;
 use crate::host::Failure;
 
 /// The directories of unit files and drop-ins, the highest priority first: systemd.unit(5).
@@ -52,6 +53,29 @@ pub fn check_environment() -> Result<(), Failure> {
              daemon-reload and restart the service)"
         ))),
     }
+}
+
+/// Checks that systemd has skipped no security option in the environment files of this unit.
+///
+/// # Errors
+///
+/// [`Failure::Options`]: the line of such an option is no plain assignment.
+pub(crate) fn check_environment_files() -> Result<(), Failure> {
+    let Some(unit) = own_unit() else {
+        return Ok(());
+    };
+    for path in read_unit(Path::new("/"), &unit).files {
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        if let Some((line, name)) =
+            protection::find_skipped(&text, |name| std::env::var_os(name).is_some())
+        {
+            return Err(Failure::Options(format!(
+                "{path}:{line}: systemd has not set {name}, and a security option is never ignored; \
+                 write NAME=VALUE on a line of its own, without export"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The `ETCD_*` variables whose values in the files of this unit differ from those that this process was started with;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+pub(crate) use drop_ins::check_environment_files;
 pub use drop_ins::{check_environment, list_changed_variables};
 pub use service::inspected_environment;
 pub(crate) use service::member_name;

@@ -14,7 +14,7 @@ use crate::config::values::urls::{
     choose_advertised, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
 };
 use crate::config::values::{InvalidValue, invalid};
-use crate::user_file::excerpt;
+use crate::redact::excerpt;
 
 /// The ports that URL options configure.
 #[derive(Default)]

@@ -1,0 +1,173 @@
+//! The items of `write_files` on which the protection of etcd depends. They are checked even where cloud-init writes them,
+//! since it skips what it does not understand: without its CA, a member would accept every client.
+
+use super::Document;
+use crate::cloud_config::node::{Entry, Located, Node, Value};
+use crate::cloud_config::paths::{CREDENTIAL_STORE, DOCUMENT, OTHER_CREDENTIAL_STORES};
+use crate::cloud_config::report::{Report, quoted};
+use crate::config::sources::credentials;
+use crate::config::sources::file::SYSTEM_PATH;
+use crate::config::validate::proxy::parse_mode;
+use crate::config::{OWN_FOLDER, UNIT_DATA_DIR};
+use crate::nearest::nearest;
+
+/// Reports the files of etcd that would not be written, or not with their permissions. `is_applied` tells whether this program
+/// writes them.
+pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
+    let mut is_of_etcd = false;
+    for item in list_items(root) {
+        // An item without a path is the rest of the one before it.
+        let path = find_path(item);
+        is_of_etcd = path
+            .as_ref()
+            .map_or(is_of_etcd, |path| path.value.contains("etcd"));
+        if is_of_etcd && path.is_none() && !is_applied {
+            report.error(item.position.without_column(), "a file has no path");
+        }
+        if is_of_etcd || is_applied && has_text(item, "PRIVATE KEY-----") {
+            check_item(item, report);
+        }
+    }
+    check_paths(root, root, &list_paths(root), report);
+}
+
+/// Reports the credentials that are left to cloud-init and are missing at the first start of a member. Later an operator may
+/// have removed them.
+pub(in crate::cloud_config) fn check_written(
+    document: &Document,
+    read_file: &dyn Fn(&str) -> Option<String>,
+    report: &mut Report,
+) {
+    let exists = |path: &str| read_file(path).is_some();
+    let option = |name: &str| document.etcd.values.get(name).map(|one| one.value.as_str());
+    let data = option("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
+    let has_data =
+        exists(&format!("{data}/member")) || exists(&format!("{data}/{OWN_FOLDER}/member"));
+    let is_worker =
+        option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
+    // Without either, the document is only being validated, or written into an image.
+    let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
+    if has_data || is_worker || !is_booted {
+        return;
+    }
+    for Located {
+        value: path,
+        position,
+    } in &document.foreign_files
+    {
+        if let Some(name) = path.strip_prefix(CREDENTIAL_STORE)
+            && credentials::list_names().contains(&name)
+            && !exists(path)
+            && !OTHER_CREDENTIAL_STORES
+                .iter()
+                .any(|store| exists(&format!("{store}{name}")))
+        {
+            let message = format!(
+                "{path} has not been written, and etcd would start without it; \
+                 write_files is left to cloud-init (see cloud-init status --long), or create the file"
+            );
+            report.error(*position, message);
+        }
+    }
+}
+
+/// Returns the paths of the items of `write_files`.
+pub(super) fn list_paths(root: &Node) -> Vec<Located<String>> {
+    list_items(root).into_iter().filter_map(find_path).collect()
+}
+
+/// Returns the items of `write_files`.
+pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
+    let sections = root
+        .quiet_entries()
+        .into_iter()
+        .filter(|entry| entry.name == "write_files");
+    sections
+        .flat_map(|entry| entry.value.items("", &mut Report::default()))
+        .collect()
+}
+
+fn find_path(item: &Node) -> Option<Located<String>> {
+    let entry = item
+        .quiet_entries()
+        .into_iter()
+        .rfind(|entry| entry.name == "path")?;
+    entry.text("", &mut Report::default())
+}
+
+fn check_item(item: &Node, report: &mut Report) {
+    for entry in item.quiet_entries() {
+        let name = entry
+            .name
+            .split([':', '=', ' '])
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let synonym = matches!(name.as_str(), "mode" | "perms").then_some("permissions");
+        let Some(meant) = nearest(&name, ["permissions", "owner", "content"]).or(synonym) else {
+            continue;
+        };
+        if meant != entry.name && item.get(meant).is_none()
+            || matches!(entry.value.value, Value::List(_) | Value::Map(_))
+        {
+            let message =
+                format!("the file would be written without its {meant}; write {meant}: TEXT");
+            report.error(entry.position, message);
+        }
+    }
+    if let Some((position, _)) = item.find_swallowed("permissions") {
+        let message = "the last line of this text sets permissions; indent it like path, or set the permissions of the file too";
+        report.error(position, message);
+    }
+}
+
+/// Reports each `path` below `node` that is meant for a file of etcd which is not among the `written` ones.
+fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &mut Report) {
+    for entry in node.nested_entries() {
+        if let Some(meant) = find_meant(root, &entry)
+            && !written.iter().any(|path| path.value == meant)
+        {
+            let message = format!(
+                "{} would not be written, and a security setting is never ignored; \
+                 it must be the path of an item of write_files (check spelling and indentation)",
+                quoted(&meant)
+            );
+            report.error(entry.position, message);
+        }
+        check_paths(root, entry.value, written, report);
+    }
+}
+
+/// Returns the file of etcd that an entry names as a path, despite one typing error.
+fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
+    let (key, given) = match entry.written.split_once([':', '=', ' ']) {
+        Some(parts) => parts,
+        None => (
+            entry.written,
+            entry
+                .value
+                .children()
+                .next()
+                .unwrap_or(entry.value)
+                .scalar()?,
+        ),
+    };
+    if !given.contains('/') || nearest(&key.to_ascii_lowercase(), ["path"]).is_none() {
+        return None;
+    }
+    if [SYSTEM_PATH, "/etc/default/etcd"].contains(&given) {
+        return Some(given.to_owned());
+    }
+    let names = credentials::list_names().into_iter();
+    let mut paths = names.map(|name| format!("{CREDENTIAL_STORE}{name}"));
+    let meant = paths.find(|path| {
+        path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
+    })?;
+    // A drop-in may load a credential from a file of another name.
+    (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
+}
+
+fn has_text(node: &Node, part: &str) -> bool {
+    node.scalar().is_some_and(|text| text.contains(part))
+        || node.children().any(|child| has_text(child, part))
+}

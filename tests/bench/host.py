@@ -20,9 +20,14 @@ def describe(folder):
 def time_sync(folder, writers):
     """The median milliseconds for a write with its fdatasync, while this many processes write a file each."""
     barrier, queue = multiprocessing.Barrier(writers), multiprocessing.Queue()
-    for _ in range(writers):
-        multiprocessing.Process(target=write_blocks, args=(folder, barrier, queue), daemon=True).start()
-    return statistics.median(one for _ in range(writers) for one in queue.get(timeout=120))
+    arguments = folder, barrier, queue
+    children = [multiprocessing.Process(target=write_blocks, args=arguments, daemon=True) for _ in range(writers)]
+    for child in children:
+        child.start()
+    times = [one for _ in children for one in queue.get(timeout=120)]
+    for child in children:
+        child.join()
+    return statistics.median(times)
 
 
 def write_blocks(folder, barrier, queue):

@@ -34,6 +34,19 @@ impl Permissions {
         self.read.union(&self.write)
     }
 
+    /// Returns the patterns for reading, as they are for the host with this name if the caller is one.
+    pub(crate) fn expand_readable(&self, host: Option<&str>) -> BTreeSet<String> {
+        let expand = |pattern: &String| {
+            let prefix = pattern.strip_suffix('*');
+            let text = prefix.unwrap_or(pattern).as_bytes();
+            match host.filter(|_| host_variable::is_template(text, prefix.is_some())) {
+                Some(host) => pattern.replace(host_variable::HOST, host),
+                None => pattern.clone(),
+            }
+        };
+        self.read.iter().map(expand).collect()
+    }
+
     /// Whether a key may be used in this way, by the host with this name if the caller is one.
     pub(super) fn permits(&self, need: Need, key: &str, host: Option<&str>) -> bool {
         let is_match = |pattern: &String| matches(pattern, key, host);

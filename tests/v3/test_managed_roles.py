@@ -163,6 +163,8 @@ def test_a_host_has_only_its_own_keys(programs, processes):
                 assert client.find_rights(key) == (("rw", "rw") if other == name else ("", "")), (name, key)
     first = clients["w1"]
     assert [node["key"] for node in json.loads(first.request("GET", "/v2/keys/web")[1])["node"]["nodes"]] == ["/web/w1"]
+    console = json.loads(first.request("GET", "/mod/dashboard/status")[1])
+    assert console["mayRead"] == ["/own/w1/*", "/web", "/web/w1"]
     v2, v3 = first.watch("/own/w1/")
     with v2, v3:
         put_both(member, "/own/w1/b")

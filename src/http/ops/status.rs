@@ -133,6 +133,7 @@ pub(crate) async fn console(api: &ApiState, caller: &Principal, request: &Header
     };
     let rules = api.service.rules();
     let permissions = rules.permissions(caller);
+    let may_read = permissions.expand_readable(api.service.applied().store.subject(caller).host);
     let has_logged_in = rules.enabled && request.contains_key(AUTHORIZATION);
     let may_edit = api.member.console_edits || has_logged_in;
     let user = match caller {
@@ -143,7 +144,7 @@ pub(crate) async fn console(api: &ApiState, caller: &Principal, request: &Header
         edit: !permissions.write.is_empty() && may_edit,
         access_control: rules.enabled,
         user,
-        may_read: permissions.read,
+        may_read,
         v3: v3_status(api, caller, may_edit),
         cluster: &cluster,
     });

@@ -97,6 +97,8 @@ def test_a_path_is_granted_and_revoked_in_both_keyspaces(programs, processes, cl
         ("revoke --path /config/* --write", ("r", "r"), ""),
         ("grant --path /config/a --readwrite", ("rw", "rw"), ""),
         ("revoke --path /config/* --readwrite", ("rw", "rw"), "also has /config/a"),
+        ("revoke --key /config/a --write", ("rw", "r"), "keeps the v2 keys of /config/a"),
+        ("grant --path /config/a --write", ("rw", "rw"), ""),
         ("grant --key /c --prefix --read", ("rw", "rw"), ""),
         ("revoke --path /config/a --readwrite", ("", "r"), "also has [/c, /d)"),
     ]:

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
 use super::{host_api, role_ranges};
+use crate::access::ranges::KeyRange;
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, session};
@@ -156,6 +157,22 @@ async fn warn_of_hosts(session: &Session, role: &str) {
     }
 }
 
+/// Warns if a role keeps the path with the keys of a revoked range. Other servers may have no paths.
+async fn warn_of_path(session: &Session, role: &str, revoked: &KeyRange, named: [bool; 2]) {
+    let answer = send(session, Method::GET, &path("roles", role), None).await;
+    let Ok(found) = answer.and_then(|answer| parse::<Role>(&answer)) else {
+        return;
+    };
+    let Patterns { read, write } = found.permissions.kv;
+    let kept = [read.filter(|_| named[0]), write.filter(|_| named[1])];
+    let mut kept = kept.into_iter().flatten().flatten();
+    if let Some(pattern) = kept.find(|pattern| KeyRange::of_pattern(pattern) == *revoked) {
+        stderr::line(format_args!(
+            "warning: the role {role} keeps the v2 keys of {pattern}; revoke them with --path"
+        ));
+    }
+}
+
 /// Grant or revoke a permission.
 async fn change(
     session: &Session,
@@ -169,7 +186,12 @@ async fn change(
                 "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix"
             ));
         }
-        role_ranges::change(session, name, range, read_rights(matches)?, verb == "grant").await?;
+        let named = read_rights(matches)?;
+        role_ranges::change(session, name, range.clone(), named, verb == "grant").await?;
+        if verb == "revoke" {
+            let (key, end) = range;
+            warn_of_path(session, name, &KeyRange { key, end }, named).await;
+        }
         return print_done(session, &format!("Role {name} updated"));
     }
     let pattern = args::text(matches, "path").filter(|pattern| !pattern.is_empty());

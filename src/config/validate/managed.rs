@@ -91,8 +91,8 @@ impl Merged {
                 is_member && config.is_etcd3 && has_plain_url(config),
                 tls,
                 "cannot be combined with an http URL",
-                "only https in listen-client-urls, advertise-client-urls, listen-peer-urls, initial-advertise-peer-urls and \
-                 initial-cluster; see \"After a switch from etcd\" in docs/security.md",
+                "only https in listen-client-urls, listen-client-http-urls, advertise-client-urls, listen-peer-urls, \
+                 initial-advertise-peer-urls and initial-cluster; see \"After a switch from etcd\" in docs/security.md",
             ),
             (
                 (*is_on || has_token)

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use super::environment::Variables;
 use super::inherit::use_own_api;
+use super::open_files::with_original_limit;
 use super::shutdown::{KILL_AFTER, Stage};
 use super::user::User;
 
@@ -231,13 +232,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
         Some(user) => user.wrap_command(&spec.words),
         None => spec.words.clone(),
     };
-    let mut prefix = super::open_files::restoring_prefix();
-    // A missing command is to fail here, and not as an exit status of the prefix. The check knows only our PATH.
-    let has_own_path = spec.environment.iter().any(|(name, _)| name == "PATH");
-    if !prefix.is_empty() && !has_own_path && spec.check().is_err() {
-        prefix.clear();
-    }
-    let mut words = prefix.into_iter().chain(words);
+    let mut words = words.into_iter();
     let mut command = Command::new(words.next().unwrap_or_default());
     let stdin = match input.stdin {
         Some(_) => Stdio::piped(),
@@ -260,7 +255,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
         command.env_remove(name);
     }
     command.envs(input.variables.set);
-    command.spawn()
+    with_original_limit(|| command.spawn())
 }
 
 /// Write the event to the command's stdin. Never returns: a command that does not read it has not failed.

@@ -1,13 +1,12 @@
 //! The limit on open files: raised for the hooks, and unchanged for their commands.
 
-use std::ffi::OsString;
-use std::path::Path;
+use std::fs;
 use std::sync::OnceLock;
 
-use nix::sys::resource::{Resource, getrlimit, rlim_t};
+use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// Sets a limit between fork and exec, which otherwise needs unsafe code. Part of util-linux, like `setpriv`.
-const PRLIMIT: &str = "/usr/bin/prlimit";
+/// The descriptors that must be free below the original limit, for a new command and for the threads that write files.
+const SPARE: rlim_t = 256;
 
 /// The soft limit before it was raised.
 static ORIGINAL: OnceLock<rlim_t> = OnceLock::new();
@@ -22,15 +21,25 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Returns the words that run a command with the original limit: `select` breaks above 1024 descriptors, and some programs
-/// close every possible one.
-pub(super) fn restoring_prefix() -> Vec<OsString> {
-    match ORIGINAL.get() {
-        Some(soft) if Path::new(PRLIMIT).exists() => vec![
-            PRLIMIT.into(),
-            format!("--nofile={soft}:").into(),
-            "--".into(),
-        ],
-        _ => Vec::new(),
+/// Starts a command with the original limit: `select` breaks above 1024 descriptors, and some programs close every possible one.
+///
+/// A call between fork and exec needs unsafe code, and a wrapper would hide why a command cannot start. So this process lowers
+/// its own limit for a moment, if it has descriptors to spare. All commands start on one thread.
+pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
+    let is_lowered = lower_limit().is_some();
+    let child = spawn();
+    if is_lowered {
+        crate::limits::raise_open_files();
     }
+    child
+}
+
+fn lower_limit() -> Option<()> {
+    let original = *ORIGINAL.get()?;
+    let most = usize::try_from(original.checked_sub(SPARE)?).ok()?;
+    if fs::read_dir("/proc/self/fd").ok()?.nth(most).is_some() {
+        return None;
+    }
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
+    setrlimit(Resource::RLIMIT_NOFILE, original, hard).ok()
 }

@@ -105,9 +105,19 @@ def test_check_can_require_rendering(programs, processes):
     assert "error: templates not rendered" in check(host, "a", "--render", status=1)
 
 
-def test_hooks_have_all_descriptors_and_their_commands_the_original_limit(host):
-    host.etcdctl[:0] = ["prlimit", "--nofile=100:1000"]
+@pytest.mark.parametrize(("original", "inherited"), [(500, 500), (260, 1000)])
+def test_hooks_have_all_descriptors_and_their_commands_the_original_limit(host, original, inherited):
+    host.etcdctl[:0] = ["prlimit", f"--nofile={original}:1000"]
     configure(host, "a", "echo limits $(ulimit -Sn) $(ulimit -Hn)").start()
     wait_for(lambda: "limits" in host.read_log(), "the command has run")
-    assert "limits 100 1000" in host.read_log()
-    assert resource.prlimit(host.process.pid, resource.RLIMIT_NOFILE) == (1000, 1000)
+    assert f"limits {inherited} 1000" in host.read_log()
+    wait_for(lambda: resource.prlimit(host.process.pid, resource.RLIMIT_NOFILE) == (1000, 1000), "the limit is raised")
+
+
+def test_a_raised_limit_does_not_hide_that_a_command_cannot_start(host):
+    host.put("one")
+    script = host.folder / "script"
+    script.write_text("#!/no/interpreter\n")
+    script.chmod(0o755)
+    host.etcdctl[:0] = ["prlimit", "--nofile=500:1000"]
+    assert "cannot be started" in host.ctl("exec-watch", "--initial", "--concurrency=2", "/config/app/value", "--", script, status=1)

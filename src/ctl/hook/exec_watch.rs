@@ -99,10 +99,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ..global.clone()
     };
     let plan = plan(matches);
-    // Each running command takes descriptors; a single one is started directly.
-    if plan.as_ref().is_ok_and(|plan| plan.rules.concurrency > 1) {
-        crate::hook::raise_open_files();
-    }
+    crate::hook::raise_open_files();
     serve(
         &global,
         read_api(matches) == Api::V2,

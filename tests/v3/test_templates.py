@@ -82,6 +82,7 @@ def test_an_error_names_the_key_and_not_the_value(host):
             assert "73914" not in said, expression
     said = check(host, "{% for n in ls('/config/app') %}{{ n.value }}{% endfor %}", status=1)
     assert said.endswith("write `| trim` after it, or `| safe` to keep it (key /config/app/pw)\n")
+    assert "`| trim` before other filters" in check(host, "{{ get('/config/app/pw') | quote }}", status=1)
     assert "double the backslash" in check(host, r"{{ 'a' | regex_replace('(a)', '\1') | to_json }}", status=1)
 
 

@@ -187,7 +187,8 @@ pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Resul
             "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
         )),
         Some('\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') => Err(invalid(
-            "a value has a line break; write `| safe` after it if it may have several lines",
+            "a value has a line break; write `| safe` after it if it may have several lines, or `| trim` before other filters \
+             if it only ends in one",
         )),
         Some(letter) => Err(invalid(format!(
             "a value has the control character U+{:04X}; write `| safe` after it if it may",

@@ -22,12 +22,28 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
     split(text).map(|(line, _)| line.trim_end_matches(['\r', '\n']))
 }
 
+/// Like [`lines`], for `/etc/environment`. Its main reader is PAM, for which an unclosed quote ends with its line.
+pub(crate) fn pam_lines(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for line in text.lines() {
+        match lines.last_mut() {
+            Some(last) if last.ends_with('\\') && !is_comment(last) => last.extend(["\n", line]),
+            _ => lines.push(line.to_owned()),
+        }
+    }
+    lines
+}
+
+fn is_comment(line: &str) -> bool {
+    line.trim_start().starts_with(['#', ';'])
+}
+
 /// Returns each logical line, with the name and the value that it assigns.
 fn split(mut rest: &str) -> impl Iterator<Item = (&str, Option<(&str, String)>)> {
     from_fn(move || {
         let first = rest.split_inclusive(['\n', '\r']).next()?;
         let (after, assignment) = match first.split_once('=') {
-            Some((name, _)) if !name.trim_start().starts_with(['#', ';']) => {
+            Some((name, _)) if !is_comment(name) => {
                 let (value, after) = read_value(&rest[name.len() + 1..]);
                 (after, Some((name.trim(), value)))
             }

@@ -100,8 +100,14 @@ fn without_exported(text: &str) -> String {
 }
 
 fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
-    let variables = crate::environment_file::parse(text);
-    Addresses::from_variables(|name| Some(Cow::Borrowed(variables.get(name)?.as_str())))
+    let lines = crate::environment_file::pam_lines(text);
+    Addresses::from_variables(|name| {
+        let value = lines
+            .iter()
+            .rev()
+            .find_map(|line| crate::environment_file::parse(line).remove(name));
+        value.map(Cow::Owned)
+    })
 }
 
 /// Reports the variables that are not an address as notes: a document that refers to one is rejected.

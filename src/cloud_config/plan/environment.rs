@@ -4,9 +4,7 @@ use crate::cloud_config::addresses::{Addresses, Kind};
 
 /// The text of the file with the known addresses set: existing lines are replaced, others appended.
 pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
-    let mut lines: Vec<String> = crate::environment_file::lines(text)
-        .map(String::from)
-        .collect();
+    let mut lines = crate::environment_file::pam_lines(text);
     for kind in Kind::ALL {
         let Some(address) = addresses.get(kind) else {
             continue;
@@ -41,6 +39,13 @@ mod tests {
         assert_eq!(
             merge_environment("# c\nCOREOS_PRIVATE_IPV4=x\nLAST=1", &addresses),
             "# c\nCOREOS_PRIVATE_IPV4=10.0.0.1\nLAST=1\nCOREOS_PUBLIC_IPV4=203.0.113.1\n"
+        );
+        assert_eq!(
+            merge_environment(
+                "COREOS_PRIVATE_IPV4=\"x\nA='a\nCOREOS_PUBLIC_IPV4=\\\nx\n",
+                &addresses
+            ),
+            "COREOS_PRIVATE_IPV4=10.0.0.1\nA='a\nCOREOS_PUBLIC_IPV4=203.0.113.1\n"
         );
         assert_eq!(merge_environment("", &Addresses::default()), "");
     }

@@ -119,6 +119,7 @@ fn failed_and_overdue_backups_are_reported() {
         .expect("set");
     for (record, failing, overdue, text) in [
         ("success 170", 0, 0, ": the newest backup is 30 h old"),
+        ("success 1d 12h", 0, 0, ": the newest backup is 30 h old"),
         ("success 26", 0, 1, "overdue"),
         ("exit-code 170", 1, 0, "failed (exit-code)"),
         ("", 1, 1, "failed (not recorded)"),

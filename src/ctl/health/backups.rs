@@ -1,7 +1,7 @@
 //! The status of the scheduled backups of this host.
 //!
 //! `etcd-backup.service` records each result itself, so a backup that was killed or could not start counts too:
-//! `.last-result` has systemd's result and the allowed age in hours, and `.last-success` is touched.
+//! `.last-result` has systemd's result and the allowed age, in hours or with a unit, and `.last-success` is touched.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -59,8 +59,12 @@ impl BackupStatus {
         let mut words = record.as_deref().unwrap_or("success").split_whitespace();
         // A full disk leaves the file empty.
         let result = words.next().unwrap_or("not recorded");
-        let hours = words.next().and_then(|hours| hours.parse().ok());
-        let age_max = hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR);
+        let age: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
+        let hours = age.first().and_then(|hours| hours.parse::<u64>().ok());
+        let age_max = match crate::duration::parse(&age.join(" ")) {
+            Ok(length) => length.as_secs(),
+            Err(_) => hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR),
+        };
         let succeeded_at = modified(directory.join(".last-success"));
         // The unit of earlier releases recorded nothing.
         let elapsed_at = modified(TIMER_STAMP).filter(|_| record.is_none());

@@ -68,6 +68,7 @@ fn variables_may_have_the_comments_and_continued_lines_of_systemd() {
     for variant in variants(text) {
         assert_eq!(print_config(variant), clean);
     }
+    assert_eq!(print_config("; a comment\rETCD_NAME=a\r").0, 78);
 }
 
 #[test]

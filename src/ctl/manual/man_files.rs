@@ -75,7 +75,7 @@ const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
 ];
 
 /// The templates' additions to Jinja.
-const FUNCTIONS: [(&str, &str); 11] = [
+const FUNCTIONS: [(&str, &str); 12] = [
     (
         "get(KEY, DEFAULT)",
         "Value of a key. Without a default, printing a missing one is an error.",
@@ -102,6 +102,10 @@ const FUNCTIONS: [(&str, &str); 11] = [
     (
         "is address, is host, is name",
         "Tests for HOST:PORT, a host, and a word of letters, digits, - _ and .",
+    ),
+    (
+        "bool, quote, to_json, to_nice_json, to_yaml, to_nice_yaml, regex_replace",
+        "Filters of Ansible. A flag needs bool: as a condition, the text false is true.",
     ),
     (
         "quote_nginx, quote_haproxy",

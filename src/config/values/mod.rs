@@ -109,9 +109,14 @@ pub(crate) fn parse_name(text: &str) -> Result<String, InvalidValue> {
     }
 }
 
+/// Returns whether a name has `%H` or `%m`.
+pub(crate) fn has_specifier(name: &str) -> bool {
+    name.contains("%H") || name.contains("%m")
+}
+
 /// Parses a name, and expands `%H` and `%m` as systemd does. Neither a cloud-config nor an `EnvironmentFile=` lets systemd do that.
 pub(crate) fn expand_name(text: &str, hostname: Option<&str>) -> Result<String, InvalidValue> {
-    if !text.contains("%H") && !text.contains("%m") {
+    if !has_specifier(text) {
         return parse_name(text);
     }
     let Some(hostname) = hostname else {

@@ -13,7 +13,7 @@ use crate::config::values::initial_cluster::{InitialCluster, split_members};
 use crate::config::values::urls::{
     choose_advertised, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
 };
-use crate::config::values::{InvalidValue, invalid};
+use crate::config::values::{InvalidValue, expand_name, has_specifier, invalid};
 use crate::redact::excerpt;
 
 /// The ports that URL options configure.
@@ -188,7 +188,16 @@ impl Translation {
             None => listeners.iter().any(|own| is_same_place(own, listed)),
         };
         let name = self.layer.find(OptionId::Name).map(|(_, name)| name);
-        let found = members.find_own(name.or(self.default_name.as_deref()), is_own);
+        let default_name = self.default_name.as_deref();
+        let expanded = name
+            .filter(|name| has_specifier(name))
+            .and_then(|name| expand_name(name, default_name).ok());
+        // The list may have the name as it is written, too.
+        let name = expanded
+            .as_deref()
+            .filter(|_| members.find_own(name, |_| false).is_none())
+            .or(name);
+        let found = members.find_own(name.or(default_name), is_own);
         let is_reachable = |listed: &Address| {
             listeners.is_empty() || listeners.iter().any(|own| own.port == listed.port)
         };
@@ -240,7 +249,9 @@ impl Translation {
                 "has no other member to join, although initial-cluster-state is existing",
             ));
         }
-        self.default_name = Some(listed_name.to_owned());
+        if expanded.is_none() {
+            self.default_name = Some(listed_name.to_owned());
+        }
         if let Some(list) = list {
             self.derive(OptionId::Peers, source.clone(), list.peers)?;
             if self.derived.contains(&OptionId::Peers)

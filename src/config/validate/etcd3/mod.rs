@@ -34,7 +34,7 @@ pub(crate) struct Translation {
     pub(crate) layer: Layer,
     /// Our options that one of etcd has set.
     pub(crate) derived: Vec<OptionId>,
-    /// The name of a member without one.
+    /// The name of a member without one; the host name if the name has `%H` or `%m`.
     pub(crate) default_name: Option<String>,
     is_etcd3: bool,
     location: DataLocation,
@@ -242,7 +242,7 @@ fn choose_defaults(
         None if hostname.is_some_and(|name| directory_of(name).exists()) => false,
         None => has_urls || locate_data(&directory_of(DEFAULT_NAME), None).is_nested,
     };
-    let default_name = if is_like_etcd {
+    let default_name = if is_like_etcd && !text(OptionId::Name).is_some_and(values::has_specifier) {
         Some(DEFAULT_NAME)
     } else {
         hostname

@@ -17,6 +17,7 @@ use super::paths::ENVIRONMENT;
 use super::prepare::{Context, Outcome, prepare_with};
 use super::report::Report;
 use super::sources::{Loaded, Source};
+use super::specifiers::EXAMPLE;
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
 
@@ -277,8 +278,8 @@ impl Options {
                 ssh_user: self.ssh_user.clone(),
                 addresses: example_addresses(),
                 host: HostState {
-                    hostname: Some(String::from("example")),
-                    machine_id: Some(String::from("example")),
+                    hostname: Some(String::from(EXAMPLE)),
+                    machine_id: Some(String::from(EXAMPLE)),
                     ..HostState::default()
                 },
                 metadata: loaded.metadata.clone(),

@@ -64,10 +64,14 @@ impl Document {
         }
     }
 
-    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`, and `$hostlabel` in announced keys and values.
+    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`, and `$hostlabel` in that name and in announced keys and values.
     fn substitute_hostname(&mut self, hostname: Option<&str>) {
         let name = self.etcd.values.get_mut(NAME).filter(|_| !self.is_etcd2);
-        let mut values = Vec::from_iter(name.map(|name| &mut name.value));
+        let mut values = Vec::new();
+        if let Some(name) = name {
+            name.value = substitute::substitute_label(&name.value, hostname);
+            values.push(&mut name.value);
+        }
         for item in self.announcements.iter_mut().flatten() {
             for setting in ["key", "value"] {
                 if let Some(one) = item.variables.values.get_mut(&variable(setting)) {

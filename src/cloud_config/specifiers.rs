@@ -2,6 +2,10 @@
 
 use super::node::{Node, Value};
 use super::report::Report;
+use crate::config::values::has_specifier;
+
+/// The host name and the machine id with which `--validate` checks a document. No host has this machine id.
+pub(super) const EXAMPLE: &str = "example";
 
 /// Replaces the specifiers in the addresses and URLs of `coreos.etcd` and `coreos.etcd2`.
 pub(super) fn expand(
@@ -37,6 +41,30 @@ pub(super) fn expand(
                     format!("{specifier} is not known: this host has no {what} of its own; use $private_ipv4"),
                 ),
             }
+        }
+    }
+    if machine_id == Some(EXAMPLE) {
+        select(document, |name| name == "coreos")
+            .flat_map(|coreos| select(coreos, |name| name == "etcd2"))
+            .for_each(assume_first_member);
+    }
+}
+
+/// Replaces a name that depends on the host with the first one in `initial-cluster`, which does not list the example.
+fn assume_first_member(etcd: &mut Node) {
+    let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
+    let Some((first, _)) = list
+        .and_then(Node::scalar)
+        .and_then(|list| list.split_once('='))
+    else {
+        return;
+    };
+    let first = first.trim().to_owned();
+    for name in select(etcd, |key| key == "name") {
+        if let Value::Scalar { text, .. } = &mut name.value
+            && has_specifier(text)
+        {
+            text.clone_from(&first);
         }
     }
 }

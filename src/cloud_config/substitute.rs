@@ -70,7 +70,7 @@ pub(super) fn read_nodes(
 pub(super) const HOSTNAME: &str = "$hostname";
 
 /// The variable for the name of the host as one DNS label.
-const HOST_LABEL: &str = "$hostlabel";
+pub(super) const HOST_LABEL: &str = "$hostlabel";
 
 /// Returns a value with the host name in place of its variable.
 pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {

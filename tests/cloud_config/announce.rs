@@ -237,3 +237,23 @@ fn the_specifier_of_the_host_name_is_replaced_in_addresses() {
         assert_eq!(systemd::environment(&text)["ETCD_PEER_ADDR"], "host1:2380");
     }
 }
+
+#[test]
+fn a_name_differs_from_host_to_host_or_gets_a_warning() {
+    let host = Host::new(&case(""));
+    fs::write(host.path("/etc/hostname"), "DB1").expect("a file");
+    let document = |section: &str| format!("#cloud-config\ncoreos:\n  {section}\n");
+    apply(&host, &document("etcd: {name: $hostlabel}"), &[]);
+    let path = host.path("/run/systemd/system/etcd.service.d/20-cloudinit.conf");
+    let text = fs::read_to_string(path).expect("a drop-in");
+    assert_eq!(systemd::environment(&text)["ETCD_NAME"], "db1");
+
+    for section in ["etcd: {name: '%l'}", "etcd2: {name: $hostlabel}"] {
+        let output = run(&host, &document(section), &[]);
+        assert!(stderr_of(&output).contains("all hosts get the same name"));
+    }
+    let listed = "etcd2: {name: '%H', initial-advertise-peer-urls: 'http://%H:2380', \
+                  initial-cluster: 'a=http://a:2380,b=http://b:2380,c=http://c:2380'}";
+    let output = run(&host, &document(listed), &["--validate"]);
+    assert!(output.status.success(), "{output:?}");
+}

@@ -7,7 +7,7 @@ use crate::cloud_config::document::{Document, Unit, Variables};
 use crate::cloud_config::merge::NAME;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Report, quoted};
-use crate::cloud_config::substitute::{HOSTNAME, find_misspelled, unknown_hostname};
+use crate::cloud_config::substitute::{HOST_LABEL, HOSTNAME, find_misspelled, unknown_hostname};
 use crate::cluster::peer_address;
 use crate::config::invalid_variables::find_invalid_variables;
 use crate::config::sources::credentials::PEER_SECRET;
@@ -104,6 +104,15 @@ fn check_etcd(document: &Document, report: &mut Report) {
             );
             report.warning(variable.position, message);
         }
+    }
+    if let Some(name) = etcd.values.get(NAME)
+        && let Some(found) = [HOST_LABEL, "%l", "%q", "%b"]
+            .into_iter()
+            .find(|one| name.value.contains(*one))
+    {
+        let message =
+            format!("{found} stays as it is written, so all hosts get the same name; use %H or %m");
+        report.warning(name.position, message);
     }
     // Other variables may be empty, which is the same as unset. This one overrides that of the unit.
     if let Some(directory) = etcd.values.get("ETCD_DATA_DIR")

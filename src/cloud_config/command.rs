@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
 use super::document::Sections;
+use super::embedded;
 use super::host_addresses;
 use super::merge::HostState;
 use super::paths::ENVIRONMENT;
@@ -248,7 +249,13 @@ impl Options {
         }
         let context = self.context(&host, &loaded, &mut report);
         let read_file = |path: &str| (!self.validate).then(|| host.text(path)).flatten();
-        let outcome = prepare_with(bytes, &context, &read_file, &mut report);
+        let mut outcome = prepare_with(bytes, &context, &read_file, &mut report);
+        if let Some(Outcome::Plan(plan)) = &mut outcome
+            && loaded.shared
+            && let Some(document) = embedded::extract(bytes)
+        {
+            plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
+        }
         if self.validate {
             return self.print(&loaded.name, &report);
         }

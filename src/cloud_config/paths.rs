@@ -21,6 +21,9 @@ pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 /// The document that `etcd-cloudinit.service` gets as a credential.
 pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 
+/// The digest that [`DOCUMENT`] had when it last was a copy of the document in the user-data.
+pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
+
 /// The names of the services that earlier runs announced since the boot, one on each line.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 

@@ -7,7 +7,9 @@ use ring::digest::{SHA256, digest};
 
 use super::step::{File, Notify, Plan, Step};
 use crate::cloud_config::document::Document;
-use crate::cloud_config::paths::{CREDENTIAL_RECORD, CREDENTIAL_STORE, OTHER_CREDENTIAL_STORES};
+use crate::cloud_config::paths::{
+    CREDENTIAL_RECORD, CREDENTIAL_STORE, DOCUMENT, DOCUMENT_RECORD, OTHER_CREDENTIAL_STORES,
+};
 use crate::cloud_config::report::{Position, Report};
 use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 use crate::config::validate::proxy::parse_mode;
@@ -70,6 +72,28 @@ impl Plan {
         }
     }
 
+    /// Updates the copy of the `embedded` document, which cloud-init writes only once, unless it was edited or removed.
+    pub(in crate::cloud_config) fn update_copy(
+        &mut self,
+        embedded: &str,
+        read_file: &dyn Fn(&str) -> Option<String>,
+    ) {
+        let Some(copy) = read_file(DOCUMENT) else {
+            return;
+        };
+        if copy != embedded {
+            if read_file(DOCUMENT_RECORD) != Some(to_digest(&copy)) {
+                return;
+            }
+            self.write_private(DOCUMENT.to_owned(), embedded, Notify::Nothing);
+        }
+        self.write_private(
+            DOCUMENT_RECORD.to_owned(),
+            &to_digest(embedded),
+            Notify::Nothing,
+        );
+    }
+
     /// Writes a file that only root can read.
     pub(super) fn write_private(&mut self, path: String, text: &str, notify: Notify) {
         self.steps.push(Step::Write(File {
@@ -95,6 +119,7 @@ fn find_drop(document: &Document, name: &str) -> Option<Position> {
     positions.max().filter(|_| is_dropped)
 }
 
-fn to_digest(text: &str) -> String {
+/// Returns the digest by which a record knows a file.
+pub(in crate::cloud_config) fn to_digest(text: &str) -> String {
     HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref())
 }

@@ -14,6 +14,7 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use announce::Announcements;
+pub(super) use credentials::to_digest;
 pub use environment::merge_environment;
 pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};

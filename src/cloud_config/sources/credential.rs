@@ -6,12 +6,13 @@ use super::cloud_init;
 use super::error::SourceError;
 use super::loaded::{Loaded, read_if_exists};
 use crate::cloud_config::embedded;
-use crate::cloud_config::paths::DOCUMENT;
+use crate::cloud_config::paths::{DOCUMENT, DOCUMENT_RECORD};
+use crate::cloud_config::plan::to_digest;
 use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the credential. If it is missing or a copy of what the user-data embeds, loads the user-data: a typo around the
+/// Loads the credential. If it is missing or an unedited copy, loads the user-data: that may have changed, or a typo around the
 /// embedded document may have cut the copy short.
 ///
 /// # Errors
@@ -23,7 +24,13 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let Some(bytes) = read_if_exists(&Path::new(&directory).join(NAME))? else {
         return cloud_init::load(root);
     };
-    if let Ok(user_data) = cloud_init::load(root)
+    let user_data = cloud_init::load(root);
+    let record = std::fs::read_to_string(root.join(DOCUMENT_RECORD.trim_start_matches('/')));
+    let is_copy = record.is_ok_and(|digest| digest == to_digest(&String::from_utf8_lossy(&bytes)));
+    if is_copy && user_data.as_ref().is_ok_and(has_one_document) {
+        return user_data;
+    }
+    if let Ok(user_data) = user_data
         && let Some(original) = user_data.bytes.as_deref().and_then(embedded::extract)
     {
         if !embedded::has_section(&bytes) || original.content == bytes && !original.has_rival {
@@ -44,4 +51,15 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         bytes: Some(bytes),
         ..Loaded::default()
     })
+}
+
+/// Returns whether user-data has a `coreos` section, embedded or not. If it was emptied, the host keeps its document.
+fn has_one_document(user_data: &Loaded) -> bool {
+    let bytes = user_data.bytes.as_deref().unwrap_or_default();
+    if let Some(found) = embedded::extract(bytes) {
+        return !found.has_rival;
+    }
+    let text = String::from_utf8_lossy(bytes);
+    // An item with a typo is then reported.
+    text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -1,7 +1,6 @@
-//! The hold of a hook that finds itself in another cluster, which lacks the keys that it has acted on.
+//! The hold of a hook that finds itself in another cluster, which lacks the keys that it has rendered.
 //!
-//! Reinstalled members found an empty cluster. To follow it would replace production files by their defaults, or run a
-//! command for the removal of each key.
+//! Reinstalled members found an empty cluster. To follow it would replace production files by their defaults.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,13 +9,9 @@ use super::PrintLine;
 use super::notify::Notify;
 use super::status::{self, Hold};
 use crate::host::atomic_file;
-use crate::user_file::excerpt;
 
 /// The extension of the file in which `hook accept` names the cluster to follow.
 pub(super) const ACCEPT: &str = "accept";
-
-/// The lowest index of a store that was restored or recovered.
-pub(super) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The reason why `hook accept` has failed.
 #[derive(Debug, thiserror::Error)]
@@ -28,35 +23,6 @@ pub(crate) enum AcceptError {
 }
 
 impl Hold {
-    /// Compares another cluster with the keys that a hook has acted on.
-    ///
-    /// A successor has taken over the data at once, so one of the keys is enough. Any other cluster needs all: announcers
-    /// and imports fill it key by key.
-    pub(super) fn find(
-        cluster: Option<&str>,
-        is_successor: bool,
-        keys: &[impl AsRef<str>],
-        is_missing: impl Fn(&str) -> bool,
-    ) -> Option<Self> {
-        let mut lacking = keys.iter().map(AsRef::as_ref).filter(|key| is_missing(key));
-        let example = Some(excerpt(lacking.next()?));
-        let (expected, missing) = (keys.len(), lacking.count() + 1);
-        (missing == expected || !is_successor).then(|| Self {
-            expected,
-            missing,
-            example,
-            ..Self::without_keys(cluster)
-        })
-    }
-
-    /// Creates the hold of a hook whose keys were not recorded.
-    pub(super) fn without_keys(cluster: Option<&str>) -> Self {
-        Self {
-            cluster: cluster.unwrap_or_default().to_owned(),
-            ..Self::default()
-        }
-    }
-
     /// Returns whether the operator has accepted this cluster for the hook with this state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)

@@ -274,7 +274,7 @@ impl Hold {
             format!("{missing} of the {expected} keys")
         };
         format!(
-            "the new cluster {cluster} lacks {keys} that the hook has acted on; restore a backup, or run etcdctl hook accept to go on without them"
+            "the new cluster {cluster} lacks {keys} that the hook has rendered; restore a backup, or run etcdctl hook accept to go on without them"
         )
     }
 }

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from fixture.fleet import Fleet
+from fixture.gateway import encode
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
 
@@ -13,7 +14,7 @@ VALUES = "{% for key in ls('/config/app') %}{{ key.value }}{% else %}default{% e
 
 
 class Site:
-    """A member, and a hook service with a hook of each kind on the keys a and b. Each command logs its run."""
+    """A member, and a hook service with a hook with templates of each kind on the keys a and b. Each command logs its run."""
 
     def __init__(self, programs, processes, api):
         self.member = Fleet(programs, processes, 1, logging=()).members[0]
@@ -25,19 +26,17 @@ class Site:
             "plain": plain,
             "guarded": guarded | {"on-failure": "rollback"},
             "rolling": rolling | {"on-failure": "rollback", "rollout": {"at-once": 1}},
-            "once": {"once": True, "wait": {"min": 0}},
-            "events": {},
-            "initial": {"initial": True},
         }
-        common = {"api": api, "key": "/config/app", "recursive": True, "command": "echo $ETCD_HOOK_NAME $ETCD_WATCH_ACTION $ETCD_WATCH_KEY >>runs"}
+        common = {"api": api, "key": "/config/app", "command": "echo $ETCD_HOOK_NAME >>runs"}
         for name, hook in hooks.items():
             host.hook_file.with_stem(name).touch(0o644)
             host.hook_file.with_stem(name).write_text(json.dumps(common | hook))
         host.put("1", "a")
         host.put("2", "b")
+        host.flag("runs")
         host.start()
         self.wait_for("up to date", "12")
-        wait_for(lambda: "initial get /config/app/b" in self.read_runs(), "the existing keys are handled")
+        wait_for(lambda: self.read_runs() == sorted(hooks), "the commands have run")
         (host.folder / "runs").write_text("")
 
     def replace_cluster(self, backup=None):
@@ -48,6 +47,13 @@ class Site:
         if backup:
             member.fleet.ctl("snapshot", "restore", backup, "--data-dir", member.data, "--name", member.label)
         member.start().wait_until_served()
+
+    def announce(self, value, name):
+        host, key = self.host, f"/config/app/{name}"
+        if host.api == "v2":
+            host.ctl("set", key, value, "--ttl", "900")
+        else:
+            host.ctl("v3", "put", key, value, "--lease", host.ctl("v3", "lease", "grant", "900").split()[1])
 
     def save(self, name):
         self.member.ctl("snapshot", "save", self.host.folder / name)
@@ -65,7 +71,7 @@ class Site:
         def has_all():
             if content and self.read_files() != [content] * 3:
                 return False
-            return sum(f"  {condition}" in row and text in row for row in self.host.hook("status").splitlines()[3:]) == 6
+            return sum(f"  {condition}" in row and text in row for row in self.host.hook("status").splitlines()[3:]) == 3
 
         wait_for(has_all, f"all hooks are {condition} with {content} ({text})")
 
@@ -80,37 +86,35 @@ def test_hooks_are_held_until_a_restore(site):
     site.replace_cluster()
     site.wait_for("held", "12")
     assert "plain: held: the new cluster" in host.read_log() and "first missing key: /config/app/a" in host.read_log()
-    assert all(f'oxetcd_hook_{name}{{hook="events"}} 1' in host.hook("metrics") for name in ("held", "failing"))
-    wait_for(lambda: "events: held" in host.ctl("host", "list"), "the member lists the hold")
+    assert all(f'oxetcd_hook_{name}{{hook="plain"}} 1' in host.hook("metrics") for name in ("held", "failing"))
+    wait_for(lambda: "plain: held" in host.ctl("host", "list"), "the member lists the hold")
     wait_for(lambda: " held " in host.ctl("rollout", "status"), "the rollout has the host")
     assert "n1: held" in host.ctl("rollout", "wait", "/config/app", "--timeout", "0.1", status=5)
     command = [*host.etcdctl, "hook", "run", "--once", "--dir", host.hook_file.parent, "--state-dir", host.state, "plain"]
     preview = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
     assert "+default" in preview.stdout and "warning: held" in preview.stderr
-    # The backup of the empty cluster does not help. Two hooks have only the state that 0.2.0 writes.
+    # The backup of the empty cluster does not help. One hook has only the state that 0.2.0 writes.
     host.kill()
     site.replace_cluster(site.save("empty"))
-    for name in ("plain", "once"):
-        (host.state / f"{name}.origin").unlink()
+    (host.state / "plain.origin").unlink()
     host.start()
     site.wait_for("held", "12")
     assert site.read_runs() == []
     site.replace_cluster(backup)
     site.wait_for("up to date", "12")
     host.ctl("rollout", "wait", "/config/app")
-    assert [line for line in site.read_runs() if not line.startswith("initial get")] == []
+    assert site.read_runs() == []
 
 
-def test_hooks_wait_for_all_keys_or_for_the_operator(site):
+def test_hooks_wait_for_all_announcers_or_for_the_operator(site):
     host = site.host
     assert "no hook plain is held" in host.hook("accept", "plain", status=1)
     site.replace_cluster()
-    host.put("3", "a")
+    site.announce("3", "a")
     site.wait_for("held", "12", "lacks 1 of the 2 keys")
     assert site.read_runs() == []
-    host.put("4", "b")
+    site.announce("4", "b")
     site.wait_for("up to date", "34")
-    assert not [line for line in site.read_runs() if "delete" in line]
 
     # As a reboot does to files in /run.
     host.process.terminate()
@@ -125,5 +129,36 @@ def test_hooks_wait_for_all_keys_or_for_the_operator(site):
     assert site.read_files() == [None, "34", "34"]
     host.hook("accept")
     site.wait_for("up to date", "default")
-    wait_for(lambda: "events delete /config/app/a" in site.read_runs(), "the deletion is handled")
     assert not list(host.state.glob("*.accept"))
+
+
+def test_one_permanent_key_of_the_old_ones_is_enough(site):
+    host = site.host
+    site.replace_cluster()
+    host.put("5", "other")
+    site.announce("3", "a")
+    site.wait_for("held", "12", "lacks 1 of the 2 keys")
+    host.put("3", "a")
+    site.wait_for("up to date", "35")
+    host.process.terminate()
+    host.process.wait(TIMEOUT)
+    site.replace_cluster()
+    host.put("6", "a")
+    host.start()
+    site.wait_for("up to date", "6")
+
+
+@pytest.mark.parametrize("version", ["3.5"])
+def test_a_takeover_from_etcd_holds_no_hook(programs, processes, start_etcd):
+    cluster = start_etcd(size=1)
+    [member] = cluster.members
+    host = HookHost(programs, processes, "h", member.client_url, "v3")
+    member.gateway.call("lease/grant", {"ID": 7, "TTL": 900})
+    for name in "ab":
+        member.gateway.call("kv/put", {"key": encode(f"/config/app/{name}"), "value": encode(name), "lease": 7})
+    host.configure(templates=[{"dest": str(host.file), "inline": VALUES}]).start().wait_until_settled("ab")
+    host.kill()
+    member.gateway.call("kv/deleterange", {"key": encode("/config/app/b")})
+    member.stop()
+    cluster.switch(member)
+    host.start().wait_for("up to date", "a")

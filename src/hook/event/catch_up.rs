@@ -41,10 +41,7 @@ pub(super) async fn list(
     subject: &Subject,
     ledger: &Ledger,
 ) -> Result<Listing, ReadError> {
-    // Another cluster does not catch up with the indices of the ledger.
-    let is_another = ledger.is_of_another(client.cluster_id().as_deref());
-    let at_least = if is_another { 0 } else { ledger.taken() };
-    let listing = listing::read(client, subject, at_least).await?;
+    let listing = listing::read(client, subject, ledger.taken()).await?;
     exempt_unreadable(client, subject, ledger, listing).await
 }
 

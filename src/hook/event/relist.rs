@@ -12,16 +12,17 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use super::ledger::{KeyUpdate, KnownKeys, Version};
 use super::queue::Item;
 use crate::client::watch::Change;
 use crate::client::{Event, Node};
 use crate::hook::coverage::Coverage;
-use crate::hook::hold::RESTORED_INDEX_MIN;
-use crate::hook::status::Hold;
-use crate::hook::subject::{Api, Subject};
+use crate::hook::subject::Api;
 use crate::hook::v3::{Range, Warnings, has_nul, to_index, to_text};
 use crate::proto::KeyValue;
+
+/// The lowest index of a store that was restored or recovered.
+pub(in crate::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The keys that exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -195,32 +196,6 @@ impl Listing {
             is_kept.then(|| (key.clone(), now))
         });
         kept.collect()
-    }
-
-    /// Returns why a hook must not act on it, if it is from another store than the ledger.
-    pub(super) fn find_hold(
-        &self,
-        ledger: &Ledger,
-        subject: &Subject,
-        cluster: Option<&str>,
-    ) -> Option<Hold> {
-        let (is_another, is_ahead) = (ledger.is_of_another(cluster), self.index >= ledger.taken());
-        if !is_another && is_ahead {
-            return None;
-        }
-        let known = ledger.known();
-        // A takeover from etcd keeps the revisions.
-        let is_takeover = subject.api == Api::V3 && is_ahead && !self.kept(known).is_empty();
-        let is_successor = !is_another || is_takeover || self.index >= RESTORED_INDEX_MIN;
-        // Directories do not count: an emptied queue leaves them behind.
-        let files = known.iter().filter(|(_, version)| version.digest.is_some());
-        let keys: Vec<_> = files
-            .map(|(key, _)| key)
-            .filter(|key| !self.exempt.contains(*key))
-            .collect();
-        Hold::find(cluster, is_successor, &keys, |key| {
-            !self.nodes.contains_key(key)
-        })
     }
 
     /// Returns the changes up to index `handled` that no event has shown, because the hook was not allowed to read them. The

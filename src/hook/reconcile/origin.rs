@@ -1,4 +1,4 @@
-//! The cluster that a hook by state follows, and the keys that it has found there: `NAME.origin`, beside its state file.
+//! The cluster that a hook with templates follows, and the keys that it has found there: `NAME.origin`, beside its state file.
 //!
 //! It is written before the hook acts, so it also covers files whose command has not succeeded.
 
@@ -11,9 +11,10 @@ use super::output::{Difference, Rendered};
 use super::plan::StatePlan;
 use super::record::Record;
 use super::tree::Tree;
+use crate::hook::event::relist::RESTORED_INDEX_MIN;
 use crate::hook::event::state::replace_file;
-use crate::hook::hold::RESTORED_INDEX_MIN;
 use crate::hook::status::Hold;
+use crate::user_file::excerpt;
 
 /// The number of the format.
 const FORMAT: u32 = 1;
@@ -34,12 +35,7 @@ impl Origin {
     /// Records that the hook follows the cluster of this tree. Writes only if that or the names of the keys have changed.
     pub(super) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
         let keys = tree.list_keys();
-        // From the end, since an import writes the last key last.
-        let sample = keys
-            .iter()
-            .rev()
-            .step_by(keys.len().div_ceil(KEYS_MAX).max(1))
-            .rev();
+        let sample = keys.iter().step_by(keys.len().div_ceil(KEYS_MAX).max(1));
         let origin = Self {
             format: FORMAT,
             cluster: tree.cluster.clone(),
@@ -64,19 +60,18 @@ impl Origin {
 
 /// Returns why a hook must not act on a tree. `files` are rendered from it; none after an error.
 pub(super) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
+    if !plan.has_templates() {
+        return None;
+    }
     let record: Record = serde_json::from_slice(&fs::read(&plan.state).ok()?).ok()?;
     let has_acted = record.index > 0 || record.is_command_pending;
     if !has_acted || record.key != plan.subject.label() {
         return None;
     }
     let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
-    let changes_nothing = match files {
-        Some([]) => tree.digest() == record.tree,
-        Some(files) => files
-            .iter()
-            .all(|file| matches!(file.difference(), Ok(None | Some(Difference::Attributes)))),
-        None => false,
-    };
+    let is_same =
+        |file: &Rendered| matches!(file.difference(), Ok(None | Some(Difference::Attributes)));
+    let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
     (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
 }
 
@@ -94,13 +89,29 @@ fn compare(origin: Option<&Origin>, record: &Record, tree: &Tree) -> Option<Hold
     }
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    match origin {
-        Some(origin) => Hold::find(cluster, is_successor, &origin.keys, |key| {
-            tree.find(key).is_none()
-        }),
-        // Releases up to 0.2.0 did not record the keys.
-        None => (!is_successor || tree.is_empty()).then(|| Hold::without_keys(cluster)),
+    // A successor has got its keys at once, and a permanent key is from an operator. Announcers bring the others back one
+    // by one, so a load balancer waits for all of them.
+    let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
+    let hold = Hold {
+        cluster: cluster.unwrap_or_default().to_owned(),
+        ..Hold::default()
+    };
+    let Some(origin) = origin else {
+        // Releases up to 0.2.0 did not record the keys, so any key may be one of them.
+        return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
+    };
+    let keys = origin.keys.iter().map(String::as_str);
+    if keys.clone().any(suffices) {
+        return None;
     }
+    let missing: Vec<&str> = keys.filter(|key| tree.find(key).is_none()).collect();
+    let first: &str = missing.first().copied()?;
+    Some(Hold {
+        expected: origin.keys.len(),
+        missing: missing.len(),
+        example: Some(excerpt(first)),
+        ..hold
+    })
 }
 
 fn to_path(plan: &StatePlan) -> PathBuf {
@@ -113,7 +124,7 @@ mod tests {
     use crate::client::Node;
 
     #[test]
-    fn a_successor_needs_one_key_and_another_cluster_all() {
+    fn only_keys_that_expire_must_all_be_back() {
         let fixture = include_str!("../../../tests/data/hook-state/app.origin");
         let parse = |text: &str| Origin::parse(text.as_bytes());
         let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
@@ -127,28 +138,35 @@ mod tests {
             index: 7,
             ..Record::default()
         };
+        // The TTLs of the keys and of their directory.
+        let (permanent, announced, in_expiring) = ([None, None], [Some(9), None], [None, Some(9)]);
         // The fewest keys of the two with which the hook goes on.
-        for (origin, cluster, index, needed) in [
-            (&own, "c1", 9, Some(0)),
-            (&own, "c1", 3, Some(1)),
-            (&own, "c2", 3, Some(2)),
-            (&own, "c2", 9, Some(2)),
-            (&own, "c2", RESTORED_INDEX_MIN, Some(1)),
-            (&of_etcd, "c2", 9, Some(1)),
-            (&None, "c1", 9, Some(0)),
-            (&None, "c2", 9, None),
-            (&None, "c2", RESTORED_INDEX_MIN, Some(1)),
+        for (origin, cluster, index, [ttl, directory_ttl], needed) in [
+            (&own, "c1", 9, announced, Some(0)),
+            (&own, "c1", 3, announced, Some(1)),
+            (&own, "c2", 3, announced, Some(2)),
+            (&own, "c2", 9, announced, Some(2)),
+            (&own, "c2", 9, in_expiring, Some(2)),
+            (&own, "c2", 9, permanent, Some(1)),
+            (&own, "c2", RESTORED_INDEX_MIN, announced, Some(1)),
+            (&of_etcd, "c2", 9, announced, Some(1)),
+            (&None, "c1", 9, announced, Some(0)),
+            (&None, "c2", 9, announced, None),
+            (&None, "c2", 9, permanent, Some(1)),
+            (&None, "c2", RESTORED_INDEX_MIN, announced, Some(1)),
         ] {
             let goes_on = |count: &usize| {
                 let file = |key: &str| Node {
                     key: key.to_owned(),
                     value: Some(String::new()),
+                    ttl,
                     ..Node::default()
                 };
                 let nodes = ["/app/a", "/app/b"].map(file)[..*count].to_vec();
                 let root = Node {
                     key: String::from("/app"),
                     dir: true,
+                    ttl: directory_ttl,
                     nodes,
                     ..Node::default()
                 };
@@ -159,7 +177,7 @@ mod tests {
             assert_eq!(
                 (0..=2).find(goes_on),
                 needed,
-                "{origin:?} {cluster} {index}"
+                "{origin:?} {cluster} {index} {ttl:?} {directory_ttl:?}"
             );
         }
     }

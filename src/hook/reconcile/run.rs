@@ -187,7 +187,7 @@ impl Run {
             let prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), claimed).await;
             let is_lost =
                 matches!(&prepared.files, Err(error) if matches!(**error, PrepareError::Lost(_)));
-            if prepared.hold.is_none() && !is_lost {
+            if plan.has_templates() && prepared.hold.is_none() && !is_lost {
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {
                         print(

@@ -52,6 +52,8 @@ pub(in crate::hook) struct TreeNode {
     /// The value of a v3 key, if that is not UTF-8.
     pub(super) binary: Option<Bytes>,
     pub(in crate::hook) is_dir: bool,
+    /// Whether it has a TTL or a lease, or was only kept from an earlier listing.
+    is_transient: bool,
     is_relative: bool,
     /// The value in Base64, shared by all uses in templates.
     pub(super) encoded: OnceLock<Arc<str>>,
@@ -92,7 +94,7 @@ impl Tree {
         let mut tree = Self::empty(root, Api::V2, index);
         let mut rest = Vec::from_iter(node);
         while let Some(node) = rest.pop() {
-            tree.insert(&clean(&node.key), value_of(&node));
+            tree.insert(&clean(&node.key), value_of(&node), node.ttl.is_some());
             rest.extend(node.nodes);
         }
         tree
@@ -113,10 +115,10 @@ impl Tree {
                         .find(&key[..end])
                         .is_none_or(|node| node.value.is_some())
                 {
-                    self.insert(&key[..end], None);
+                    self.insert(&key[..end], None, false);
                 }
             }
-            self.insert(&key, value_of(&event.node));
+            self.insert(&key, value_of(&event.node), event.node.ttl.is_some());
         } else if is_within(&self.root, &key) {
             self.nodes.clear();
         } else {
@@ -131,10 +133,11 @@ impl Tree {
         }
     }
 
-    fn insert(&mut self, key: &str, value: Option<Arc<str>>) {
+    fn insert(&mut self, key: &str, value: Option<Arc<str>>, is_transient: bool) {
         self.store(TreeNode {
             key: key.into(),
             is_dir: value.is_none(),
+            is_transient,
             value,
             ..TreeNode::default()
         });
@@ -149,7 +152,7 @@ impl Tree {
     pub(super) fn from_range(subject: &Subject, range: Range, warnings: &mut Warnings) -> Self {
         let mut tree = Self::empty(&subject.key, Api::V3, range.index);
         for kv in range.keys {
-            tree.write(&kv.key, Some(&kv.value), warnings);
+            tree.write(&kv.key, Some(&kv.value), kv.lease != 0, warnings);
         }
         tree
     }
@@ -165,6 +168,16 @@ impl Tree {
         let nodes = self.nodes.values();
         let keys = nodes.filter(|node| node.has_value() || !has_values && *node.key != self.root);
         keys.map(|node| &*node.key).collect()
+    }
+
+    /// Returns whether a clean key has a value that stays until it is deleted. In v2, it expires with its directories.
+    pub(super) fn is_permanent(&self, key: &str) -> bool {
+        let mut directories = key
+            .match_indices('/')
+            .filter_map(|(end, _)| self.find(&key[..end]));
+        self.find(key)
+            .is_some_and(|node| node.has_value() && !node.is_transient)
+            && (self.api == Api::V3 || !directories.any(|node| node.is_transient))
     }
 
     /// Returns the keys of an earlier tree that this one lacks.
@@ -185,10 +198,10 @@ impl Tree {
         self.has_kept_keys = !keys.is_empty();
         for node in keys.iter().filter_map(|key| earlier.find(&clean(key))) {
             if self.api == Api::V2 {
-                self.store(TreeNode::clone(node));
+                self.insert(&node.key, node.value.clone(), true);
             } else {
                 let value = node.bytes().map(Bytes::copy_from_slice);
-                self.write(node.stored_key().as_bytes(), value.as_ref(), warnings);
+                self.write(node.stored_key().as_bytes(), value.as_ref(), true, warnings);
             }
         }
     }
@@ -226,7 +239,7 @@ impl Tree {
             {
                 let value = (event.r#type != EventType::Delete as i32).then_some(&kv.value);
                 if v3::is_within(subject, &kv.key) {
-                    self.write(&kv.key, value, warnings);
+                    self.write(&kv.key, value, kv.lease != 0, warnings);
                 }
                 (self.index, self.digest) = (to_index(kv.mod_revision), OnceLock::new());
             }
@@ -234,7 +247,13 @@ impl Tree {
     }
 
     /// Sets or removes the value of a v3 key. A node exists while it has a value or children.
-    fn write(&mut self, key: &[u8], value: Option<&Bytes>, warnings: &mut Warnings) {
+    fn write(
+        &mut self,
+        key: &[u8],
+        value: Option<&Bytes>,
+        is_transient: bool,
+        warnings: &mut Warnings,
+    ) {
         let Some(key) = to_path(key, warnings) else {
             match value {
                 Some(value) => self
@@ -247,6 +266,7 @@ impl Tree {
         let mut node = self.find_or_new(&clean(key));
         node.value = value.and_then(|value| Some(str::from_utf8(value).ok()?.into()));
         node.encoded = OnceLock::new();
+        node.is_transient = is_transient;
         node.binary = value.filter(|_| node.value.is_none()).cloned();
         if node.binary.is_some() {
             warnings.add(node.describe_binary());

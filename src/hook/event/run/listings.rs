@@ -1,9 +1,8 @@
 //! The listings of a watch: at its start, after a gap in the history, and after a change of rights.
 
-use std::sync::Arc;
-
 use super::{RETRY_AFTER, Run};
 use crate::client::Client;
+use crate::hook::PrintLine;
 use crate::hook::event::catch_up::{self, CatchUp};
 use crate::hook::event::ledger::{KnownKeys, Ledger};
 use crate::hook::event::queue::Item;
@@ -11,9 +10,7 @@ use crate::hook::event::relist::{Listing, Selection};
 use crate::hook::notify::{EXEC_WATCH, Notify};
 use crate::hook::plan::Plan;
 use crate::hook::read_error::ReadError;
-use crate::hook::status::HookStatus;
 use crate::hook::subject::Api;
-use crate::hook::{PrintLine, hold};
 use crate::plural::counted;
 
 impl Run {
@@ -29,19 +26,11 @@ impl Run {
                 return Ok(());
             }
         }
+        let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
         // A hook retries until the keys can be read; `exec-watch` reports the error.
         let mut listing = match self.plan.name {
-            Some(_) => {
-                list_until_released(
-                    &self.client,
-                    &self.plan,
-                    &self.ledger,
-                    &self.notify,
-                    self.print,
-                )
-                .await
-            }
-            None => catch_up::list(&self.client, &self.plan.subject, &self.ledger).await?,
+            Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
+            None => read().await?,
         };
         self.omit_nul(&mut listing);
         self.note_store(&listing);
@@ -162,7 +151,6 @@ impl Run {
             listing.index,
             counted(self.backlog.len(), "change", "changes"),
         );
-        self.update_status(|_| {});
         self.print(&format!("read all keys at index {index}: {count}"));
     }
 
@@ -186,63 +174,8 @@ impl Run {
     }
 }
 
-/// Does the same as [`catch_up::read`], but waits during an outage and while the hook is held.
-pub(super) async fn read_gap(
-    client: &Arc<Client>,
-    plan: &Plan,
-    ledger: &Ledger,
-    oldest: Option<u64>,
-    notify: &Notify,
-    print: PrintLine,
-) -> Option<CatchUp> {
-    let read = async || catch_up::read(client, &plan.subject, ledger, oldest).await;
-    let mut found = retry(client, plan, notify, print, read).await?;
-    if report_hold(&found.listing, client, plan, ledger, notify, print) {
-        found.listing = list_until_released(client, plan, ledger, notify, print).await;
-    }
-    Some(found)
-}
-
-async fn list_until_released(
-    client: &Client,
-    plan: &Plan,
-    ledger: &Ledger,
-    notify: &Notify,
-    print: PrintLine,
-) -> Listing {
-    loop {
-        let read = async || catch_up::list(client, &plan.subject, ledger).await;
-        let listing = retry(client, plan, notify, print, read).await;
-        if !report_hold(&listing, client, plan, ledger, notify, print) {
-            return listing;
-        }
-        tokio::time::sleep(RETRY_AFTER).await;
-    }
-}
-
-/// Reports and returns whether a listing holds the hook. `exec-watch` is never held: no command could release it.
-fn report_hold(
-    listing: &Listing,
-    client: &Client,
-    plan: &Plan,
-    ledger: &Ledger,
-    notify: &Notify,
-    print: PrintLine,
-) -> bool {
-    let (Some(name), Some(state)) = (&plan.name, &plan.state) else {
-        return false;
-    };
-    let hold = listing.find_hold(ledger, &plan.subject, client.cluster_id().as_deref());
-    let hold = hold.filter(|hold| !hold.is_accepted(state));
-    hold::report(hold.as_ref(), name, state, notify, print);
-    if hold.is_some() {
-        notify.update(name, HookStatus::unblock);
-    }
-    hold.is_some()
-}
-
 /// Repeats a read until it succeeds, and reports the first error.
-async fn retry<T>(
+pub(super) async fn retry<T>(
     client: &Client,
     plan: &Plan,
     notify: &Notify,

@@ -193,13 +193,14 @@ impl Run {
                 Source::Watch(_) | Source::Retry(_) => None,
             };
             let (client, subject, ledger) = (&self.client, &self.plan.subject, &self.ledger);
+            let read_gap = async move || catch_up::read(client, subject, ledger, oldest).await;
             tokio::select! {
                 Some(ended) = self.running.join_next() => self.handle_exit(ended),
                 saved = self.saver.saved() => self.handle_saved(saved),
                 event = next(&mut self.source), if accepts_events => {
                     self.handle_event(event).map_err(RunError::Cluster)?;
                 }
-                read = listings::read_gap(client, &self.plan, ledger, oldest, &self.notify, self.print), if self.may_relist() => {
+                read = listings::retry(client, &self.plan, &self.notify, self.print, read_gap), if self.may_relist() => {
                     self.handle_gap(read);
                 }
                 listing = catch_up::audit(client, subject, ledger), if self.may_audit() => self.audit(listing),

@@ -7,13 +7,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use super::table::{HOSTS_MAX, SILENCE};
+use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 
 /// The header with the [`Instance`] in the reports of a worker or standby, and in the requests about its own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
-
-/// The time for which a silent instance is remembered, and so keeps its turn from its copies: enough for a reboot.
-const RETENTION: Duration = Duration::from_secs(15 * 60);
 
 /// The time by which the last request of a daemon may arrive after the start of the next one.
 const LATENCY: Duration = Duration::from_secs(1);
@@ -95,9 +92,7 @@ impl Sightings {
         now: Instant,
     ) -> bool {
         match *self.entry(host, id, now) {
-            Sighting::Heard(time) => {
-                now - time >= uptime.saturating_sub(LATENCY).clamp(SILENCE, RETENTION)
-            }
+            Sighting::Heard(time) => now - time >= uptime.saturating_sub(LATENCY).max(SILENCE),
             Sighting::Missed(time) => now - time >= SILENCE,
         }
     }
@@ -128,17 +123,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_follows_a_silent_instance_long_before_a_copy_does() {
+    fn a_restart_follows_a_silent_instance_and_a_copy_does_not() {
         let (mut all, start, seconds) = (Sightings::default(), Instant::now(), Duration::from_secs);
         all.hear("w1", 1, start + seconds(100));
         all.hear("w1", 1, start);
+        all.expire(start + seconds(90_000));
         for (id, started, now, expected, case) in [
             (1, 101, 109, false, "it may still run"),
             (1, 101, 110, true, "a restart"),
             (1, 99, 110, true, "its last request was late"),
             (1, 200, 200, true, "a reboot"),
-            (1, 98, 999, false, "a copy"),
-            (1, 98, 1000, true, "it has not come back"),
+            (1, 98, 90_000, false, "a copy"),
             (2, 0, 500, false, "the members have restarted"),
             (2, 0, 510, true, "and it has not reported since"),
         ] {

@@ -10,6 +10,10 @@ use crate::report::instance::Instance;
 use crate::rollout::{Condition, Group, Obstacle, Refusal, Request, Step, Verdict};
 use crate::store::Store;
 
+/// The longest silence of a holder that delays a step which takes no service down. A very late request of the holder makes its
+/// successor look like a copy.
+const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+
 /// The host that a request comes from.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
@@ -68,19 +72,23 @@ pub(super) async fn fence_copies(
     };
     let is_untied = host.instance.is_none()
         || own.is_some_and(|own| own.turn.is_some() && own.holder.is_none());
-    if is_untied && condition == Some(Condition::Working) && reports.is_contested(name) {
+    let is_working_copy = condition == Some(Condition::Working) && reports.is_contested(name);
+    if is_untied && is_working_copy {
         return Err(Refusal::Copied(name.clone()));
     }
     let is_other = |holder: &u64| host.instance.is_none_or(|own| own.id != *holder);
     let Some(holder) = own.and_then(|own| own.holder).filter(is_other) else {
         return Ok(None);
     };
-    // The disk of a host with an unfinished change has had the turn, whenever its daemon started.
-    let instance = host
-        .instance
-        .filter(|_| condition != Some(Condition::Unfinished));
-    let uptime = instance.map_or(Duration::ZERO, |own| own.uptime);
-    if reports.has_ended(name, holder, uptime).await {
+    let uptime = host.instance.map_or(Duration::ZERO, |own| own.uptime);
+    let uptime = match condition {
+        // Its disk has had the turn, whenever its daemon started.
+        Some(Condition::Unfinished) => Duration::ZERO,
+        Some(Condition::Working) => uptime,
+        Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
+    };
+    // If all copies have restarted, the holder's command may still run.
+    if !is_working_copy && reports.has_ended(name, holder, uptime).await {
         return Ok(None);
     }
     // A hook pauses before it repeats an outdated report, and expects an obstacle only when it asks.

@@ -46,23 +46,16 @@ def test_copies_take_turns_and_a_host_gets_its_turn_back_after_a_reboot(programs
     assert drain(copy.as_root(), "/v2/self/drain", "reboot", "kernel") == 409
     check_a_copy_cannot_end_or_claim_the_turn(member, hooks[second])
 
-    # Only a daemon that has run beside the holder for more than a second is known not to be its successor.
-    polls = count_forwarded_steps(hooks[second])
-    wait_for(lambda: count_forwarded_steps(hooks[second]) > polls + 4, "the copy keeps asking")
-    assert take_step(hooks[first], "ask", 1, condition="unfinished") == "accepted"
     first.kill()
     for hold in holds:
         hold.unlink()
-    fleet.restart_worker(hooks[first], None, "-name", "w1").wait_until_served()
+    # Both daemons are now younger than the holder's silence.
+    for hook in first, second:
+        fleet.restart_worker(hooks[hook], None, "-name", "w1").wait_until_served()
     first.start()
     second.wait_until_settled("two")
     order = [host for host, _, value in first.read_journal() if value == "two"]
     assert order == [first.name] * 3 + [second.name] * 2
-
-
-def count_forwarded_steps(worker):
-    lines = request(worker.as_root(), "GET", "/metrics")[1].splitlines()
-    return sum(float(line.split()[-1]) for line in lines if "_total{" in line and '"POST"' in line)
 
 
 def check_a_copy_cannot_end_or_claim_the_turn(member, copy):

@@ -74,10 +74,17 @@ impl Table {
         entry.map(|entry| entry.heard = now).is_some()
     }
 
-    /// Stores a report that came from its host.
-    pub(crate) fn store(&mut self, digest: u64, report: Report, now: Instant) -> Result<(), Full> {
+    /// Stores a report that came from its host, with the uptime of its daemon if that is known.
+    pub(crate) fn store(
+        &mut self,
+        digest: u64,
+        report: Report,
+        uptime: Option<Duration>,
+        now: Instant,
+    ) -> Result<(), Full> {
         let name = report.name.clone();
-        // After a restart only the later daemon reports.
+        // After a restart only the later daemon reports. It seems to be the earlier one if the clock was set back.
+        let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Report)| {
                 let instances = other.instance.zip(report.instance);
@@ -85,7 +92,7 @@ impl Table {
                     || other.started == report.started
                         && instances.is_some_and(|(one, other)| one != other)
             };
-            now - entry.heard < SILENCE && entry.report.as_ref().is_some_and(is_later)
+            now - entry.heard < overlap && entry.report.as_ref().is_some_and(is_later)
         });
         let contested = is_contested.then_some(now);
         self.insert(name.clone(), now, contested, Some((digest, report)))?;
@@ -152,12 +159,12 @@ impl Table {
         let heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
         let contested = shared.contested.and_then(to_time);
         if let Some(own) = self.entries.get_mut(&shared.name) {
-            // An earlier daemon has reported there after a later one did here.
+            // Another daemon has reported there between two reports of this one.
             let is_copy = shared
                 .started
-                .is_some_and(|other| Some(other) < own.started())
+                .is_some_and(|other| Some(other) != own.started())
                 && own.received.is_some_and(|received| received < heard)
-                && heard - own.heard < SILENCE;
+                && heard < own.heard;
             own.contested = own.contested.max(contested).max(is_copy.then_some(heard));
             if own.heard >= heard || own.digest() == shared.digest {
                 own.heard = own.heard.max(heard);

@@ -38,7 +38,7 @@ fn report(name: &str, items: Items) -> Report {
 
 fn store(table: &mut Table, report: Report, now: Instant) -> Heartbeat {
     let (name, digest) = (report.name.clone(), digest(&to_json(&report)));
-    table.store(digest, report, now).expect("room");
+    table.store(digest, report, None, now).expect("room");
     Heartbeat { name, digest }
 }
 
@@ -364,7 +364,7 @@ fn a_full_table_takes_only_known_hosts_and_members() {
         );
     }
     let new = report("new", Items::default());
-    assert_eq!(table.store(1, new.clone(), now), Err(Full));
+    assert_eq!(table.store(1, new.clone(), None, now), Err(Full));
     store(
         &mut table,
         report("w1", hooks("failing", Level::Problem)),
@@ -394,4 +394,17 @@ fn copies_that_report_to_different_members_are_found_and_a_restart_is_not() {
         list(&[], &second, now + 5 * SECOND)[0].level,
         Level::Problem
     );
+}
+
+#[test]
+fn a_restart_after_the_clock_was_set_back_is_no_copy() {
+    let (mut first, mut second, now) = (Table::default(), Table::default(), Instant::now());
+    let mut daemon = report("w1", Items::default());
+    store(&mut first, daemon.clone(), now);
+    store(&mut second, daemon.clone(), now);
+    daemon.started -= 1;
+    let later = now + 2 * SECOND;
+    assert_eq!(second.store(1, daemon, Some(SECOND), later), Ok(()));
+    gather(&mut first, &second, later);
+    assert!(!first.is_contested("w1", later) && !second.is_contested("w1", later));
 }

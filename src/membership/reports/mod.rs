@@ -168,7 +168,8 @@ impl Reports {
         if !is_own_role {
             return Err(ReportRefusal::NotOwn);
         }
-        let stored = self.lock_table().store(digest, report, Instant::now());
+        let (uptime, now) = (instance.map(|own| own.uptime), Instant::now());
+        let stored = self.lock_table().store(digest, report, uptime, now);
         stored.map_err(|Full| self.publish(ReportRefusal::Full))
     }
 
@@ -419,7 +420,7 @@ impl Reports {
         let mut table = self.lock_table();
         if let Some(own) = self.own.as_deref().map(Reporter::report) {
             // There is always room for a member.
-            let _ = table.store(report::digest(&to_json(&own)), own, Instant::now());
+            let _ = table.store(report::digest(&to_json(&own)), own, None, Instant::now());
         }
         table
     }

@@ -1,5 +1,7 @@
 //! The JSON of enrolment and of the list of hosts. Keys of CAs and clients are uncompressed P-256 points in hex.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +18,9 @@ pub(crate) struct CheckIn {
     pub(crate) token: Option<String>,
     /// The ids of the CAs that the worker trusts.
     pub(crate) cas: Vec<String>,
+    /// Those of the last [`Verdict`] that had any.
+    #[serde(default)]
+    pub(crate) endorsements: Vec<String>,
 }
 
 /// The response to a [`CheckIn`].
@@ -25,6 +30,9 @@ pub(crate) struct Verdict {
     /// The keys of the member's CAs; none if the worker is refused.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) cas: Vec<String>,
+    /// The proofs that the worker was given these CAs; none from a member of 0.2.0.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) endorsements: BTreeSet<String>,
     /// The reason for refusing the worker, or only its new token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) message: Option<String>,

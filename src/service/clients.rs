@@ -83,10 +83,7 @@ impl Service {
         let (None, Some(public_key)) = (host.enrolment.token, read_public_key(certificate)) else {
             return Ok(());
         };
-        let shown = self
-            .registrar()?
-            .tls
-            .find_endorsers(certificate, &public_key);
+        let shown = self.registrar()?.tls.find_endorsers(certificate, key);
         if !shown.is_subset(&host.enrolment.cas) {
             self.take_turn(Some(key))?;
             self.change_hosts(&HostChange::Confirm(key, &shown | &host.enrolment.cas))

@@ -81,6 +81,7 @@ pub(crate) struct Application {
     pub(crate) name: String,
     pub(crate) token: Option<String>,
     pub(crate) cas: BTreeSet<ShortId>,
+    pub(crate) endorsements: Vec<String>,
 }
 
 /// The failure of an operation on hosts.
@@ -306,6 +307,7 @@ impl Service {
             name,
             token,
             cas,
+            ..
         } = application;
         let known = match self.find_applicant(application) {
             Ok((own, _)) if own != *name => return Err(HostRefusal::OtherName(own).into()),
@@ -334,20 +336,26 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
-    /// Finds the host of a check-in. A worker has the CAs that it names: its record may be from a backup of earlier secrets.
+    /// Finds the host of a check-in. Its record may be from a backup of earlier secrets, and lack a CA that it was given.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
-        let found = self.find_host(application.key);
+        let (key, tls) = (application.key, &self.registrar()?.tls);
+        let found = self.find_host(key);
         if let Err(HostError::LacksCa(_)) = found
-            && let Ok((name, known)) = self.hosts().find(application.key)
-            && known.token.is_some()
-            && self
-                .cas()
-                .iter()
-                .any(|ca| application.cas.contains(&ca.id()))
+            && let Ok((name, known)) = self.hosts().find(key)
         {
-            return Ok((name.to_owned(), known.clone()));
+            let given = tls.find_endorsers(application.endorsements.concat().as_bytes(), key);
+            if !given.is_disjoint(&application.cas) {
+                return Ok((name.to_owned(), known.clone()));
+            }
         }
         found
+    }
+
+    /// Returns the proofs that the host with this key is given the CAs of this member.
+    pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
+        self.registrar()
+            .map(|own| own.tls.endorse(key))
+            .unwrap_or_default()
     }
 
     /// Checks the token of an enrolled host, unless it is the one that enrolled it.
@@ -371,6 +379,7 @@ impl Service {
             name,
             token,
             cas,
+            ..
         } = application;
         let Claims {
             id,

@@ -97,7 +97,8 @@ def test_tokens_are_listed_and_keep_a_revoked_worker_from_being_forgotten(fleet)
 
 def test_a_backup_from_before_the_new_secret_locks_out_no_good_host(fleet):
     [member], backup, token = fleet.members, fleet.folder / "backup", fleet.make_token()
-    worker = fleet.start_worker("w1", token).wait_until_served()
+    worker, absent = (fleet.start_worker(name, token).wait_until_served() for name in ["w1", "w2"])
+    absent.stop()
     good, left = fleet.add_client("good", "reader"), fleet.add_client("left", "reader")
     member.ctl("snapshot", "save", backup)
     new = fleet.ctl("secret", "new")
@@ -106,11 +107,17 @@ def test_a_backup_from_before_the_new_secret_locks_out_no_good_host(fleet):
     fleet.restart_worker(worker, token)
     wait_for(lambda: len(worker.read_enrolment()["cas"]) == 2, "the worker has the new CA")
     fleet.set_secrets(new)
+    # Neither the public CA nor the proof of another key brings back a worker that has missed the new secret.
+    copied = {field: worker.read_enrolment()[field] for field in ["cas", "endorsements"]}
+    write_private(absent.data / "enrolment", json.dumps(absent.read_enrolment() | copied))
+    refusal = "enrolment refused: the host w2 has no CA of the current secrets"
+    fleet.restart_worker(absent, None).wait_for_status(refusal)
     warnings = fleet.restore(backup)
+    fleet.restart_worker(absent, None).wait_for_status(refusal)
     assert read(member, good)[0] == 200
-    worker.wait_until_served()
+    fleet.restart_worker(worker, None).wait_until_served()
     assert "later revocations are lost" in warnings
-    assert [line.split()[0] for line in warnings.splitlines()[1:]] == ["HOST", "good", "left", "w1"]
+    assert [line.split()[0] for line in warnings.splitlines()[1:]] == ["HOST", "good", "left", "w1", "w2"]
     (left / "etcd.ca").write_text(worker.ctl("host", "ca"))
     assert "no CA of the current secrets" in read(member, left)[1]
     member.ctl("host", "add", "left", "--dir", fleet.folder / "renewed")

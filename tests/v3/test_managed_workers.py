@@ -22,7 +22,7 @@ def test_an_enrolled_worker(programs, processes):
 
 
 def check_a_wrong_start_destroys_nothing(fleet, worker, token):
-    before, foreign = worker.read_enrolment(), fleet.make_token(secret=fleet.ctl("secret", "new"))
+    before, foreign = worker.wait_for_enrolment(), fleet.make_token(secret=fleet.ctl("secret", "new"))
     fleet.restart_worker(worker, foreign).wait_for_status("the join token is of another cluster")
     fleet.restart_worker(worker, token, "-name", "n1").wait_for_status("n1 is a member")
     worker.stop()

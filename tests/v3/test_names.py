@@ -30,6 +30,7 @@ def wait_for_finding(member, start):
 def test_copies_take_turns_and_a_host_gets_its_turn_back_after_a_reboot(programs, processes):
     fleet, member = start_fleet(programs, processes)
     worker, copy = fleet.start_worker("w1", fleet.make_token()).wait_until_served(), Host(fleet, "copy")
+    worker.wait_for_enrolment()
     shutil.copytree(worker.data, copy.data)
     fleet.restart_worker(copy, None, "-name", "w1").wait_until_served()
     member.ctl("set", "/config/app/value", "one")

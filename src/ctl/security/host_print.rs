@@ -17,7 +17,7 @@ pub(in crate::ctl) fn warn_of_restored(hosts: &Hosts) {
     stderr::line(format_args!(
         "warning: later revocations are lost, so hosts and tokens that were revoked after this backup are valid again: start \
          the member with -tls managed and the current secret, and revoke them again. The enrolled keys below are accepted if \
-         they show a current CA; etcdctl doctor names the others.\n{}",
+         they prove that they were given a current CA; etcdctl doctor names the others.\n{}",
         format_hosts(&Vec::from_iter(listed), &Vec::from_iter(tokens)).trim_end()
     ));
 }

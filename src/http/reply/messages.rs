@@ -115,8 +115,8 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         ) => StatusCode::FORBIDDEN,
     };
     let verdict = Verdict {
-        cas: Vec::new(),
         message: Some(error.to_string()),
+        ..Verdict::default()
     };
     whole(status, JSON, json::encode(&verdict))
 }

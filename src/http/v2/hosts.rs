@@ -163,6 +163,7 @@ pub(crate) async fn check_in(
     match result {
         Ok(warning) => respond(&Verdict {
             cas: api.service.cas().iter().map(P256Key::to_string).collect(),
+            endorsements: api.service.endorse(key),
             message: warning.as_ref().map(HostError::to_string),
         }),
         Err(error) => {
@@ -173,7 +174,12 @@ pub(crate) async fn check_in(
 }
 
 fn parse_check_in(key: KeyId, body: &[u8]) -> Option<Application> {
-    let CheckIn { name, token, cas } = serde_json::from_slice(body).ok()?;
+    let CheckIn {
+        name,
+        token,
+        cas,
+        endorsements,
+    } = serde_json::from_slice(body).ok()?;
     if !(1..=SECRETS_MAX).contains(&cas.len()) {
         return None;
     }
@@ -186,6 +192,7 @@ fn parse_check_in(key: KeyId, body: &[u8]) -> Option<Application> {
         name,
         token,
         cas,
+        endorsements,
     })
 }
 

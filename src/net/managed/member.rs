@@ -18,6 +18,7 @@ use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
 
 use super::ca::{Ca, HostKey};
 use super::verify::{AnyKey, Members};
+use crate::access::hosts::KeyId;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
 use crate::cluster::secret::Secret;
 use crate::net::certificate::server_name;
@@ -104,20 +105,27 @@ impl MemberTls {
         expiry: Option<u64>,
     ) -> Result<String, Error> {
         let keys = self.keys();
-        let uris = keys.secrets.iter().map(|secret| endorse(secret, key));
+        let uris = keys
+            .secrets
+            .iter()
+            .map(|secret| endorse(secret, KeyId::from(key)));
         keys.cas[0].issue_to_client(name, key, expiry, uris)
     }
 
-    /// Returns the CAs whose secrets have endorsed `key` in a certificate.
-    pub(crate) fn find_endorsers(
-        &self,
-        certificate: &CertificateDer<'_>,
-        key: &P256Key,
-    ) -> BTreeSet<ShortId> {
+    /// Returns the endorsement of a key by each secret.
+    pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
+        let keys = self.keys();
+        keys.secrets
+            .iter()
+            .map(|secret| endorse(secret, key))
+            .collect()
+    }
+
+    /// Returns the CAs whose secrets have endorsed `key` in `shown`: a client's certificate, or a worker's endorsements.
+    pub(crate) fn find_endorsers(&self, shown: &[u8], key: KeyId) -> BTreeSet<ShortId> {
         let keys = self.keys();
         // A MAC needs no particular place, and no signature around it.
-        let is_endorsed =
-            |secret| memmem::find(certificate, endorse(secret, key).as_bytes()).is_some();
+        let is_endorsed = |secret| memmem::find(shown, endorse(secret, key).as_bytes()).is_some();
         let all = keys.secrets.iter().zip(&keys.cas);
         all.filter_map(|(secret, ca)| is_endorsed(secret).then(|| ca.key.id()))
             .collect()
@@ -148,8 +156,8 @@ impl MemberTls {
     }
 }
 
-/// Returns a MAC of a client's key, as a URI. A certificate has one issuer, but must show each CA that it was issued with.
-fn endorse(secret: &Secret, key: &P256Key) -> String {
+/// Returns a MAC of a host's key, as a URI. CAs are public, so only this proves that the host was given the CA of a secret.
+fn endorse(secret: &Secret, key: KeyId) -> String {
     let mac = secret.derive(&[b"endorsement", &key.0[..]].concat());
     format!("urn:oxetcd:endorsement:{}", HEXLOWER.encode(&mac[..16]))
 }

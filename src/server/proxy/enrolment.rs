@@ -66,6 +66,8 @@ struct Record {
     key: HostKey,
     /// The CAs that it trusts.
     cas: Vec<P256Key>,
+    /// The proofs that it was given them, for members that were restored from an older backup.
+    endorsements: BTreeSet<String>,
     /// The last token. Each pins its CA only once: the members may have dropped that CA since.
     token: Option<ShortId>,
 }
@@ -109,6 +111,7 @@ impl Enrolment {
                 key: HostKey::generate().map_err(failed)?,
                 token: stored.as_ref().and_then(|old| old.token),
                 cas: stored.map_or_else(Vec::new, |old| old.cas),
+                endorsements: BTreeSet::new(),
             },
         };
         check_name(&record.name).map_err(|error| Failure::Options(format!("-name: {error}")))?;
@@ -175,7 +178,7 @@ impl Enrolment {
                 let unused = verdict.message.into_iter();
                 let unused = unused.map(|why| format!("the new join token is not used: {why}"));
                 let mut problems: Vec<_> = unused.collect();
-                match self.trust(&verdict.cas) {
+                match self.trust(&verdict.cas, verdict.endorsements) {
                     // The members learn of a change by the next check-in.
                     Ok(has_changed) => is_done = !has_changed,
                     Err(error) => problems.push(format!("the enrolment is not saved: {error}")),
@@ -284,6 +287,7 @@ impl Enrolment {
                 .iter()
                 .map(|ca| ca.id().to_string())
                 .collect(),
+            endorsements: self.record.endorsements.iter().cloned().collect(),
         })?;
         let request = Request::post(ENROLMENT_PATH).body(Full::from(body));
         let response = connection.send(request.map_err(io::Error::other)?).await;
@@ -303,10 +307,14 @@ impl Enrolment {
     }
 
     /// Saves the record with these CAs, and then trusts no others. Returns whether they have changed.
-    fn trust(&mut self, keys: &[String]) -> io::Result<bool> {
+    fn trust(&mut self, keys: &[String], endorsements: BTreeSet<String>) -> io::Result<bool> {
         let cas: Option<Vec<_>> = keys.iter().map(|key| P256Key::parse(key)).collect();
         let cas = cas.ok_or(io::ErrorKind::InvalidData)?;
         let record = &mut self.record;
+        if !endorsements.is_empty() && endorsements != record.endorsements {
+            record.endorsements = endorsements;
+            self.is_saved = false;
+        }
         let is_same = cas.len() == record.cas.len() && cas.iter().all(|ca| record.cas.contains(ca));
         if is_same && self.is_saved {
             return Ok(false);
@@ -359,6 +367,7 @@ impl Record {
             "name": self.name,
             "key": self.key.to_pem(),
             "cas": self.cas.iter().map(P256Key::to_string).collect::<Vec<_>>(),
+            "endorsements": self.endorsements,
             "token": self.token.map(|id| id.to_string()),
         });
         format!("{record}\n").into_bytes()
@@ -376,6 +385,8 @@ impl Record {
                 .iter()
                 .map(|ca| P256Key::parse(ca.as_str()?))
                 .collect::<Option<_>>()?,
+            endorsements: serde_json::from_value(record["endorsements"].clone())
+                .unwrap_or_default(),
             token: Some(ShortId::parse(record["token"].as_str()?)?),
         })
     }

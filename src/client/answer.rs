@@ -103,17 +103,26 @@ impl Answer {
         (200..300).contains(&self.status)
     }
 
+    /// Returns the reason with which a member refuses a whole connection, such as that of a revoked key.
+    pub(super) fn read_refusal(&self) -> Option<String> {
+        let body = (self.status == 403).then_some(&self.body)?;
+        let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+        json["message"].as_str().map(str::to_owned)
+    }
+
     /// Returns the error of a response that is no success: that of the API, or else its text.
     pub(crate) fn to_error(&self) -> Error {
         let invalid = |_| Error::InvalidResponse {
             member: self.member.clone(),
             status: self.status,
-            cause: Vec::from_iter(
-                String::from_utf8_lossy(&self.body)
-                    .split_whitespace()
-                    .take(40),
-            )
-            .join(" "),
+            cause: self.read_refusal().unwrap_or_else(|| {
+                Vec::from_iter(
+                    String::from_utf8_lossy(&self.body)
+                        .split_whitespace()
+                        .take(40),
+                )
+                .join(" ")
+            }),
         };
         serde_json::from_slice(&self.body).map_or_else(invalid, Error::Api)
     }
@@ -127,7 +136,9 @@ impl Answer {
         let invalid = |error: serde_json::Error| Error::InvalidResponse {
             member: self.member.clone(),
             status: self.status,
-            cause: if self.is_oxetcd && self.status == 404 {
+            cause: if let Some(reason) = self.read_refusal() {
+                reason
+            } else if self.is_oxetcd && self.status == 404 {
                 String::from(
                     "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2",
                 )

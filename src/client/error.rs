@@ -27,7 +27,7 @@ pub enum Error {
     #[error("{0}")]
     Api(ApiError),
     /// The response is not one of the v2 API.
-    #[error("{member}: invalid response with status {status}: {cause}")]
+    #[error("{member}: {} with status {status}: {cause}", name_response(*.status))]
     InvalidResponse {
         /// The member.
         member: Address,
@@ -132,6 +132,13 @@ impl Error {
             Self::Api(error) => error.error_code == HISTORY_CLEARED,
             Self::NoMember(_) | Self::NoResponse { .. } | Self::InvalidResponse { .. } => false,
         }
+    }
+}
+
+fn name_response(status: u16) -> &'static str {
+    match status {
+        403 => "refused",
+        _ => "invalid response",
     }
 }
 

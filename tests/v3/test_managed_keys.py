@@ -68,6 +68,9 @@ def test_a_replaced_laptop_has_a_new_key(fleet):
     copy = shutil.copytree(files, fleet.folder / "copy")
     assert "enrolled as adm" in member.ctl("host", "add", "bob", "--role", "root", "--dir", files, status=4)
     member.ctl("host", "revoke", "adm")
+    for command in [["get", "/a"], ["set", "/a", "1"], ["v3", "get", "/a"]]:
+        error = fleet.ctl(*member.to_client_options(copy), *command, status=4)
+        assert "refused with status 403: the host adm was revoked" in error
     member.ctl("host", "forget", "adm")
     member.ctl("host", "add", "adm", "--role", "typo", "--dir", files, status=4)
     assert export_public_key(files) == export_public_key(copy), "a refusal changes no file"

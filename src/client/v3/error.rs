@@ -209,6 +209,9 @@ impl Error {
         if answer.status == 404 {
             return Self::NotServed(answer.member.clone());
         }
+        if let Some(reason) = answer.read_refusal() {
+            return invalid(&answer.member, answer.status, reason);
+        }
         let text = String::from_utf8_lossy(&answer.body);
         invalid(&answer.member, answer.status, excerpt(text.trim()))
     }

@@ -58,7 +58,7 @@ impl RecordError {
     }
 
     /// Returns whether the cluster cannot tell which host the caller is on.
-    fn is_hostless(&self) -> bool {
+    pub(crate) fn is_hostless(&self) -> bool {
         matches!(self, Self::Hostless(_) | Self::Blocked(..))
     }
 
@@ -196,7 +196,7 @@ impl Client {
             {
                 response = self.send_to(member, request).await;
             }
-            match response.map(|response| parse(&response)) {
+            match response.map(|response| parse_own(&response)) {
                 Ok(Err(error)) if error.is_hostless() && !member.is_socket() => {
                     if !member.is_loopback() {
                         hostless = Some(error);
@@ -240,6 +240,14 @@ fn contended() -> RecordError {
     RecordError::Unavailable(
         "other hosts have changed the same records meanwhile; try again".to_owned(),
     )
+}
+
+/// Parses a response about this host. A 404 in HTML is from a proxy that passes only some paths: no etcd sends one.
+fn parse_own<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
+    if response.status == 404 && response.body.starts_with(b"<") {
+        return Err(RecordError::Blocked(response.member.clone(), 404));
+    }
+    parse(response)
 }
 
 fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {

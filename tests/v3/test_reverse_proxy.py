@@ -149,12 +149,17 @@ def test_a_reboot_drains_and_finishes(machine):
     assert (finishing.wait(TIMEOUT), read_lock(machine)["holders"], is_announced(machine, "/services/web")) == (0, [], True)
 
 
-@pytest.mark.parametrize("extra", ["proxy_set_header X-Forwarded-For $remote_addr;", "location /v2/self { return 403; }"])
+@pytest.mark.parametrize(
+    "extra",
+    ["proxy_set_header X-Forwarded-For $remote_addr;", "location /v2/self { return 403; }", "location /v2/self { return 404; }"],
+)
 def test_the_socket_tells_the_drain_if_the_proxy_hides_the_host(programs, processes, extra):
     machine = Proxied(programs, processes, extra)
     machine.host.ctl("host", "drain", "n1", "--force")
-    if "403" in extra:
-        machine.start("lock", "/blind", *JOB).says("warning: a drain of this host has no effect")
+    for blind in machine.start("lock", "/blind", *JOB), machine.start("announce", "/seen", "up"):
+        blind.says("warning: a drain of this host has no effect")
+    unaffected = machine.start("v3", "lock", "/v3", "true")
+    assert (unaffected.wait(TIMEOUT), unaffected.log()) == (0, "")
     machine.socket = machine.host.socket
     machine.start("lock", "/job", *JOB).says("not requesting /job: this host is drained")
 

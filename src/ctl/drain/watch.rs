@@ -73,6 +73,8 @@ pub(crate) struct DrainWatch {
     state: watch::Sender<HostState>,
     /// The name of this host, once it is known. Held during a check, so that an older result does not replace a newer one.
     name: Mutex<Option<String>>,
+    /// The warning that drains have no effect; none for a command that ignores them anyway.
+    warning: Option<Once>,
 }
 
 /// The response to a check.
@@ -81,6 +83,8 @@ enum Checked {
     ByOtherMember(HostDrains),
     /// Drains do not apply to this command.
     Inapplicable,
+    /// They would apply, but the endpoint does not tell which host this is.
+    Hidden(String),
 }
 
 /// The daemon that may run on this host.
@@ -146,15 +150,9 @@ impl Daemon {
 }
 
 fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
-    static WARNING: Once = Once::new();
-    if matches!(error, RecordError::Blocked(..)) {
-        WARNING.call_once(|| {
-            stderr::line(format_args!(
-                "warning: a drain of this host has no effect: {error}"
-            ))
-        });
-    }
-    if error.is_final() {
+    if error.is_hostless() {
+        Ok(Checked::Hidden(error.to_string()))
+    } else if error.is_final() {
         Ok(Checked::Inapplicable)
     } else {
         Err(error)
@@ -196,7 +194,13 @@ impl DrainWatch {
             daemon,
             state: watch::Sender::new(state),
             name: Mutex::default(),
+            warning: Some(Once::new()),
         }
+    }
+
+    pub(crate) fn without_warning(mut self) -> Self {
+        self.warning = None;
+        self
     }
 
     pub(crate) fn state(&self) -> HostState {
@@ -252,6 +256,13 @@ impl DrainWatch {
                 HostState::from(own)
             }
             Checked::Inapplicable => HostState::Active,
+            Checked::Hidden(why) => {
+                if let Some(warning) = &self.warning {
+                    let line = format!("warning: a drain of this host has no effect: {why}");
+                    warning.call_once(|| stderr::line(&line));
+                }
+                HostState::Active
+            }
         };
         if state != self.state() {
             self.state.send_replace(state);
@@ -271,7 +282,7 @@ impl DrainWatch {
                     let poll = timeout(POLL_TIMEOUT, daemon.client.wait_for_own_drains(revision));
                     let _ = tokio::join!(poll, sleep(RETRY_AFTER));
                 }
-                Ok(Checked::Inapplicable) => sleep(UNSUPPORTED_PAUSE).await,
+                Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
                 // Only here: the limit of another check may be too short to conclude that.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);

@@ -126,7 +126,7 @@ fn contend(
         let mut expiry = pin!(renew(client, lease.id, lease.ttl));
         let http = session.over_http1();
         let publisher = Publisher::start(&http.client);
-        let drain = watch_drains(&http);
+        let drain = watch_drains(&http).without_warning();
         publish(&publisher, &name, "waiting", Level::Ok);
         let acquiring = async {
             let own = wait_until_first(client, prefix, &put).await?;

@@ -170,6 +170,15 @@ def test_a_user_who_may_not_read_the_other_keyspace_is_warned(site):
         assert WARNING in site.run(api, "--user=u:secret", "--dial-timeout=30s", "lock", f"/v{api}/job", "--", "true")
         assert site.run(api, "--user=u:secret", "--dial-timeout=30s", "lock", "/both/job", "--", "true") == ""
 
+    # The user may read only the other form of this name.
+    holder = site.start(3, "--user=u:secret", "--dial-timeout=30s", "lock", "/both/job", "--ttl=60", "--", "sh", "-c", JOB, "a")
+    site.wait_for_job("a")
+    waiter = site.start(2, "--user=u:secret", "with-lock", "both/job", "--", "sh", "-c", JOB, "b")
+    waiter.says("held in the v3 keyspace")
+    site.end("a", holder)
+    site.end("b", waiter)
+    assert "role grant ROLE --key both/job/ --prefix --read" in waiter.log()
+
 
 def test_tls_and_an_etcd_without_v2(site, start_cluster):
     etcd = start_cluster(is_upstream=True, size=1, election_ms=500).members[0]

@@ -27,13 +27,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(6);
 const FAILURES_MAX: u32 = 5;
 
 /// The reason why the other keyspace was not read.
+#[derive(Debug, thiserror::Error)]
 enum Unread {
     /// A retry may succeed.
+    #[error("{0}")]
     Unavailable(String),
     /// No endpoint has responded in HTTP/1, as in an outage, or at a port for gRPC alone.
+    #[error("{0}")]
     Disconnected(String),
     /// It may have a holder that this client cannot see.
+    #[error("{0}")]
     Hidden(String),
+    /// The name as it was given is hidden, and its readable forms have no holder.
+    #[error("{0}")]
+    PartlyHidden(String),
 }
 
 /// The contenders for a lock in the other keyspace.
@@ -73,7 +80,9 @@ impl Rivals {
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
         let is_lasting = self.failures >= FAILURES_MAX;
         let (name, other) = (&self.name, if self.api == Api::V2 { "v3" } else { "v2" });
-        let is_hidden = match read {
+        let may_run_blind = match read {
+            Err(Unread::PartlyHidden(_)) => true,
+            _ if self.has_seen_any => false,
             Err(Unread::Hidden(_)) => true,
             Err(Unread::Disconnected(_)) => is_lasting && self.api == Api::V3,
             Ok(_) | Err(Unread::Unavailable(_)) => false,
@@ -88,16 +97,14 @@ impl Rivals {
                     turn @ (Turn::Run | Turn::Yield(_)) => return turn,
                 }
             }
-            Err(Unread::Hidden(why) | Unread::Disconnected(why))
-                if is_hidden && !self.has_seen_any =>
-            {
+            Err(why) if may_run_blind => {
                 self.print(format!(
                     "warning: cannot tell whether {name} is held in the {other} keyspace, so a job there may run at the \
                      same time: {why}"
                 ));
                 return Turn::Run;
             }
-            Err(Unread::Hidden(why) | Unread::Disconnected(why) | Unread::Unavailable(why)) => {
+            Err(why) => {
                 self.client.prefer_next();
                 if self.failures == FAILURES_MAX {
                     self.show(format!(
@@ -125,7 +132,7 @@ impl Rivals {
     /// Reads at the endpoints, or else at the local socket: after a switch from etcd, only that has the v2 API.
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
-        if matches!(read, Err(Unread::Hidden(_)))
+        if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
             && let Some(daemon) = self.daemon.take()
             && let Some(socket) = daemon.find_socket_in(&self.client).await
         {
@@ -196,12 +203,15 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
 /// Returns the first contender of each v3 queue.
 async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
     let (mut found, mut empty) = (Vec::new(), Vec::<String>::new());
+    let (mut denial, mut has_read_any) = (None, false);
     for (place, prefix) in list_prefixes(name).into_iter().enumerate() {
         if empty.iter().any(|wider| prefix.starts_with(wider)) {
             continue;
         }
         let request = end_of(&prefix.clone().into(), SortOrder::Ascend);
-        match client.call(&request).await.map(|mut range| range.kvs.pop()) {
+        let read = client.call(&request).await;
+        has_read_any |= read.is_ok();
+        match read.map(|mut range| range.kvs.pop()) {
             Ok(None) => empty.push(prefix),
             Ok(Some(first)) if is_contender(&first, &prefix) => {
                 found.push(Contender::new(
@@ -212,10 +222,19 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
             Ok(Some(_)) => {}
             // A role seldom covers the other forms of the name.
             Err(error) if error.is_permission_denied() && place > 0 => {}
+            Err(error) if error.is_permission_denied() => {
+                denial = Some(format!(
+                    "{error}; allow it with 'etcdctl role grant ROLE --key {prefix} --prefix --read'"
+                ));
+            }
             Err(error) => return accept_absence(client, error).await.map(|()| found),
         }
     }
-    Ok(found)
+    match denial.filter(|_| found.is_empty()) {
+        Some(why) if has_read_any => Err(Unread::PartlyHidden(why)),
+        Some(why) => Err(Unread::Hidden(why)),
+        None => Ok(found),
+    }
 }
 
 /// Succeeds if an error means that the cluster has no v3 keyspace.

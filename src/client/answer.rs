@@ -10,7 +10,7 @@ use crate::cluster::Address;
 use crate::net::http::OWN_SERVER;
 
 /// The prefix of this project's `Server` header.
-const SERVER_PREFIX: &[u8] = b"oxetcd/";
+pub(super) const SERVER_PREFIX: &[u8] = b"oxetcd/";
 
 /// The deepest JSON that is parsed: keys have up to 128 levels, each with its node and its list of nodes.
 pub(crate) const DEPTH_MAX: usize = 300;

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::answer::SERVER_PREFIX;
 use super::fault::is_proxy_outage;
 use super::response::Response;
 use super::sync::lock;
@@ -56,8 +57,10 @@ impl Client {
     }
 
     pub(super) fn note_proxy(&self, responder: &Address, response: &Response) {
-        let own = response.headers.get(OWN_SERVER);
-        if own.is_some() && own != response.headers.get("server") && !self.is_proxy(responder) {
+        // A worker puts its own release there, and passes streams on at once.
+        let server = response.headers.get("server");
+        let is_replaced = !server.is_some_and(|name| name.as_bytes().starts_with(SERVER_PREFIX));
+        if is_replaced && response.headers.contains_key(OWN_SERVER) && !self.is_proxy(responder) {
             lock(&self.proxies).push(responder.clone());
         }
     }

@@ -46,7 +46,7 @@ def check_access(fleet):
     assert as_client("laptop", "get", "/config/app/value") == "bad\n"
     assert as_client("laptop", "v3", "get", "/config/app/value") == "/config/app/value\nbad\n"
     as_client("laptop", "set", "/config/app/value", "x", status=4)
-    assert "revoked" in as_client("stolen", "--no-sync", "get", "/config/app/value", status=4)
+    assert "access is refused" in as_client("stolen", "get", "/config/app/value", status=2)
 
 
 def read_rollouts(member):

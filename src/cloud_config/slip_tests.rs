@@ -230,6 +230,10 @@ fn start_hook(text: &str, said: &mut String) -> Exposure {
     let hook = crate::hook::parse(text)
         .map_err(|problems| said.extend(problems.iter().map(ToString::to_string)))
         .ok()?;
+    // A slip into a script or a template makes a valid file, so a warning must do.
+    if !hook.warnings.is_empty() {
+        return Some(BTreeSet::new());
+    }
     let files = hook.templates.iter().filter(|one| one.mode.is_none());
     let files = files.map(|one| format!("{} without a mode", one.dest.display()));
     Some(
@@ -459,7 +463,7 @@ fn no_slip_in_a_file_of_options_opens_a_host() {
 }
 
 #[test]
-fn no_slip_in_a_hook_file_drops_its_user_or_a_mode() {
+fn no_slip_in_a_hook_file_silently_drops_its_user_or_a_mode() {
     let mut examples =
         find_examples(|language, text| language == "yaml" && crate::hook::parse(text).is_ok());
     examples.extend([

@@ -223,6 +223,9 @@ impl Service {
 
     fn start(&mut self, name: &str, LoadedHook { hook, plan }: LoadedHook) {
         self.refused.remove(name);
+        for warning in &hook.warnings {
+            (self.print)(Some(name), &format!("warning: {warning}"));
+        }
         let feeds = Rc::clone(&self.feeds);
         let key = plan.subject().label();
         self.notify.update(name, |status| {

@@ -163,13 +163,24 @@ impl Node {
                     key.scalar() == Some(name) && before.position.line < key.position.line;
                 return is_meant.then_some(key.position).zip(value.scalar());
             }
-            let (_, line) = child.scalar()?.trim_end().rsplit_once('\n')?;
+            let text = child.scalar()?;
+            let line = match text.trim_end().rsplit_once('\n') {
+                Some((_, line)) => line,
+                // A folded block has a space in place of each line break but the last.
+                None => &text[text.strip_suffix('\n')?.rfind(&format!(" {name}: "))? + 1..],
+            };
             let value = crate::user_file::strip_comment(line)
                 .strip_prefix(name)?
                 .strip_prefix(": ")?;
             let value = value.trim().trim_matches(['"', '\'']);
             (!value.contains(' ')).then_some((child.position, value))
         })
+    }
+
+    /// Like [`Self::find_swallowed`], for a key whose value is a file mode.
+    pub(crate) fn find_swallowed_mode(&self, name: &str) -> Option<Position> {
+        let (position, mode) = self.find_swallowed(name)?;
+        (mode.len() >= 3 && u32::from_str_radix(mode, 8).is_ok()).then_some(position)
     }
 
     /// Whether the node is a mapping.

@@ -56,11 +56,15 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     let known: Vec<_> = shapes(HOOK_KEYS).chain([("name", Shape::Text)]).collect();
     let (mapping, settings) = settings(node, &entries, "a hook", &known, report);
     let position = node.position.without_column();
-    let problems = hook::from_node(&mapping).err().unwrap_or_default();
+    let shown = name.as_ref().map_or("without a name", |name| &name.value);
+    let checked = hook::from_node(&mapping);
+    for warning in checked.iter().flat_map(|hook| &hook.warnings) {
+        report.warning(position, format!("hook {shown}: {warning}"));
+    }
+    let problems = checked.err().unwrap_or_default();
     for problem in &problems {
-        let name = name.as_ref().map_or("without a name", |name| &name.value);
         let line = problem.line.map_or(position, Position::line);
-        report.error(line, format!("hook {name}: {problem}"));
+        report.error(line, format!("hook {shown}: {problem}"));
     }
     problems.is_empty().then_some(Hook {
         position,
@@ -180,9 +184,7 @@ fn variables(node: &Node, what: &str, report: &mut Report) -> Normalized {
         let [name, text] = [entry.written, &value].map(|text| scalar(entry.position, text, false));
         Some(((name, text), (entry.written.to_owned(), value)))
     });
-    let (pairs, mut variables): (_, Vec<_>) = pairs.unzip();
-    // As the last line of the hook file it would look like a slip.
-    variables.sort_by_key(|(name, _)| name != "user");
+    let (pairs, variables) = pairs.unzip();
     (with_value(node, Value::Map(pairs)), Setting::Map(variables))
 }
 

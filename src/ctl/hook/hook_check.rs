@@ -28,6 +28,13 @@ pub(crate) fn check(
     let mut errors = Vec::new();
     let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
+        for warning in hooks
+            .read(name)
+            .map(|hook| hook.warnings)
+            .unwrap_or_default()
+        {
+            print_line(Some(name), &format!("warning: {warning}"));
+        }
         match HookPlan::read(hooks, name, Path::new("")) {
             Ok(plan) => {
                 subjects.push((name, plan.subject().clone()));

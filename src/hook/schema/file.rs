@@ -47,6 +47,8 @@ pub struct Hook {
     /// Whether the command runs once for all changes together.
     pub(crate) once: bool,
     pub(crate) wait: Wait,
+    /// What is valid in its file, but probably not meant.
+    pub(crate) warnings: Vec<&'static str>,
 }
 
 impl Hook {
@@ -199,7 +201,6 @@ pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
         problems: Vec::new(),
     };
     fields.check_names();
-    fields.check_user();
     let hook = fields.read();
     if fields.problems.is_empty() {
         return Ok(hook);
@@ -207,6 +208,19 @@ pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
     let mut problems = fields.problems;
     problems.sort_by_key(|problem| (problem.line, problem.to_string()));
     Err(problems)
+}
+
+/// Warns of a `user` or a `mode` that may be indented too far. It is no error, since a script or a template can end in such a line.
+fn find_warnings(hook: &Node) -> Vec<&'static str> {
+    const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
+    const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
+    let mut templates = hook.get("templates").into_iter().flat_map(Node::children);
+    let mode = templates.find_map(|one| one.find_swallowed_mode("mode"));
+    let user = hook.find_swallowed("user");
+    [user.map(|_| USER), mode.map(|_| MODE)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// The mapping while its values are read.
@@ -263,6 +277,7 @@ impl Fields<'_> {
             templates: templates.unwrap_or_default(),
             once,
             wait: self.optional("wait", field::wait).unwrap_or_default(),
+            warnings: find_warnings(self.mapping),
         }
     }
 
@@ -303,17 +318,6 @@ impl Fields<'_> {
                     kind: ProblemKind::OtherKind(key.name, key.of),
                 });
             }
-        }
-    }
-
-    /// Reports a `user` that is indented too far: the command would run as root.
-    fn check_user(&mut self) {
-        if let Some((position, _)) = self.mapping.find_swallowed("user") {
-            self.problems.push(Problem { line: Some(position.line), kind: ProblemKind::Value {
-   key: String::from("user"),
-   expected: "it indented like `key` (if this line is meant, set the hook's `user` too)",
-   found: String::from("it at the end of another value"),
-  }});
         }
     }
 

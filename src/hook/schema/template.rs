@@ -122,16 +122,6 @@ fn template(node: &Node) -> Result<Template, Expected> {
             "no `check`",
         ));
     }
-    let swallowed = node.find_swallowed("mode");
-    if swallowed.is_some_and(|(_, mode)| mode.len() >= 3 && u32::from_str_radix(mode, 8).is_ok()) {
-        let what = "it indented like `dest` (if that line is meant, set the template's `mode` too)";
-        return Err(Expected::inside(
-            "mode",
-            node,
-            what,
-            "it at the end of a text",
-        ));
-    }
     let dest = optional(node, "dest", dest_path)?;
     Ok(Template {
         dest: dest.ok_or_else(|| Expected::inside("dest", node, KEYS, "no `dest`"))?,

@@ -23,6 +23,13 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     };
     search.search_foreign(root, true);
     for entry in top.iter().filter(|_| !sections.is_empty()) {
+        if sections
+            .iter()
+            .chain(&search.options)
+            .any(|one| is_anchor_of(entry, one))
+        {
+            continue;
+        }
         // With a mapping it is a section of another tool.
         if !entry.value.is_map() && entry.name != "proxy" || entry.name == "etcd_roles" {
             search.check_key(entry);
@@ -31,6 +38,15 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     for section in &sections {
         search.search_section(section);
     }
+}
+
+/// Tells whether a top-level entry only defines the value of a later one.
+fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
+    let is_same = match entry.value.scalar() {
+        Some(text) => later.value.scalar() == Some(text),
+        None => entry.name == later.name,
+    };
+    is_same && entry.position.line < later.position.line
 }
 
 struct Search<'a> {
@@ -45,7 +61,10 @@ impl Search<'_> {
         let entries = node.nested_entries();
         let is_coreos =
             |entry: &Entry<'_>| nearest(&entry.name.to_ascii_lowercase(), ["coreos"]).is_some();
-        let is_beside_coreos = is_top || entries.iter().any(is_coreos);
+        let is_beside_coreos = is_top
+            || entries
+                .iter()
+                .any(|one| is_coreos(one) && one.value.value == Value::Null);
         for entry in &entries {
             if is_top && node.is_map() && entry.name == "coreos" && entry.value.is_map() {
                 continue;

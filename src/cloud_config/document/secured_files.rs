@@ -3,7 +3,7 @@
 
 use super::Document;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
-use crate::cloud_config::paths::{CREDENTIAL_STORE, DOCUMENT, OTHER_CREDENTIAL_STORES};
+use crate::cloud_config::paths::{CREDENTIAL_STORE, DOCUMENT, OTHER_CREDENTIAL_STORES, clean};
 use crate::cloud_config::report::{Report, quoted};
 use crate::config::sources::credentials;
 use crate::config::sources::file::SYSTEM_PATH;
@@ -20,7 +20,7 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
         let path = find_path(item);
         is_of_etcd = path
             .as_ref()
-            .map_or(is_of_etcd, |path| path.value.contains("etcd"));
+            .map_or(is_of_etcd, |path| is_protective(&path.value));
         if is_of_etcd && path.is_none() && !is_applied {
             report.error(item.position.without_column(), "a file has no path");
         }
@@ -87,6 +87,13 @@ pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
         .collect()
 }
 
+/// Tells whether a file has options, certificates or secrets of etcd, as opposed to a script or a template.
+fn is_protective(path: &str) -> bool {
+    const SIGNS: &str =
+        "credstore default/ etcd.conf client.conf .service .crt .pem key pass secret token";
+    path.contains("etcd") && SIGNS.split(' ').any(|sign| path.contains(sign))
+}
+
 fn find_path(item: &Node) -> Option<Located<String>> {
     let entry = item
         .quiet_entries()
@@ -115,7 +122,7 @@ fn check_item(item: &Node, report: &mut Report) {
             report.error(entry.position, message);
         }
     }
-    if let Some((position, _)) = item.find_swallowed("permissions") {
+    if let Some(position) = item.find_swallowed_mode("permissions") {
         let message = "the last line of this text sets permissions; indent it like path, or set the permissions of the file too";
         report.error(position, message);
     }
@@ -123,9 +130,15 @@ fn check_item(item: &Node, report: &mut Report) {
 
 /// Reports each `path` below `node` that is meant for a file of etcd which is not among the `written` ones.
 fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &mut Report) {
-    for entry in node.nested_entries() {
-        if let Some(meant) = find_meant(root, &entry)
-            && !written.iter().any(|path| path.value == meant)
+    let entries = node.nested_entries();
+    // Other tools may name these paths too.
+    let is_file = entries
+        .iter()
+        .any(|one| matches!(one.name.as_str(), "content" | "source" | "permissions"));
+    for entry in entries {
+        if is_file
+            && let Some(meant) = find_meant(root, &entry)
+            && !written.iter().any(|path| clean(&path.value) == meant)
         {
             let message = format!(
                 "{} would not be written, and a security setting is never ignored; \

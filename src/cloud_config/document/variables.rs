@@ -336,7 +336,9 @@ pub(super) fn value(
     let is_list = kind == Kind::List && matches!(entry.value.value, Value::List(_));
     let is_text = entry.value.scalar().is_some()
         || is_list && entry.value.children().all(|item| item.scalar().is_some());
-    if !is_text && is_security_key(&entry.name) {
+    // A template for members and workers leaves it empty for members.
+    let is_member = entry.name == "proxy" && entry.value.value == Value::Null;
+    if !is_text && !is_member && is_security_key(&entry.name) {
         let message = format!(
             "{what} is not text, and a security setting is never ignored; write {}: VALUE, or remove it",
             entry.written

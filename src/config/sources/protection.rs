@@ -82,7 +82,12 @@ pub(crate) fn describe(name: &str, value: &str) -> Option<String> {
     }
     let is_secret = nearest(&name, ["secret"]).is_some() && redact::value(value) != value;
     let joined = name.replace('_', "");
-    let advice = match nearest(&name, OPTIONS.iter().copied()) {
+    // Many short words resemble `tls`, such as `tld`.
+    let is_tls = matches!(name.as_str(), "tls" | "tsl")
+        || value.contains("managed")
+        || parse_bool(value) == Ok(true);
+    let similar = nearest(&name, OPTIONS.iter().copied()).filter(|one| *one != "tls" || is_tls);
+    let advice = match similar {
         Some(option) if option == name => " (check its case, separators and section)".to_owned(),
         Some(option) => format!(" (did you mean {option}?)"),
         None if name.split('_').any(|word| WORDS.contains(&word)) => String::new(),
@@ -126,9 +131,11 @@ pub(crate) fn find_variable(line: &str) -> Option<&str> {
 pub(crate) fn find_skipped(text: &str, is_set: impl Fn(&str) -> bool) -> Option<(usize, &str)> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let name = find_variable(line).filter(|name| !is_set(name))?;
-        // The unit may have unset it.
-        let is_understood =
-            line.split('=').next().map(str::trim) == Some(name) && !name.contains('-');
+        let key = line.split('=').next().unwrap_or_default().trim();
+        // It may be text in a variable of another program, or the unit may have unset it.
+        let is_foreign =
+            !key.starts_with("ETCD_") && key.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+        let is_understood = is_foreign || key == name && !name.contains('-');
         (!is_understood).then_some((number, name))
     })
 }

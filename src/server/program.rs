@@ -12,8 +12,10 @@ use crate::host::{Failure, exit, memory, stderr, systemd};
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
     let mut variables = env::current();
+    let mut inspected = Ok(());
     if let Some((of_service, note)) = systemd::inspected_environment(&variables) {
         print_notes(&[note]);
+        inspected = systemd::check_inspected(&of_service);
         variables = of_service;
     }
     let read = move || read_action(std::env::args_os().skip(1), &variables);
@@ -24,17 +26,19 @@ pub fn main() -> ExitCode {
             print_notes(&notes);
             exit::print(&text)
         }
-        Ok(Action::Check { config, notes }) => match Tls::check_files(&config) {
-            Ok(expiring) => {
-                print_notes(&notes);
-                print_notes(&expiring);
-                ExitCode::SUCCESS
+        Ok(Action::Check { config, notes }) => {
+            match inspected.and_then(|()| Tls::check_files(&config)) {
+                Ok(expiring) => {
+                    print_notes(&notes);
+                    print_notes(&expiring);
+                    ExitCode::SUCCESS
+                }
+                Err(failure) => {
+                    stderr::line(format_args!("etcd: {failure}"));
+                    ExitCode::from(failure.exit_status())
+                }
             }
-            Err(failure) => {
-                stderr::line(format_args!("etcd: {failure}"));
-                ExitCode::from(failure.exit_status())
-            }
-        },
+        }
         Ok(Action::Run { config, notes }) => {
             let logging = Logging::start(config.verbosity);
             logging.set_level(config.verbosity, config.etcd3.log_level);

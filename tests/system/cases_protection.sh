@@ -16,6 +16,7 @@ case_protection() {
 
   host_run h1 'echo export ETCD_TLS=managed >/etc/default/etcd'
   refuses_to_start h1 'systemd has not set ETCD_TLS'
+  is 78 host_run h1 'etcd -check 2>/dev/null || echo $?'
 
   host_run h1 'groupadd apps; echo ETCD_UNIX_SOCKET_GROUP=apps >/etc/default/etcd'
   refuses_to_start h1 SupplementaryGroups=apps

@@ -55,24 +55,41 @@ pub fn check_environment() -> Result<(), Failure> {
     }
 }
 
-/// Checks that systemd has skipped no security option in the environment files of this unit.
+/// Checks that systemd has skipped no security option in the files of this unit.
 ///
 /// # Errors
 ///
 /// [`Failure::Options`]: the line of such an option is no plain assignment.
 pub(crate) fn check_environment_files() -> Result<(), Failure> {
-    let Some(unit) = own_unit() else {
-        return Ok(());
+    own_unit().map_or(Ok(()), |unit| {
+        check_skipped(&unit, &|name| std::env::var_os(name).is_some())
+    })
+}
+
+/// Does the same for any unit. `is_set` tells which variables it has.
+pub(super) fn check_skipped(unit: &str, is_set: &dyn Fn(&str) -> bool) -> Result<(), Failure> {
+    let refuse = |path: &Path, (line, name): (usize, &str), advice: &str| {
+        let place = format!("{}:{line}", path.display());
+        Failure::Options(format!(
+            "{place}: systemd has not set {name}, and a security option is never ignored; write {advice}"
+        ))
     };
-    for path in read_unit(Path::new("/"), &unit).files {
+    let root = Path::new("/");
+    for path in find_files(root, unit).0 {
         let text = fs::read_to_string(&path).unwrap_or_default();
-        if let Some((line, name)) =
-            protection::find_skipped(&text, |name| std::env::var_os(name).is_some())
-        {
-            return Err(Failure::Options(format!(
-                "{path}:{line}: systemd has not set {name}, and a security option is never ignored; \
-                 write NAME=VALUE on a line of its own, without export"
-            )));
+        if let Some(found) = environment::find_skipped(&text, is_set) {
+            return Err(refuse(
+                &path,
+                found,
+                "Environment=NAME=VALUE below [Service]",
+            ));
+        }
+    }
+    for path in read_unit(root, unit).files {
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        if let Some(found) = protection::find_skipped(&text, is_set) {
+            let advice = "NAME=VALUE on a line of its own, without export";
+            return Err(refuse(Path::new(&path), found, advice));
         }
     }
     Ok(())

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::sandbox::explain_hidden;
+use crate::config::sources::protection::find_variable;
+use crate::nearest::nearest;
 
 /// The environment of a service, as far as its files decide it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,6 +36,28 @@ pub(super) fn read<'a>(
         }
     }
     environment
+}
+
+/// Returns the line and the name of a security variable that a unit file means to set, in a line that systemd skips.
+pub(super) fn find_skipped(text: &str, is_set: impl Fn(&str) -> bool) -> Option<(usize, &str)> {
+    let mut understood = directives(text);
+    understood.retain(|(key, _)| {
+        key.starts_with("Exec")
+            || matches!(
+                key.as_str(),
+                "Environment" | "PassEnvironment" | "UnsetEnvironment"
+            )
+    });
+    text.lines().zip(1..).find_map(|(line, number)| {
+        let name = find_variable(line).filter(|name| !is_set(name))?;
+        let (start, _) = line.split_once("ETCD_")?;
+        let key = start
+            .trim_matches(|c: char| !c.is_alphabetic())
+            .to_ascii_lowercase();
+        let is_meant = key.is_empty() || nearest(&key, ["environment", "export"]).is_some();
+        let is_understood = understood.iter().any(|(_, value)| value.contains(name));
+        (is_meant && !is_understood).then_some((number, name))
+    })
 }
 
 fn apply(

@@ -15,7 +15,7 @@ use sd_notify::NotifyState;
 pub(crate) use drop_ins::check_environment_files;
 pub use drop_ins::{check_environment, list_changed_variables};
 pub use service::inspected_environment;
-pub(crate) use service::member_name;
+pub(crate) use service::{check_inspected, member_name};
 pub use sockets::{SocketError, Sockets};
 
 /// The first word of the status of a member that has a leader. `etcdctl recover` reads it, also from earlier releases.

@@ -8,6 +8,7 @@ use super::drop_ins;
 use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::config::sources::env::Variables;
 use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
+use crate::host::Failure;
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
@@ -28,6 +29,15 @@ pub fn inspected_environment(own: &Variables) -> Option<(Variables, String)> {
         return None;
     }
     service_environment()
+}
+
+/// Fails if the service, which has these variables, would not start because systemd skips a security option.
+pub(crate) fn check_inspected(variables: &Variables) -> Result<(), Failure> {
+    // A wrapper may read the files itself.
+    if drop_ins::read_unit(Path::new("/"), UNIT).is_opaque {
+        return Ok(());
+    }
+    drop_ins::check_skipped(UNIT, &|name| variables.contains_key(name))
 }
 
 /// Returns the member name of the service, if `data_dir` is its data directory.

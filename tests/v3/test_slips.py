@@ -1,0 +1,72 @@
+"""Files that resemble a slip in a security setting, and those that have one."""
+
+import os
+import subprocess
+
+import pytest
+from fixture.hooks import HookHost
+from fixture.processes import TIMEOUT, run, wait_for
+
+ETCD = "coreos:\n  etcd:\n    name: a\n"
+
+
+def run_for_output(*command):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_a_hook_whose_text_ends_like_a_setting_runs_with_a_warning(programs, processes, start_cluster):
+    host = HookHost(programs, processes, "h", start_cluster(size=1, election_ms=None).members[0].client_url)
+    host.put("one")
+    text = "a: b\nmode: 0600\n"
+    host.configure(templates=[{"dest": str(host.file), "inline": text}], command="echo \\\nuser: x\n").start()
+    wait_for(lambda: host.read() == text, "the file is rendered")
+    status, said = run_for_output(*host.etcdctl, "hook", "check", "--dir", host.hook_file.parent)
+    assert status == 0
+    for warning in ("warning: `user:`", "warning: `mode:`"):
+        assert warning in said
+        wait_for(lambda warning=warning: warning in host.read_log(), "the log has the warning")
+
+
+def test_valid_documents_are_not_refused(programs, folder):
+    hook = ETCD + "  exec-watch:\n  - name: a\n    key: /a\n"
+    for text, warning in [
+        (hook + "    command: a\n    environment:\n      a: b\n      user: c\n", "hook a: `user:`"),
+        (hook + "    command: >\n      a\n      user: c\n", "hook a: `user:`"),
+        (hook + "    command: a\n    environment: {path: /etc/default/etcd}\n", None),
+        (ETCD + "    proxy:\n", "coreos.etcd.proxy is null"),
+        ("ca_file: &c /ca\n" + ETCD + "    cert-file: /c\n    key-file: /k\n    trusted-ca-file: *c\n", None),
+        (ETCD + "chef: {initial_attributes: {cores: 4, etcd: {ca_file: /a}}}", None),
+        (ETCD + "write_files: [{path: /opt/etcd-backup, mode: '0755', content: a}]", None),
+        (ETCD + 'write_files: [{path: /etc/etcd/keys.j2, content: "a: b\\npermissions: all"}]', None),
+        (ETCD + "write_files: [{path: /etc/credstore//etcd.ca, content: a}]", None),
+    ]:
+        (folder / "document").write_text("#cloud-config\n" + text)
+        _, said = run_for_output(programs / "etcd-cloudinit", "--validate", "--sections=coreos", "--from-file", folder / "document")
+        assert (f"warning: {warning}" in said and "error:" not in said) if warning else not said, (text, said)
+
+
+def test_a_short_variable_is_no_misspelled_tls(programs):
+    for variable, status in [("ETCD_TLD=example.org", 0), ("ETCD_TLD=managed", 78)]:
+        run("env", variable, programs / "etcd", "-check", "-config=", status=status)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs a mount namespace")
+def test_check_finds_a_variable_that_systemd_skips(programs, folder):
+    units = folder / "run/systemd/system"
+    (units / "etcd.service.d").mkdir(parents=True)
+    (units / "etcd.service").write_text("[Service]\nEnvironment=ETCD_NAME=a\nEnvironmentFile=/run/options\n")
+    script = 'mount -n --bind "$0" /run && exec env -i "$1" -check'
+    for drop_in, options, place in [
+        ("", "export ETCD_TLS=managed", "options:1"),
+        ("Environment=ETCD_TLS=managed", "", "a.conf:1"),
+        ("[Service]\nETCD_TLS=managed", "", "a.conf:2"),
+        ('[Service]\nEnvironmen="ETCD_TLS=managed"', "", "a.conf:2"),
+        ("[Service]\nEnvironment=A=b\n  ETCD_TLS=managed", "", "a.conf:3"),
+        ("[Service]\nExecStartPre=env \\\n  ETCD_TLS=managed true", 'BACKUP_OPTS="-e ETCD_CA_FILE=/ca"', None),
+        ("[Unit]\nDescription=No ETCD_TLS here\n# ETCD_TLS=managed", "", None),
+    ]:
+        (units / "etcd.service.d/a.conf").write_text(drop_in)
+        (folder / "run/options").write_text(options)
+        status, said = run_for_output("unshare", "--mount", "sh", "-c", script, folder / "run", programs / "etcd")
+        assert (status, f"{place}: systemd has not set" in said) == ((78, True) if place else (0, False)), said

@@ -68,7 +68,8 @@ fn variables_may_have_the_comments_and_continued_lines_of_systemd() {
     for variant in variants(text) {
         assert_eq!(print_config(variant), clean);
     }
-    assert_eq!(print_config("; a comment\rETCD_NAME=a\r").0, 78);
+    let (status, said) = print_config("; a comment\rETCD_NAME=a\r");
+    assert!(status == 78 && said.contains("CR alone"), "{said}");
 }
 
 #[test]

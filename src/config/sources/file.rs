@@ -87,6 +87,9 @@ fn parse_as(dialect: Dialect, path: &str, text: &str) -> Result<Layer, ConfigErr
             line,
             column,
             message: match find_unquoted(text, line) {
+                _ if text.contains('\r') => {
+                    String::from("a line ends in CR alone; save the file with LF or CRLF")
+                }
                 _ if text.lines().any(is_yaml) => {
                     String::from("this is etcd's YAML, not TOML: name it with -config-file")
                 }

@@ -46,7 +46,7 @@ impl Membership {
             kind: RefusalKind::Unproved,
             message: format!(
                 "no member with the peer URL {peer_url} is expected: run etcdctl member add {name} --peer-urls \
-                 {peer_url} on a member's host. If this host was a member and has lost its data, remove that member first"
+                 {peer_url} on a member's host. If the cluster still lists this host, remove that member first"
             ),
         })
     }

@@ -434,16 +434,15 @@ fn check_force(survey: &Survey, own: &State) -> Result<(), Failure> {
 
 /// Returns the status of a host that the new cluster has not admitted.
 fn explain_join(failure: &JoinFailure, spec: &MemberSpec) -> String {
-    let MemberSpec { name, peer_url, .. } = spec;
+    let name = &spec.name;
     let reason = match failure {
         JoinFailure::Unavailable { reasons, .. } => list_reasons(reasons),
-        // The remedy for a missing permit is written for a host without data.
+        // The refusal may advise `member add`, which is for a host without data.
         JoinFailure::Refused { by, refusal } if refusal.kind() == RefusalKind::Unproved => {
             format!(
-                "the cluster at {by} has refused: {refusal}. If it does not expect this host, that can join only without the \
-             data here: stop this host, move 'member' and \
-             'oxetcd' away from its data directory, remove {name} from the cluster if it is listed, run 'etcdctl member add \
-             {name} --peer-urls {peer_url}', and start with initial-cluster-state=existing"
+                "the cluster at {by} has refused: {refusal}. If {name} must be added anew, it joins without the data here: \
+                 before you add it, stop it, move 'member' and 'oxetcd' away from its data directory, and set \
+                 initial-cluster-state=existing"
             )
         }
         JoinFailure::Refused { .. } | JoinFailure::NotAMember { .. } => failure.to_string(),

@@ -248,7 +248,11 @@ fn a_name_differs_from_host_to_host_or_gets_a_warning() {
     let text = fs::read_to_string(path).expect("a drop-in");
     assert_eq!(systemd::environment(&text)["ETCD_NAME"], "db1");
 
-    for section in ["etcd: {name: '%l'}", "etcd2: {name: $hostlabel}"] {
+    for section in [
+        "etcd: {name: '%l'}",
+        "etcd: {name: $HOSTNAME}",
+        "etcd2: {name: $hostlabel}",
+    ] {
         let output = run(&host, &document(section), &[]);
         assert!(stderr_of(&output).contains("all hosts get the same name"));
     }

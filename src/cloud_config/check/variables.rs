@@ -106,7 +106,7 @@ fn check_etcd(document: &Document, report: &mut Report) {
         }
     }
     if let Some(name) = etcd.values.get(NAME)
-        && let Some(found) = [HOST_LABEL, "%l", "%q", "%b"]
+        && let Some(found) = [HOST_LABEL, "$HOSTNAME", "%l", "%q", "%b"]
             .into_iter()
             .find(|one| name.value.contains(*one))
     {

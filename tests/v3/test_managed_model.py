@@ -161,14 +161,14 @@ class LifeCycle:
             self.member.ctl("role", verb, role, "--path", f"{path}*", f"--{kind}")
             self.state.rights[role] ^= {(path, kind)}
 
-    def replace_secret(self):
-        """Follow the three steps, and leave some hosts behind."""
+    def replace_secret(self, *kept):
+        """Follow the three steps, and leave some hosts behind, but not those in `kept`."""
         old, new = self.fleet.secret, self.fleet.ctl("secret", "new")
         self.fleet.set_secrets(old, new)
         current = {one.name: one for one in self.credentials if self.find_record(one) and one.secret == self.secret}
         self.secret += 1
         for credential in current.values():
-            if self.choices.random() < 0.75:
+            if credential.name in kept or self.choices.random() < 0.75:
                 self.renew(credential)
         self.fleet.set_secrets(new, old)
         self.fleet.set_secrets(new)
@@ -260,10 +260,10 @@ def make_request(api, key, kind):
 def plan(choices):
     """Return the steps: sequences that chance would seldom find, interleaved, and then every step in any order."""
     sequences = [
-        ["add alice", "copy alice", "revoke alice", "forget alice", "add alice"],
+        ["add alice root", "copy alice", "revoke alice", "forget alice", "add alice"],
         ["enrol w1", "revoke w1", "forget w1", "forget w1 --force", "boot w1"],
         ["add bob web", "revoke_path web", "grant_path web"],
-        ["enrol w2", "back_up"],
+        ["enrol w2"],
     ]
     turns = [sequence for sequence in sequences for _ in sequence]
     choices.shuffle(turns)
@@ -274,9 +274,10 @@ def plan(choices):
         (["grant_path", "revoke_path"], ROLES),
         (["replace_secret", "restart", "back_up", "restore"], [""]),
     ]
-    rest = [f"{verb} {choices.choice(names)}" for verbs, names in kinds * 2 for verb in verbs]
+    rest = [f"{verb} {choices.choice(names)}" for verbs, names in kinds for verb in verbs]
     choices.shuffle(rest)
-    return [sequence.pop(0) for sequence in turns] + rest
+    older_backup = ["back_up", "replace_secret bob w2", "restore", "boot w2"]
+    return [sequence.pop(0) for sequence in turns] + older_backup + rest
 
 
 def test_every_credential_has_the_access_of_the_model(programs, processes, choices):

@@ -20,6 +20,7 @@ pub mod form;
 pub mod hook_record;
 mod host_addresses;
 pub mod interfaces;
+mod later_documents;
 pub mod merge;
 pub mod paths;
 pub mod plan;

@@ -10,6 +10,7 @@
 use twox_hash::XxHash3_64;
 
 use super::addresses::{Addresses, Kind};
+use super::later_documents;
 use crate::yaml::node::Node;
 use crate::yaml::read::read;
 use crate::yaml::report::{Report, UNKNOWN};
@@ -61,6 +62,9 @@ pub(super) fn read_nodes(
     let node = read(&substitute(written, addresses), &mut findings);
     if node.is_none() && read(written, &mut findings_as_written).is_none() {
         findings = findings_as_written;
+    }
+    if node.is_some() && !findings.is_clean() {
+        later_documents::check(written, report);
     }
     report.append(findings);
     node

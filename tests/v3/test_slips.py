@@ -1,5 +1,6 @@
 """Files that resemble a slip in a security setting, and those that have one."""
 
+import json
 import os
 import subprocess
 
@@ -44,6 +45,50 @@ def test_valid_documents_are_not_refused(programs, folder):
         (folder / "document").write_text("#cloud-config\n" + text)
         _, said = run_for_output(programs / "etcd-cloudinit", "--validate", "--sections=coreos", "--from-file", folder / "document")
         assert (f"warning: {warning}" in said and "error:" not in said) if warning else not said, (text, said)
+
+
+def write_file(path, content):
+    return f"write_files: [{json.dumps({'path': path, 'permissions': '0600', 'content': content})}]\n"
+
+
+def test_a_setting_that_nothing_would_read_refuses_the_document(programs, folder):
+    def drop_in(unit, name, content):
+        return ETCD + f"  units: [{json.dumps({'name': unit, 'drop-ins': [{'name': name, 'content': content}]})}]\n"
+
+    tls, drop_ins = "[Service]\nEnvironment=ETCD_TLS=managed\n", "/etc/systemd/system/etcd.service.d/"
+    for text, advice in [
+        (ETCD + "    data-dir: >\n      /d\n      tls: managed\n", "check its indentation"),
+        (ETCD + "    data-dir: |-\n      /d\n      ca-file: /ca\n      name: b\n", "check its indentation"),
+        (ETCD + "    data-dir: >-\n      /srv/tls\n    cors: http://proxy:80\n", None),
+        (ETCD + "---\n    tls: managed\n", "remove the ---"),
+        (ETCD + "---\n" + ETCD + "    tls: managed\n", "remove the ---"),
+        (ETCD + "---\n" + write_file("/etc/credstore/etcd.ca", "a"), "remove the ---"),
+        (write_file("/etc/credstore/etcd.cloud-config", f"#cloud-config\n{ETCD}---\ntls: managed\n"), "remove the ---"),
+        ("---\n" + ETCD + "    bind-addr: 127.0.0.1\n---\n# tls: managed\ndocker:\n  tls: true\n", None),
+        (drop_in("etcd.service", "tls", tls), "end its name with .conf"),
+        (drop_in("etcd.service", "ca.cnf", "[Service]\nLoadCredential=etcd.ca:/ca"), "end its name with .conf"),
+        (ETCD + write_file(drop_ins + "tls", tls), "end its name with .conf"),
+        (drop_in("etcd.service", "tls.conf", tls), None),
+        (drop_in("etcd.service", "nice", "[Service]\nNice=1"), None),
+        (drop_in("app.service", "tls", tls), None),
+        (ETCD + write_file(drop_ins + "options.env", "ETCD_TLS=managed"), None),
+    ]:
+        (folder / "document").write_text("#cloud-config\n" + text)
+        _, said = run_for_output(programs / "etcd-cloudinit", "--validate", "--sections=coreos", "--from-file", folder / "document")
+        errors = "".join(line for line in said.splitlines() if "error:" in line)
+        assert f"never ignored; {advice}" in errors if advice else not errors, (text, said)
+
+
+def test_a_setting_that_etcd_would_not_read_in_its_yaml_stops_the_start(programs, folder):
+    for text, error in [
+        ("name: >\n  a\n  tls-min-version: TLS1.3\n", "tls-min-version is a part of this value"),
+        ("client-transport-security:\n  key-file: |\n    /k\n    trusted-ca-file: /ca\n", "trusted-ca-file is a part of this value"),
+        ("name: a\n---\ntls-min-version: TLS1.3\n", "more than one YAML document"),
+        ("name: >\n  tls\n", ""),
+    ]:
+        (folder / "etcd.yaml").write_text(text)
+        status, said = run_for_output(programs / "etcd", "-check", "-config=", "-config-file", folder / "etcd.yaml")
+        assert (status, error in said) == (78 if error else 0, True), (text, said)
 
 
 def test_a_short_variable_is_no_misspelled_tls(programs):

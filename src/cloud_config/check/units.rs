@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cloud_config::document::{self, Located};
 use crate::cloud_config::report::{Report, quoted, suggestion};
 use crate::config::nearest::nearest;
+use crate::config::sources::protection;
 
 /// A unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,7 +228,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         report.note(unit.position, message);
     }
     Some(Unit {
-        name: file_name,
+        name: file_name.clone(),
         content: unit
             .content
             .clone()
@@ -235,7 +236,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         drop_ins: unit
             .drop_ins
             .iter()
-            .filter_map(|one| check_drop_in(one, report))
+            .filter_map(|one| check_drop_in(&file_name, one, report))
             .collect(),
         mask: unit.mask,
         enable: unit.enable,
@@ -244,13 +245,16 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
     })
 }
 
-fn check_drop_in(drop_in: &document::DropIn, report: &mut Report) -> Option<DropIn> {
+fn check_drop_in(unit: &str, drop_in: &document::DropIn, report: &mut Report) -> Option<DropIn> {
     let Some(name) = drop_in.name.as_ref().filter(|name| !name.value.is_empty()) else {
         report.warning(drop_in.position, "a drop-in has no name; ignored");
         return None;
     };
     let file_name = check_file_name(name, "a drop-in", report)?;
-    if !file_name.ends_with(".conf") {
+    let path = format!("{unit}.d/{file_name}");
+    if let Some(message) = protection::describe_skipped_drop_in(&path, &drop_in.content) {
+        report.error(name.position, message);
+    } else if !file_name.ends_with(".conf") {
         let message = format!(
             "{} does not have the suffix .conf; systemd does not read it",
             quoted(&file_name)

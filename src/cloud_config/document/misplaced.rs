@@ -3,7 +3,7 @@
 use super::Document;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Report, quoted};
-use crate::config::sources::protection;
+use crate::config::sources::protection::{self, is_security_key};
 use crate::nearest::nearest;
 
 /// Reports the security settings of `root` that `document`, which was read from it, does not have.
@@ -21,6 +21,15 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
         options: read.flat_map(|one| one.value.quiet_entries()).collect(),
         report,
     };
+    for option in &search.options {
+        let texts = option.value.children().chain([option.value]);
+        if let Some(message) = texts
+            .filter_map(Node::scalar)
+            .find_map(protection::describe_swallowed)
+        {
+            search.report.error(option.position, message);
+        }
+    }
     search.search_foreign(root, true);
     for entry in top.iter().filter(|_| !sections.is_empty()) {
         if sections
@@ -144,14 +153,6 @@ impl Search<'_> {
         );
         self.report.error(entry.position, message);
     }
-}
-
-/// Tells whether a key of `coreos.etcd` or `coreos.etcd2` restricts access.
-pub(super) fn is_security_key(name: &str) -> bool {
-    matches!(
-        name,
-        "secret" | "join_token" | "proxy" | "listen_client_urls" | "listen_peer_urls"
-    ) || protection::is_option(name)
 }
 
 /// Reports each text in `coreos.units` that sets a security variable of etcd, and is no content of a unit or a drop-in.

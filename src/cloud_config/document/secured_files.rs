@@ -5,8 +5,8 @@ use super::Document;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
 use crate::cloud_config::paths::{CREDENTIAL_STORE, DOCUMENT, OTHER_CREDENTIAL_STORES, clean};
 use crate::cloud_config::report::{Report, quoted};
-use crate::config::sources::credentials;
 use crate::config::sources::file::SYSTEM_PATH;
+use crate::config::sources::{credentials, protection};
 use crate::config::validate::proxy::parse_mode;
 use crate::config::{OWN_FOLDER, UNIT_DATA_DIR};
 use crate::nearest::nearest;
@@ -21,6 +21,13 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
         is_of_etcd = path
             .as_ref()
             .map_or(is_of_etcd, |path| is_protective(&path.value));
+        if let Some(path) = &path
+            && let Some(content) = item.get("content").and_then(Node::scalar)
+            && let Some(message) =
+                protection::describe_skipped_drop_in(&clean(&path.value), content)
+        {
+            report.error(path.position, message);
+        }
         if is_of_etcd && path.is_none() && !is_applied {
             report.error(item.position.without_column(), "a file has no path");
         }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::credentials::{self, Credentials};
-use super::misplaced::is_security_key;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted};
 use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
 use crate::config::etcd2;
-use crate::config::sources::protection;
+use crate::config::sources::protection::{self, is_security_key};
 use crate::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
 use crate::redact;
 

@@ -111,6 +111,60 @@ pub(crate) fn is_option(name: &str) -> bool {
         || etcd3::find(&name.replace('_', "-")).is_some_and(|option| is_asked_by(option, "on"))
 }
 
+/// Tells whether a key of `coreos.etcd` or `coreos.etcd2` restricts access.
+pub(crate) fn is_security_key(name: &str) -> bool {
+    matches!(
+        name,
+        "secret" | "join_token" | "proxy" | "listen_client_urls" | "listen_peer_urls"
+    ) || is_option(name)
+}
+
+/// Returns a key that restricts access in a text that was meant as YAML, such as `tls` in `/data tls: managed`.
+pub(crate) fn find_key(text: &str) -> Option<&str> {
+    let words: Vec<&str> = text
+        .split(|c: char| c.is_whitespace() || "{},".contains(c))
+        .filter(|word| !word.is_empty())
+        .collect();
+    words.iter().copied().enumerate().find_map(|(at, word)| {
+        let key = word.strip_suffix(':')?.trim_matches(['"', '\'']);
+        let name = key.replace('-', "_");
+        let is_on = words
+            .get(at + 1)
+            .is_none_or(|value| !is_off(value.trim_matches(['"', '\''])));
+        (is_on && (is_security_key(&name) || name == "etcd_roles")).then_some(key)
+    })
+}
+
+/// Describes the problem if the value of an option has swallowed a security key that is indented too far.
+pub(crate) fn describe_swallowed(value: &str) -> Option<String> {
+    let key = find_key(value)?;
+    Some(format!(
+        "the key {key} is a part of this value, and a security setting is never ignored; check its indentation"
+    ))
+}
+
+/// Describes the problem if `path` is a drop-in of etcd that restricts access, and that systemd skips for its name.
+pub(crate) fn describe_skipped_drop_in(path: &str, content: &str) -> Option<&'static str> {
+    let is_skipped = matches!(
+        path.rsplit('/').nth(1),
+        Some("etcd.service.d" | "etcd2.service.d")
+    ) && !path.ends_with(".conf");
+    let is_flag = |word: &str| {
+        word.starts_with('-') && is_option(&word.trim_start_matches('-').replace('-', "_"))
+    };
+    let restricts = |line: &str| {
+        !line.starts_with(';')
+            && (find_variable(line).is_some()
+                || line.contains("Credential") && line.contains("=etcd.")
+                || line.split([' ', '=']).any(is_flag))
+    };
+    // An environment file may be in that folder too.
+    let is_drop_in = content.contains("[Service]");
+    (is_skipped && is_drop_in && content.lines().map(strip_comment).any(restricts)).then_some(
+        "systemd does not read this drop-in, and a security setting is never ignored; end its name with .conf",
+    )
+}
+
 /// Returns the variable that restricts access in a line of a unit or of an environment file, however the line is written.
 pub(crate) fn find_variable(line: &str) -> Option<&str> {
     let line = strip_comment(line).trim();

@@ -240,6 +240,9 @@ impl Parser<'_> {
                 ));
             }
         };
+        if let Some(message) = protection::describe_swallowed(&text) {
+            return Err(self.error(key, &message));
+        }
         if text.is_empty() {
             // As in etcd's sample file.
             if !is_misplaced {

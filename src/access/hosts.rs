@@ -53,6 +53,8 @@ pub(crate) struct KeyDetails {
     pub(crate) public_key: Option<P256Key>,
     /// The CAs that a renewal has added, until the client connects with the files of that renewal.
     pub(crate) undelivered: BTreeSet<ShortId>,
+    /// The valid tokens that a worker has shown, besides the one that enrolled its key.
+    pub(crate) later_tokens: BTreeSet<ShortId>,
 }
 
 /// The fields of [`HostChange::Enrol`] that need cluster version 5.
@@ -71,7 +73,7 @@ pub(crate) struct TokenValidity {
     pub(crate) expiry: Option<u64>,
 }
 
-/// A token that has enrolled a host.
+/// A token that a host has shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UsedToken {
     pub(crate) role: String,
@@ -120,6 +122,8 @@ pub(crate) enum HostChange {
     RecordUse(Vec<(KeyId, u64)>),
     /// Records the public key and the CAs of the certificate with which a client has connected.
     RecordCertificate(KeyId, P256Key, BTreeSet<ShortId>),
+    /// Records another token that the worker with this key has shown.
+    RecordToken(KeyId, ShortId, UsedToken),
 }
 
 /// The reason for refusing a host, or a change of the hosts.
@@ -184,7 +188,10 @@ impl HostChange {
     pub(crate) fn needs_version_5(&self) -> bool {
         matches!(
             self,
-            Self::Enrol { terms: Some(_), .. } | Self::RecordUse(_) | Self::RecordCertificate(..)
+            Self::Enrol { terms: Some(_), .. }
+                | Self::RecordUse(_)
+                | Self::RecordCertificate(..)
+                | Self::RecordToken(..)
         )
     }
 }
@@ -285,6 +292,8 @@ impl Hosts {
         let old = self.find_record(new.identity.key).ok().map(|(_, old)| old);
         let mut details = old.map(|old| old.details.clone()).unwrap_or_default();
         if let Some(terms) = terms {
+            let later = new.token.filter(|_| new.token != enrolment.token);
+            details.later_tokens.extend(later);
             details.expiry = terms.expiry;
             details.public_key = terms.public_key.or(details.public_key);
             match old {
@@ -305,11 +314,31 @@ impl Hosts {
         Ok(())
     }
 
-    /// Records the token of an enrolment. When the list is full, the tokens that have no host are dropped.
+    /// Records the token of an enrolment.
     pub(crate) fn record_token(&mut self, enrolment: &Enrolment, validity: Option<TokenValidity>) {
         let Some(id) = enrolment.token else {
             return;
         };
+        let validity = validity.or_else(|| self.used_tokens.get(&id)?.validity);
+        let role = enrolment.identity.role.clone();
+        self.insert_token(id, UsedToken { role, validity });
+    }
+
+    /// Carries out [`HostChange::RecordToken`].
+    pub(crate) fn record_later_token(
+        &mut self,
+        key: KeyId,
+        id: ShortId,
+        token: &UsedToken,
+    ) -> Result<(), HostRefusal> {
+        let name = self.find(key)?.0.to_owned();
+        self.require(&name)?.details.later_tokens.insert(id);
+        self.insert_token(id, token.clone());
+        Ok(())
+    }
+
+    /// Adds a used token. When the list is full, only the tokens that enrolled the current hosts are kept.
+    fn insert_token(&mut self, id: ShortId, token: UsedToken) {
         if self.used_tokens.len() >= 2 * HOSTS_MAX {
             let kept = self.by_name.values().filter_map(|host| {
                 let id = host.enrolment.token?;
@@ -317,9 +346,7 @@ impl Hosts {
             });
             self.used_tokens = kept.collect();
         }
-        let validity = validity.or_else(|| self.used_tokens.get(&id)?.validity);
-        let role = enrolment.identity.role.clone();
-        self.used_tokens.insert(id, UsedToken { role, validity });
+        self.used_tokens.insert(id, token);
     }
 
     /// Records the tokens of the hosts that were enrolled below cluster version 5.
@@ -423,6 +450,12 @@ impl Host {
     /// Returns whether the lifetime of its key has ended.
     pub(crate) fn is_expired(&self, now: u64) -> bool {
         self.details.expiry.is_some_and(|expiry| expiry <= now)
+    }
+
+    /// Returns the token that enrolled its key, and the later ones.
+    pub(crate) fn tokens(&self) -> Vec<ShortId> {
+        let later = self.details.later_tokens.iter().copied();
+        self.enrolment.token.into_iter().chain(later).collect()
     }
 
     fn keys(&self) -> impl Iterator<Item = KeyId> {

@@ -90,6 +90,9 @@ pub(crate) struct ListedHost {
     /// Those of its CAs with which a renewed client has not connected yet.
     #[serde(default)]
     pub(crate) undelivered_cas: Vec<String>,
+    /// The ids of the other tokens that a worker has shown.
+    #[serde(default)]
+    pub(crate) later_tokens: Vec<String>,
 }
 
 /// A token that was used or revoked.
@@ -140,6 +143,11 @@ impl ListedHost {
             expiry: details.expiry.and_then(to_timestamp),
             expired: host.is_expired(now),
             undelivered_cas: details.undelivered.iter().map(ShortId::to_string).collect(),
+            later_tokens: details
+                .later_tokens
+                .iter()
+                .map(ShortId::to_string)
+                .collect(),
         }
     }
 }

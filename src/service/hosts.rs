@@ -11,7 +11,7 @@ use tracing::info;
 use super::last_use::Uses;
 use super::{Refused, Service, unix_time};
 use crate::access::hosts::{
-    Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity,
+    Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity, UsedToken,
 };
 use crate::access::{Principal, ROOT};
 use crate::cluster::ClusterVersion;
@@ -330,10 +330,34 @@ impl Service {
             self.take_turn(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
         }
+        if let Some(Ok(claims)) = token.as_deref().map(|text| self.verify_join_token(text)) {
+            self.record_later_token(*key, claims).await?;
+        }
         let checked = token
             .as_deref()
             .map(|text| self.check_new_token(text, &known));
         Ok(checked.and_then(Result::err))
+    }
+
+    /// Records a new token of an enrolled worker, whatever its role: it could enrol the name again.
+    async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
+        let Claims {
+            id,
+            role,
+            ca,
+            expiry,
+        } = claims;
+        let is_known = self.hosts().find_record(key)?.1.tokens().contains(&id);
+        if is_known || !self.has_key_details() {
+            return Ok(());
+        }
+        self.take_turn(Some(key))?;
+        let validity = Some(TokenValidity {
+            ca: ca.id(),
+            expiry,
+        });
+        let change = HostChange::RecordToken(key, id, UsedToken { role, validity });
+        self.commit(&change).await
     }
 
     /// Finds the host of a check-in. Its record may be from a backup of earlier secrets, and lack a CA that it was given.
@@ -438,17 +462,12 @@ impl Service {
         if !self.has_key_details() {
             return Err(HostError::RevocationNotKept(name.to_owned()));
         }
-        match host.enrolment.token {
-            Some(id)
-                if matches!(
-                    self.rate_token(&hosts, id),
-                    TokenState::Valid | TokenState::Unknown
-                ) =>
-            {
-                Err(HostError::ValidToken(name.to_owned(), id))
+        for id in host.tokens() {
+            if let TokenState::Valid | TokenState::Unknown = self.rate_token(&hosts, id) {
+                return Err(HostError::ValidToken(name.to_owned(), id));
             }
-            Some(_) | None => Ok(()),
         }
+        Ok(())
     }
 
     /// Returns whether a token still enrols hosts at this member, or why not.

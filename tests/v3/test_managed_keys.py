@@ -98,6 +98,26 @@ def test_tokens_are_listed_and_keep_a_revoked_worker_from_being_forgotten(fleet)
     assert list_tokens(member) == {"0" * 16: (None, "revoked", []), **used}
 
 
+def test_the_later_tokens_of_a_worker_keep_it_from_being_forgotten(fleet):
+    [member], worker = fleet.members, fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+    worker.stop()
+    fleet.set_secrets(fleet.ctl("secret", "new"))
+    # The first enrols the key again, the second is only shown, and the third is not used because of its role.
+    tokens = [fleet.make_token(role=role) for role in ["worker", "worker", "reader"]]
+    ids = [token.split(".")[1] for token in tokens]
+    for token, token_id in zip(tokens, ids, strict=True):
+        fleet.restart_worker(worker, token)
+        wait_for(lambda shown=token_id: worker.read_enrolment()["token"] == shown, "a member has seen the token")
+    member.ctl("snapshot", "save", fleet.folder / "backup")
+    fleet.restore(fleet.folder / "backup")
+    advice = member.ctl("host", "revoke", "w1")
+    for token_id in sorted(ids):
+        assert f"token revoke {token_id}" in advice
+        assert f"token revoke {token_id}" in member.ctl("host", "forget", "w1", status=4)
+        assert fleet.read_warnings("token", "revoke", token_id) == ""
+    member.ctl("host", "forget", "w1")
+
+
 def test_a_backup_from_before_the_new_secret_locks_out_no_good_host(fleet):
     [member], backup, token = fleet.members, fleet.folder / "backup", fleet.make_token()
     worker, absent = (fleet.start_worker(name, token).wait_until_served() for name in ["w1", "w2"])

@@ -33,10 +33,12 @@ def check_a_wrong_start_destroys_nothing(fleet, worker, token):
 
 def check_a_key_keeps_its_token_and_role(fleet, worker, token):
     before, other = fleet.list_hosts(), fleet.make_token()
+    reader = fleet.make_token(role="reader")
     fleet.restart_worker(worker, other).wait_until_served()
     wait_for(lambda: worker.read_enrolment()["token"] == other.split(".")[1], "a member has seen the token")
-    fleet.restart_worker(worker, fleet.make_token(role="reader")).wait_until_served()
+    fleet.restart_worker(worker, reader).wait_until_served()
     worker.wait_for_log("the new join token is not used: this host is enrolled with the role worker")
+    before["w1"]["laterTokens"] = sorted(one.split(".")[1] for one in [other, reader])
     assert fleet.list_hosts() == before
     assert "stay enrolled: w1" in fleet.members[0].ctl("token", "revoke", token)
     fleet.members[0].ctl("host", "forget", "w1")

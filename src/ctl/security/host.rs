@@ -122,15 +122,16 @@ async fn show(session: &Session, name: &str) -> Result<(), Exit> {
 async fn revoke(session: &Session, name: &str) -> Result<(), Exit> {
     send(session, Method::PUT, &format!("hosts/{name}/revoked"), None).await?;
     // The revocation is done, also if it was that of this caller.
-    let token = list(session).await.ok().and_then(|list| {
-        let token = list.hosts.into_iter().find(|host| host.name == name)?.token;
-        token.filter(|id| !list.revoked_tokens.contains(id))
-    });
-    let rest = token.map(|id| {
-        format!("; its token can enrol another name until you run etcdctl token revoke {id}")
-    });
-    auth::print_done(
-        session,
-        &format!("Host {name} revoked{}", rest.unwrap_or_default()),
-    )
+    let mut parts = vec![format!("Host {name} revoked")];
+    if let Ok(list) = list(session).await
+        && let Some(host) = list.get(name)
+    {
+        let tokens = host.token.iter().chain(&host.later_tokens);
+        for id in tokens.filter(|id| !list.revoked_tokens.contains(*id)) {
+            parts.push(format!(
+                "its token can enrol another name until you run etcdctl token revoke {id}"
+            ));
+        }
+    }
+    auth::print_done(session, &parts.join("; "))
 }

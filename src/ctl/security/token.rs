@@ -53,7 +53,7 @@ pub(crate) fn command() -> Command {
                 ]),
             Command::new("list")
                 .about("List the tokens that were used or revoked, with their hosts.")
-                .after_help("Example: etcdctl token list\nThe cluster learns of a token when it enrols a host."),
+                .after_help("Example: etcdctl token list\nThe cluster learns of a token when a worker starts with it."),
             Command::new("revoke")
                 .about("Stop further enrolments with a token. Its hosts stay enrolled.")
                 .after_help("Example: etcdctl token revoke 6f1c0b7e52d9a384")

@@ -59,6 +59,9 @@ impl Store {
             HostChange::Revoke(name) => self.hosts.revoke(name)?,
             HostChange::Forget(name) => self.hosts.forget(name, self.version)?,
             HostChange::RevokeToken(id) => self.hosts.revoke_token(*id)?,
+            HostChange::RecordToken(key, id, token) => {
+                self.hosts.record_later_token(*key, *id, token)?;
+            }
             HostChange::RecordUse(uses) => self.hosts.record_use(uses),
             HostChange::RecordCertificate(key, public_key, cas) => {
                 self.hosts.record_certificate(*key, *public_key, cas)?;

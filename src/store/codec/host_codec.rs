@@ -26,6 +26,7 @@ mod kind {
     pub(super) const ENROL_WITH_TERMS: u8 = 7;
     pub(super) const RECORD_USE: u8 = 8;
     pub(super) const RECORD_CERTIFICATE: u8 = 9;
+    pub(super) const RECORD_TOKEN: u8 = 10;
 }
 
 /// Encodes the body of a command.
@@ -83,6 +84,11 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
             out.extend(public_key.0);
             put_ids(out, cas.iter());
         }
+        HostChange::RecordToken(key, id, token) => {
+            out.push(kind::RECORD_TOKEN);
+            out.extend(key.0);
+            put_used_token(out, *id, token);
+        }
     }
     body.into()
 }
@@ -118,6 +124,10 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
         kind::RECORD_CERTIFICATE => {
             HostChange::RecordCertificate(key(reader)?, public_key(reader)?, ids(reader)?)
         }
+        kind::RECORD_TOKEN => {
+            let (key, (id, token)) = (key(reader)?, used_token(reader)?);
+            HostChange::RecordToken(key, id, token)
+        }
         _ => return Err(Malformed("unknown kind of change of hosts")),
     };
     all.end()?;
@@ -144,9 +154,7 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersio
         out.extend(hosts.revoked_keys.iter().flat_map(|key| key.0));
         put_length(out, hosts.used_tokens.len());
         for (id, token) in &hosts.used_tokens {
-            out.extend(id.0);
-            put_bytes(out, token.role.as_bytes());
-            put_optional(out, token.validity, put_validity);
+            put_used_token(out, *id, token);
         }
     }
 }
@@ -208,6 +216,7 @@ fn put_details(out: &mut Vec<u8>, details: &KeyDetails) {
     }
     put_optional(out, details.public_key, |out, key| out.extend(key.0));
     put_ids(out, details.undelivered.iter());
+    put_ids(out, details.later_tokens.iter());
 }
 
 fn details(reader: &mut Reader<'_>) -> Result<KeyDetails, Malformed> {
@@ -217,6 +226,7 @@ fn details(reader: &mut Reader<'_>) -> Result<KeyDetails, Malformed> {
         expiry: optional(reader, Reader::number)?,
         public_key: optional(reader, public_key)?,
         undelivered: ids(reader)?,
+        later_tokens: ids(reader)?,
     })
 }
 
@@ -230,6 +240,12 @@ fn validity(reader: &mut Reader<'_>) -> Result<TokenValidity, Malformed> {
         ca: id(reader)?,
         expiry: optional(reader, Reader::number)?,
     })
+}
+
+fn put_used_token(out: &mut Vec<u8>, id: ShortId, token: &UsedToken) {
+    out.extend(id.0);
+    put_bytes(out, token.role.as_bytes());
+    put_optional(out, token.validity, put_validity);
 }
 
 fn used_token(reader: &mut Reader<'_>) -> Result<(ShortId, UsedToken), Malformed> {

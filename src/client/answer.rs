@@ -104,7 +104,7 @@ impl Answer {
     }
 
     /// Returns the reason with which a member refuses a whole connection, such as that of a revoked key.
-    pub(super) fn read_refusal(&self) -> Option<String> {
+    pub(crate) fn read_refusal(&self) -> Option<String> {
         let body = (self.status == 403).then_some(&self.body)?;
         let json: serde_json::Value = serde_json::from_slice(body).ok()?;
         json["message"].as_str().map(str::to_owned)

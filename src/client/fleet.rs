@@ -31,6 +31,7 @@ impl Client {
                 FleetError::Other(format!("{member}: not a list of hosts: {error}"))
             }),
             401 => Err(FleetError::Denied),
+            403 => Err(FleetError::Other(response.to_error().to_string())),
             404 => Err(FleetError::Unsupported),
             status => Err(FleetError::Other(format!(
                 "{member}: status {status}: {}",

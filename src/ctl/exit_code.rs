@@ -125,6 +125,9 @@ impl Exit {
         if let Ok(error) = serde_json::from_slice::<ApiError>(&answer.body) {
             return Self::from(error);
         }
+        if answer.read_refusal().is_some() {
+            return Self::from(answer.to_error());
+        }
         let text = String::from_utf8_lossy(&answer.body);
         Self::refused(format!(
             "{}: response with status {}: {}",

@@ -68,7 +68,8 @@ def test_a_replaced_laptop_has_a_new_key(fleet):
     copy = shutil.copytree(files, fleet.folder / "copy")
     assert "enrolled as adm" in member.ctl("host", "add", "bob", "--role", "root", "--dir", files, status=4)
     member.ctl("host", "revoke", "adm")
-    for command in [["get", "/a"], ["set", "/a", "1"], ["v3", "get", "/a"]]:
+    save = ["snapshot", "save", fleet.folder / "backup"]
+    for command in [["get", "/a"], ["set", "/a", "1"], ["v3", "get", "/a"], ["host", "list"], save]:
         error = fleet.ctl(*member.to_client_options(copy), *command, status=4)
         assert "refused with status 403: the host adm was revoked" in error
     member.ctl("host", "forget", "adm")

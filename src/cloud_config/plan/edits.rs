@@ -48,14 +48,12 @@ impl Plan {
                 .iter()
                 .find(|(name, _)| paths::hook(name) == path);
             let written = generated.map(|(_, content)| content).or(earlier.get(&path));
-            match read_file(&path).as_deref().map(strip_header) {
+            let existing = read_file(&path);
+            match existing.as_deref().map(strip_header) {
                 None => {}
+                Some(_) if existing.as_ref() == Some(&text) => {}
                 // At most the header is new, which is no reason to restart the hooks.
-                Some(current) if current == new => {
-                    if read_file(&path).as_ref() != Some(&text) {
-                        file.notify = Notify::Nothing;
-                    }
-                }
+                Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
                 // Releases before 0.3.0 kept no record of `write_files`.
                 Some(_)

@@ -130,7 +130,9 @@ impl Merged {
 /// Returns whether one of etcd's URL options asks for a listener without TLS, or advertises one.
 fn has_plain_url(config: &MemberConfig) -> bool {
     let etcd3 = &config.etcd3;
-    !(etcd3.plain_clients.is_empty() && etcd3.plain_peers.is_empty())
-        || !(config.client.advertised.tls && config.peer.advertised.tls)
+    !etcd3.plain_clients.is_empty()
+        || !etcd3.plain_peers.is_empty()
+        || !config.client.advertised.tls
+        || !config.peer.advertised.tls
         || etcd3.client_urls.iter().any(|url| url.starts_with("http:"))
 }

@@ -127,7 +127,8 @@ impl MemberTls {
         // A MAC needs no particular place, and no signature around it.
         let is_endorsed = |secret| memmem::find(shown, endorse(secret, key).as_bytes()).is_some();
         let all = keys.secrets.iter().zip(&keys.cas);
-        all.filter_map(|(secret, ca)| is_endorsed(secret).then(|| ca.key.id()))
+        all.filter(|&(secret, _)| is_endorsed(secret))
+            .map(|(_, ca)| ca.key.id())
             .collect()
     }
 

@@ -113,19 +113,18 @@ step_faults() {
 }
 
 define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
-  'the pytest suites: v3 under faults, and with real clients'
+  'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
   await_release
   # In two halves side by side, since most of these tests wait. The first call installs their tools.
-  local half='test_takeover or test_members or test_etcd_commands' waiting='test_managed_reinstall or test_drain_failover' before job
+  local before job
   tests/v3/run --collect-only >/dev/null
-  tests/v3/run --programs "$programs" -k "$half" >"$work/v3.log" 2>&1 &
+  tests/v3/run --programs "$programs" -m 'not idle' v3 >"$work/v3.log" 2>&1 &
   running[v3]=$!
-  # These are idle for most of their time.
-  tests/v3/run --programs "$programs" -k "$waiting" >"$work/reinstall.log" 2>&1 &
-  running[reinstall]=$!
-  counted tests/v3/run --programs "$programs" -k "not ($half or $waiting)"
-  for job in v3 reinstall; do
+  tests/v3/run --programs "$programs" -m idle >"$work/idle.log" 2>&1 &
+  running[idle]=$!
+  counted tests/v3/run --programs "$programs" -m 'not idle' fleet faults
+  for job in v3 idle; do
     before=$failed
     await_job "$job" || [ "$failed" != "$before" ] || failed=$((failed + 1))
   done

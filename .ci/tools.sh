@@ -4,12 +4,15 @@
 # has_tool NAME: whether the host has what this package or crate provides, from whatever source.
 has_tool() {
   case $1 in
+    acl) command -v setfacl ;;
     build-essential) command -v cc ;;
+    e2fsprogs) command -v chattr ;;
     etcd-client) test -x "${ETCDCTL:-/usr/bin/etcdctl}" ;;
     etcd-server) test -x "${OLD_ETCD:-/usr/bin/etcd}" ;;
     golang-go) command -v go ;;
     golang-github-docker-libkv-dev) test -d /usr/share/gocode/src/github.com/docker/libkv ;;
     haproxy) test -x /usr/sbin/haproxy ;;
+    inotify-tools) command -v inotifywait ;;
     iproute2) command -v ip ;;
     libnss3-tools) command -v pk12util ;;
     libssl-dev) pkg-config --exists openssl ;;

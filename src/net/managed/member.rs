@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use data_encoding::HEXLOWER;
 use memchr::memmem;
+use ring::digest::{SHA256, digest};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -23,6 +24,8 @@ use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
 use crate::cluster::secret::Secret;
 use crate::net::certificate::server_name;
 use crate::net::tls::{Connector, Error};
+
+const ENDORSEMENT_PREFIX: &str = "urn:oxetcd:endorsement:";
 
 /// The managed TLS of a member or a standby, for both ports and for requests to other members.
 pub(crate) struct MemberTls {
@@ -125,7 +128,14 @@ impl MemberTls {
     pub(crate) fn find_endorsers(&self, shown: &[u8], key: KeyId) -> BTreeSet<ShortId> {
         let keys = self.keys();
         // A MAC needs no particular place, and no signature around it.
-        let is_endorsed = |secret| memmem::find(shown, endorse(secret, key).as_bytes()).is_some();
+        let is_endorsed = |secret| {
+            let expected = endorse(secret, key);
+            let starts = memmem::find_iter(shown, ENDORSEMENT_PREFIX);
+            let mut found = starts.filter_map(|start| shown[start..].get(..expected.len()));
+            // Comparing digests does not show by its time how much of a guess is right.
+            let wanted = digest(&SHA256, expected.as_bytes());
+            found.any(|one| digest(&SHA256, one).as_ref() == wanted.as_ref())
+        };
         let all = keys.secrets.iter().zip(&keys.cas);
         all.filter(|&(secret, _)| is_endorsed(secret))
             .map(|(_, ca)| ca.key.id())
@@ -160,7 +170,7 @@ impl MemberTls {
 /// Returns a MAC of a host's key, as a URI. CAs are public, so only this proves that the host was given the CA of a secret.
 fn endorse(secret: &Secret, key: KeyId) -> String {
     let mac = secret.derive(&[b"endorsement", &key.0[..]].concat());
-    format!("urn:oxetcd:endorsement:{}", HEXLOWER.encode(&mac[..16]))
+    format!("{ENDORSEMENT_PREFIX}{}", HEXLOWER.encode(&mac[..16]))
 }
 
 impl Keys {

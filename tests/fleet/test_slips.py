@@ -47,6 +47,20 @@ def test_valid_documents_are_not_refused(programs, folder):
         assert (f"warning: {warning}" in said and "error:" not in said) if warning else not said, (text, said)
 
 
+@pytest.mark.parametrize(
+    ("text", "key"),
+    [
+        ("ca-file: /ca\n" + ETCD + "    peer-cert-file: /c\n    peer-key-file: /k\n    peer-ca-file: /ca\n", "ca-file"),
+        (ETCD + "write_files: [{path: /etc/etcd/hooks.d/db.yaml, permisions: '0600', content: a}]", "permissions"),
+        (ETCD + "write_files: [{path: /etc/etcd/etcd.env, permisions: '0600', content: a}]", "permissions"),
+    ],
+)
+def test_a_slip_that_resembles_a_valid_document_is_refused(programs, folder, text, key):
+    (folder / "document").write_text("#cloud-config\n" + text)
+    _, said = run_for_output(programs / "etcd-cloudinit", "--validate", "--sections=coreos", "--from-file", folder / "document")
+    assert any("error:" in line and key in line for line in said.splitlines()), said
+
+
 def write_file(path, content):
     return f"write_files: [{json.dumps({'path': path, 'permissions': '0600', 'content': content})}]\n"
 
@@ -107,6 +121,7 @@ def test_check_finds_a_variable_that_systemd_skips(programs, folder):
         ("Environment=ETCD_TLS=managed", "", "a.conf:1"),
         ("[Service]\nETCD_TLS=managed", "", "a.conf:2"),
         ('[Service]\nEnvironmen="ETCD_TLS=managed"', "", "a.conf:2"),
+        ("[Service]\nEnviroment=GOMAXPROCS=2 ETCD_TLS=managed", "", "a.conf:2"),
         ("[Service]\nEnvironment=A=b\n  ETCD_TLS=managed", "", "a.conf:3"),
         ("[Service]\nExecStartPre=env \\\n  ETCD_TLS=managed true", 'BACKUP_OPTS="-e ETCD_CA_FILE=/ca"', None),
         ("[Unit]\nDescription=No ETCD_TLS here\n# ETCD_TLS=managed", "", None),

@@ -52,7 +52,8 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
 /// Tells whether a top-level entry only defines the value of a later one.
 fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
     let is_same = match entry.value.scalar() {
-        Some(text) => later.value.scalar() == Some(text),
+        // An alias has the position of its anchor.
+        Some(_) => later.value.position == entry.value.position,
         None => entry.name == later.name,
     };
     is_same && entry.position.line < later.position.line

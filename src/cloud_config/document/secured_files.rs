@@ -96,8 +96,7 @@ pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
 
 /// Tells whether a file has options, certificates or secrets of etcd, as opposed to a script or a template.
 fn is_protective(path: &str) -> bool {
-    const SIGNS: &str =
-        "credstore default/ etcd.conf client.conf .service .crt .pem key pass secret token";
+    const SIGNS: &str = "credstore default/ sysconfig/ hooks.d/ etcd.conf client.conf .env .service .crt .pem key pass secret token";
     path.contains("etcd") && SIGNS.split(' ').any(|sign| path.contains(sign))
 }
 

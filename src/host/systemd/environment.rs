@@ -52,6 +52,8 @@ pub(super) fn find_skipped(text: &str, is_set: impl Fn(&str) -> bool) -> Option<
         let name = find_variable(line).filter(|name| !is_set(name))?;
         let (start, _) = line.split_once("ETCD_")?;
         let key = start
+            .split('=')
+            .next()?
             .trim_matches(|c: char| !c.is_alphabetic())
             .to_ascii_lowercase();
         let is_meant = key.is_empty() || nearest(&key, ["environment", "export"]).is_some();

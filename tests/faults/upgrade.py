@@ -1,4 +1,4 @@
-"""The upgrade from a release of cluster version 1, under load."""
+"""The upgrade from a release with a lower cluster version, under load."""
 
 import subprocess
 import time
@@ -11,29 +11,31 @@ def rolling_upgrade(run):
     """Members are upgraded one at a time, and can go back until the cluster version is raised."""
     first, second, third = run.cluster.members
     switch(run, first, run.programs)
+    old = int(etcdctl(run, "cluster-version").stdout)
     switch(run, second, run.programs)
-    expect_refusal(run, third)
+    expect_refusal(run, third, old)
     switch(run, third, run.programs)
-    assert "v3 API off; 4 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+    effect = ", which keeps the v3 API off" if old < 3 else ""
+    assert f"is {old}{effect}; 5 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
 
     # The old program has to read a snapshot and a log that the new one wrote.
     reinstall(run, second, run.programs)
     switch(run, second, run.first)
-    expect_refusal(run, second)
+    expect_refusal(run, second, old)
     reinstall(run, second, run.first)
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "4\n", raised.stderr
+    assert raised.stdout == "5\n", raised.stderr
     wait_for(lambda: etcdctl(run, "status").stdout.count(" 5/5") == 3, "all members have version 5")
-    expect_old_program_kept_out(run, third)
+    expect_old_program_kept_out(run, third, old)
 
 
-def expect_old_program_kept_out(run, member):
+def expect_old_program_kept_out(run, member, old):
     """Check that the old program cannot join, and leaves a directory of the new version usable."""
     member.kill()
     member.lose_directory()
-    start_failing(run, member, "supports only cluster version 1")
+    start_failing(run, member, f"supports only cluster version {old}")
     reinstall(run, member, run.programs)
     member.kill()
     start_failing(run, member, "later version")
@@ -74,9 +76,9 @@ def settle(run):
     assert len(hashes) == 1, f"the members have different stores: {hashes}"
 
 
-def expect_refusal(run, member):
+def expect_refusal(run, member, old):
     refused = etcdctl(run, "cluster-version", "raise")
-    assert f"{member.name} supports only cluster version 1" in refused.stderr, refused
+    assert f"{member.name} supports only cluster version {old}" in refused.stderr, refused
 
 
 def etcdctl(run, *arguments):

@@ -58,7 +58,7 @@
 
 #[doc(hidden)]
 pub mod access;
-mod announce;
+mod agent;
 mod api;
 mod backoff;
 #[doc(hidden)]
@@ -83,11 +83,8 @@ pub mod ctl;
 pub mod discovery;
 mod duration;
 mod environment_file;
-mod etcd3;
-mod etcd_data;
+mod fleet;
 mod grpc;
-#[doc(hidden)]
-pub mod hook;
 #[doc(hidden)]
 pub mod host;
 #[doc(hidden)]
@@ -104,8 +101,6 @@ pub mod net;
 mod plural;
 mod proto;
 mod redact;
-mod report;
-mod rollout;
 #[doc(hidden)]
 pub mod server;
 mod service;
@@ -113,10 +108,14 @@ mod service;
 pub mod store;
 #[doc(hidden)]
 pub mod transport;
+mod upstream;
 mod user_file;
 #[doc(hidden)]
 pub mod wal;
 mod yaml;
+
+#[doc(hidden)]
+pub use agent::hook;
 
 // The simulated disk in tests/ names this crate as a dependency would; the unit tests include it.
 #[cfg(test)]

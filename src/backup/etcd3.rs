@@ -5,9 +5,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 use super::Backup;
 use crate::cluster::Settings;
 use crate::consensus::wall_clock;
-use crate::etcd_data::Replay;
-use crate::etcd3::{Database, Error, Origin};
 use crate::store::{ClusterTime, Command, HistoryLimits, Stamped};
+use crate::upstream::etcd_data::Replay;
+use crate::upstream::etcd3::{Database, Error, Origin};
 use crate::wal::SnapshotMeta;
 
 impl Backup {

@@ -1,8 +1,8 @@
 //! The view of all hosts.
 
 use super::{Client, Request};
-use crate::report::FLEET_PATH;
-use crate::report::view::View;
+use crate::fleet::report::FLEET_PATH;
+use crate::fleet::report::view::View;
 
 /// The failure to read the view.
 #[derive(Debug, thiserror::Error)]

@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::{Answer, Client, Error, Fault, Request};
 use crate::cluster::Address;
-use crate::rollout::{
+use crate::fleet::rollout::{
     self, Cause, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName, OwnRecords,
-    Response, Step, Verdict,
+    Response, RolloutStep, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -162,7 +162,7 @@ impl Client {
                 seen,
                 at_once: 1,
                 recursive: false,
-                step: Step::Leave,
+                step: RolloutStep::Leave,
             };
             self.send_step(group, &request).await
         })

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
+use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
 use crate::net::tls::Connector;
-use crate::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
 use crate::transport::http;
 
 /// The time between two pushes of an unchanged status; also the timeout of a push.

@@ -5,7 +5,7 @@ use super::document::{Document, Located, Variable};
 use super::hook_record::HostHooks;
 use super::report::Position;
 use super::substitute;
-use crate::announce::settings::variable;
+use crate::agent::announce::settings::variable;
 
 /// The variable of the member's name.
 pub(super) const NAME: &str = "ETCD_NAME";

@@ -227,7 +227,7 @@ fn start_etcd(
 }
 
 fn start_hook(text: &str, said: &mut String) -> Exposure {
-    let hook = crate::hook::parse(text)
+    let hook = crate::agent::hook::parse(text)
         .map_err(|problems| said.extend(problems.iter().map(ToString::to_string)))
         .ok()?;
     // A slip into a script or a template makes a valid file, so a warning must do.
@@ -464,8 +464,9 @@ fn no_slip_in_a_file_of_options_opens_a_host() {
 
 #[test]
 fn no_slip_in_a_hook_file_silently_drops_its_user_or_a_mode() {
-    let mut examples =
-        find_examples(|language, text| language == "yaml" && crate::hook::parse(text).is_ok());
+    let mut examples = find_examples(|language, text| {
+        language == "yaml" && crate::agent::hook::parse(text).is_ok()
+    });
     examples.extend([
         format!("key: /a\ncommand: a\nenvironment:\n  API_KEY: {SECRET}\nuser: nobody"),
         "key: /a\ntemplates:\n  - dest: /a\n    inline: |\n      a\n    mode: '0600'\ncommand: |\n  a\nuser: nobody".to_owned(),

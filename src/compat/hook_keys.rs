@@ -1,6 +1,6 @@
 //! `hook::KEYS` and `hook::TEMPLATE_KEYS`, whose lengths are part of their types: a selection of the rows of the schema.
 
-use crate::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
+use crate::agent::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 
 /// One key of the schema, as help and man page show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,10 +17,13 @@ mod fleet;
 mod global;
 mod health;
 mod hook;
+mod host;
 mod keys;
 mod lock;
 mod manual;
+mod members;
 mod mode;
+mod notation;
 mod number;
 mod reboot;
 mod rollout;
@@ -144,7 +147,7 @@ const GROUPS: &[Group] = &[
             verb(security::tls::command, security::tls::run),
             verb(security::secret::command, security::secret::run),
             verb(security::token::command, security::token::run),
-            verb(security::host::command, security::host::run),
+            verb(host::command, host::run),
             verb(security::auth::command, security::auth::run),
             verb(security::user::command, security::user::run),
             verb(security::role::command, security::role::run),
@@ -212,7 +215,7 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     let global = GlobalOptions::read(mode, &matches)?;
     v3::hints::explain_api_variable(name, &global);
     if mode == Mode::Etcd {
-        crate::hook::export_variables(global::translate_variables());
+        crate::agent::hook::export_variables(global::translate_variables());
     }
     match verbs().find(|verb| (verb.command)().get_name() == name) {
         Some(verb) => (verb.run)(&global, inner),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::Exit;
 use super::args::variable;
-use crate::hook::DEFAULT_API;
+use crate::agent::hook::DEFAULT_API;
 use crate::user_file;
 
 /// The file of the setting. `client.conf` cannot have it: earlier releases refuse unknown keys.

@@ -8,8 +8,8 @@ use super::auth::caller::{is_from_here, is_via_proxy};
 use super::http1::body;
 use super::reply::{self, Reply};
 use super::v2::fleet::LIMITS;
-use crate::report::own::Reporter;
-use crate::report::{OWN_REPORT_PATH, STATUS_PATH, to_json};
+use crate::fleet::report::own::Reporter;
+use crate::fleet::report::{OWN_REPORT_PATH, STATUS_PATH, to_json};
 
 /// Handles a request of root, or of the user of this daemon, who could replace the daemon anyway.
 pub(super) async fn handle(

@@ -12,9 +12,9 @@ use super::v2::params::{Rejection, percent_decode};
 use super::v2::records::RecordRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
+use crate::fleet::report::FLEET_PATH;
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::membership::enrolment::ENROLMENT_PATH;
-use crate::report::FLEET_PATH;
 use crate::store::count_names;
 
 /// A route, on either port.

@@ -21,6 +21,7 @@ use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusa
 use crate::config::{Console, MemberConfig, V3Limits};
 use crate::consensus::driver::SaveSnapshot;
 use crate::consensus::{End, Handle, Running, Settings, Start};
+use crate::fleet::report::own::Reporter;
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::presence::PresenceHandler;
@@ -30,7 +31,6 @@ use crate::membership::{
 };
 use crate::net::RuntimeThread;
 use crate::net::tls::Connector;
-use crate::report::own::Reporter;
 use crate::service::Service;
 use crate::store::HistoryLimits;
 use crate::transport::{

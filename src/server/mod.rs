@@ -38,6 +38,7 @@ use crate::cluster::Member as Identity;
 use crate::config::hostname;
 use crate::config::{Console, MemberConfig};
 use crate::consensus;
+use crate::fleet::report::{self, own::Reporter};
 use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
 use crate::http::{
@@ -46,7 +47,6 @@ use crate::http::{
 };
 use crate::limits;
 use crate::net::RuntimeThread;
-use crate::report::{self, own::Reporter};
 use crate::store::HistoryLimits;
 use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;

@@ -18,15 +18,15 @@ use super::Tls;
 use crate::cluster::{Address, ClusterVersion, Member, peer_address};
 use crate::config::{MemberConfig, hostname};
 use crate::consensus::Handle;
+use crate::fleet::report::instance::Instance;
+use crate::fleet::report::own::{Reporter, summarize};
+use crate::fleet::report::{
+    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
+};
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::{Upstream, mark_instance};
 use crate::membership::enrolment::Verdict;
 use crate::net::tls::{Acceptor, Connector};
-use crate::report::instance::Instance;
-use crate::report::own::{Reporter, summarize};
-use crate::report::{
-    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
-};
 use crate::transport::http;
 use crate::wal::{RealDisk, load_statuses, save_statuses};
 

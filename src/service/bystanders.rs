@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::cluster::ClusterVersion;
-use crate::rollout::{Change, Group, Records, Refusal, Request, Response, Step, Verdict};
+use crate::fleet::rollout::{
+    Change, Group, Records, Refusal, Request, Response, RolloutStep, Verdict,
+};
 use crate::store::Store;
 
 /// For each enrolled client, records in which it is the only host. Without a halt there, its hook would apply a bad state
@@ -31,7 +33,7 @@ impl Bystanders {
         }
         let halt = match (&request.step, store.records().rollouts.get(&group)) {
             (
-                Step::Ask {
+                RolloutStep::Ask {
                     view,
                     is_retry: false,
                     ..

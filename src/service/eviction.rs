@@ -10,9 +10,9 @@ use super::Service;
 use super::bystanders::is_bystander;
 use super::records::RecordError;
 use crate::consensus::Role;
+use crate::fleet::report::view::{RebootHolder, View};
+use crate::fleet::rollout::{Cause, Change, DrainOrder, Request, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
-use crate::report::view::{RebootHolder, View};
-use crate::rollout::{Cause, Change, DrainOrder, Request, Step};
 use crate::store::Store;
 
 /// The interval at which the leader looks for what hosts must not hold.
@@ -90,7 +90,7 @@ impl Service {
                             seen,
                             at_once: 1,
                             recursive: false,
-                            step: Step::Leave,
+                            step: RolloutStep::Leave,
                         },
                     });
                 }

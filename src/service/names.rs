@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::Service;
 use super::hosts::{HostError, SILENCE};
 use crate::access::hosts::HostRefusal;
+use crate::fleet::report::instance::Instance;
+use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, RolloutStep, Verdict};
 use crate::membership::reports::Reports;
-use crate::report::instance::Instance;
-use crate::rollout::{Condition, Group, Obstacle, Refusal, Request, Step, Verdict};
 use crate::store::Store;
 
 /// The longest silence of a holder that delays a step which takes no service down. A very late request of the holder makes its
@@ -67,8 +67,8 @@ pub(super) async fn fence_copies(
     reports.hear(name, host.instance);
     let own = (records.rollouts.get(group)).and_then(|rollout| rollout.hosts.get(name));
     let condition = match request.step {
-        Step::Ask { condition, .. } => Some(condition),
-        Step::Applied { .. } | Step::Failed { .. } | Step::Leave => None,
+        RolloutStep::Ask { condition, .. } => Some(condition),
+        RolloutStep::Applied { .. } | RolloutStep::Failed { .. } | RolloutStep::Leave => None,
     };
     let is_untied = host.instance.is_none()
         || own.is_some_and(|own| own.turn.is_some() && own.holder.is_none());

@@ -3,8 +3,8 @@
 use super::records::RecordError;
 use super::{Scope, Service, ServiceError};
 use crate::access::Principal;
-use crate::report::view::{RebootHolder, View};
-use crate::rollout::semaphore::{DIRECTORY, Note, Semaphore};
+use crate::fleet::report::view::{RebootHolder, View};
+use crate::fleet::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 use crate::store::transaction::{Comparison, Operation, Test};
 use crate::store::{Command, Content, NodeView, Outcome, Path, Store, Transaction};
 

@@ -11,11 +11,11 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::cluster::ClusterVersion;
-use crate::membership::reports::Reports;
-use crate::rollout::{
+use crate::fleet::rollout::{
     Cause, Change, DrainOrder, Gap, Group, HostDrains, HostStep, Overview, OwnRecords, REBOOT_LOCK,
-    Refusal, Response, Step, Verdict,
+    Refusal, Response, RolloutStep, Verdict,
 };
+use crate::membership::reports::Reports;
 use crate::store::codec::encode_record_change;
 use crate::store::{Path, Store};
 
@@ -121,7 +121,7 @@ impl Service {
         if !may_follow(&store, caller, &group) {
             return Err(RecordError::Denied);
         }
-        let is_failure = matches!(request.step, Step::Failed { .. });
+        let is_failure = matches!(request.step, RolloutStep::Failed { .. });
         if let Some(view) = request.step.view_mut() {
             // A halt at an index in the future would cover all states until then.
             view.index = view.index.min(match group.api {

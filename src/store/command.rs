@@ -308,7 +308,7 @@ pub(crate) enum LogEntry {
     Records {
         stamp: ClusterTime,
         id: Option<CommandId>,
-        change: Box<crate::rollout::Change>,
+        change: Box<crate::fleet::rollout::Change>,
     },
     /// The client URLs of a member that advertises several.
     ClientUrls {

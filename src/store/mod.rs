@@ -62,7 +62,7 @@ use bytes::Bytes;
 use crate::access::Rules;
 use crate::access::hosts::Hosts;
 use crate::cluster::{ClusterVersion, Member, MemberId};
-use crate::rollout::Records;
+use crate::fleet::rollout::Records;
 use state::alarms::Alarms;
 use state::applied::Applied;
 use state::counters::Counters;

@@ -1,6 +1,6 @@
 //! The readers of etcd's database and log.
 
-#[path = "../../src/etcd3/mod.rs"]
+#[path = "../../src/upstream/etcd3/mod.rs"]
 #[allow(dead_code, reason = "the programs read more of its fields")]
 mod etcd3;
 

@@ -32,7 +32,12 @@ fn the_module_graph_has_no_circle() {
     let modules = Modules::read(&sources("src"));
     let files = modules.arrows();
     assert!(files.len() > 100, "the modules were not found");
-    let mut complaints = circles(&rooms(&files));
+    let mut complaints = circles(&rooms(&files, "src/"));
+    for parent in ["src/agent/", "src/ctl/", "src/fleet/", "src/upstream/"] {
+        let inside = rooms(&files, parent);
+        assert!(!inside.is_empty(), "{parent} was not found");
+        complaints.extend(circles(&inside));
+    }
     complaints.extend(circles(&files));
     report(&complaints);
 }
@@ -164,18 +169,19 @@ impl Modules {
     }
 }
 
-/// The same arrows between rooms.
-fn rooms(files: &Arrows) -> Arrows {
+/// The same arrows between the folders and files directly below `parent`.
+fn rooms(files: &Arrows, parent: &str) -> Arrows {
     let room = |file: &str| {
-        let below = file.strip_prefix("src/").unwrap_or(file);
+        let below = file.strip_prefix(parent)?;
         let name = below.split('/').next().unwrap_or_default();
-        format!("src/{}", name.trim_end_matches(".rs"))
+        Some(format!("{parent}{}", name.trim_end_matches(".rs")))
     };
     let mut rooms = Arrows::new();
     for (from, targets) in files {
         for (to, name) in targets {
-            let (from, to) = (room(from), room(to));
-            if from != to {
+            if let (Some(from), Some(to)) = (room(from), room(to))
+                && from != to
+            {
                 let targets = rooms.entry(from).or_default();
                 targets.insert(to, name.clone());
             }
@@ -365,7 +371,7 @@ mod can_fail {
         };
         let sources: Vec<_> = files.iter().map(source).collect();
         let files = Modules::read(&sources).arrows();
-        let mut all = circles(&rooms(&files));
+        let mut all = circles(&rooms(&files, "src/"));
         all.extend(circles(&files));
         all
     }

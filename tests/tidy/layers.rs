@@ -1,7 +1,7 @@
 //! Which code a folder must not name.
 
 use crate::report;
-use crate::source::{Source, code, is_test, names, root, sources};
+use crate::source::{Source, code, is_test, names, sources};
 
 /// What touches the world, or depends on it.
 const IMPURE: &[&str] = &[
@@ -19,7 +19,29 @@ const IMPURE: &[&str] = &[
     "eprintln!",
 ];
 
-/// (Folder, what its code must not name, why.)
+/// The same for code that gets the time as a parameter, and whose order must be reproducible.
+const IMPURE_IN_ROLLOUTS: &[&str] = &[
+    "std::fs",
+    "std::net",
+    "std::thread",
+    "std::env",
+    "std::io",
+    "tokio",
+    "hyper",
+    "SystemTime",
+    "Instant::now",
+    "HashMap",
+];
+
+const SERVER: &[&str] = &[
+    "crate::store",
+    "crate::consensus",
+    "crate::wal",
+    "crate::http",
+    "crate::server",
+];
+
+/// (Folder or file, what its code must not name, why.)
 const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     (
         "src/store",
@@ -42,25 +64,71 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         ],
         "the store is pure: the same log gives the same bytes on every member",
     ),
-    ("src/announce", IMPURE, "an announcer's decisions are pure"),
     (
-        "src/rollout",
+        "src/agent/announce/claim.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    (
+        "src/agent/announce/health.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    (
+        "src/agent/announce/output.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    (
+        "src/agent/announce/settings.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    ("src/agent/reboot/plan.rs", IMPURE, "the plan is pure"),
+    (
+        "src/agent/rollout",
+        IMPURE_IN_ROLLOUTS,
+        "the decisions of a rollout are pure",
+    ),
+    ("src/agent", SERVER, "agents know the API, not the server"),
+    (
+        "src/agent",
+        &["crate::ctl", "clap"],
+        "the command line calls the agents",
+    ),
+    (
+        "src/fleet",
         &[
-            "std::fs",
-            "std::net",
-            "std::thread",
-            "std::env",
-            "std::io",
-            "tokio",
-            "hyper",
-            "SystemTime",
-            "Instant::now",
-            "HashMap",
+            "crate::agent",
+            "crate::ctl",
+            "crate::client",
+            "crate::store",
         ],
+        "both members and agents use it",
+    ),
+    (
+        "src/store",
+        &["crate::agent", "fleet::report"],
+        "the store has only replicated state",
+    ),
+    (
+        "src/upstream",
+        &["crate::agent", "crate::ctl"],
+        "nothing points back up",
+    ),
+    ("src/upstream/data_dir", SERVER, "an export needs no server"),
+    (
+        "src",
+        &["crate::hook"],
+        "use crate::agent::hook, which the check for cycles follows",
+    ),
+    (
+        "src/fleet/rollout",
+        IMPURE_IN_ROLLOUTS,
         "the decisions of a rollout are pure",
     ),
     (
-        "src/report",
+        "src/fleet/report",
         &["std::fs", "std::net", "tokio", "hyper", "crate::store"],
         "reports are soft state, which both the server and its clients know",
     ),
@@ -166,7 +234,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "client operations know no protocol",
     ),
     (
-        "src/etcd3",
+        "src/upstream/etcd3",
         &["crate::", "std::fs"],
         "etcd's files are only read, by code that tests/fuzz includes",
     ),
@@ -211,17 +279,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         ],
         "the client knows the API, not the server",
     ),
-    (
-        "src/ctl",
-        &[
-            "crate::store",
-            "crate::consensus",
-            "crate::wal",
-            "crate::http",
-            "crate::server",
-        ],
-        "etcdctl knows the API, not the server",
-    ),
+    ("src/ctl", SERVER, "etcdctl knows the API, not the server"),
     (
         "src/bootstrap",
         &[
@@ -273,16 +331,20 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 const SERDE_EDGES: &[&str] = &[
     "src/api.rs",
     "src/bootstrap/takeover/",
-    "src/etcd3/log.rs",
-    "src/etcd_data/",
+    "src/upstream/etcd3/log.rs",
+    "src/upstream/etcd_data/",
     "src/http",
     "src/proto",
     "src/grpc/codec.rs",
     "src/membership",
-    "src/report",
+    "src/fleet/report",
     "src/client",
-    "src/hook",
-    "src/rollout/",
+    "src/agent/backups.rs",
+    "src/agent/hook",
+    "src/agent/reboot/pending.rs",
+    "src/agent/rollout/",
+    "src/upstream/data_dir/",
+    "src/fleet/rollout/",
     "src/yaml/read.rs",
     "src/ctl",
     "src/config",
@@ -306,10 +368,8 @@ fn misnamed(source: &Source, words: &[&str], why: &str) -> Vec<String> {
 fn each_layer_names_only_what_it_may() {
     let mut complaints = Vec::new();
     for (folder, words, why) in FORBIDDEN {
-        if root().join(folder).is_dir() {
-            for source in sources(folder) {
-                complaints.extend(misnamed(&source, words, why));
-            }
+        for source in sources(folder) {
+            complaints.extend(misnamed(&source, words, why));
         }
     }
     report(&complaints);

@@ -117,7 +117,14 @@ fn without_tests(text: &str) -> Vec<(usize, String)> {
 #[test]
 fn result_of_string_stays_at_the_edge() {
     // What a program prints as it ends may be a sentence; below, an error has a type.
-    const EDGE: &[&str] = &["src/bin/", "src/ctl/", "src/cloud_config/command.rs"];
+    const EDGE: &[&str] = &[
+        "src/bin/",
+        "src/ctl/",
+        "src/agent/drain.rs",
+        "src/agent/announce/announcer.rs",
+        "src/upstream/data_dir/",
+        "src/cloud_config/command.rs",
+    ];
     let mut complaints = Vec::new();
     for source in sources("src") {
         let edge = EDGE.iter().any(|edge| source.path.starts_with(edge));

@@ -14,21 +14,20 @@ pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All Rust files below `folder`.
+/// All Rust files below `folder`, which must exist. It may also be one file.
 pub(crate) fn sources(folder: &str) -> Vec<Source> {
     let mut found = Vec::new();
-    let mut folders = vec![root().join(folder)];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                found.push(Source {
-                    text: fs::read_to_string(&path).expect("text"),
-                    path: relative(&path),
-                });
-            }
+    let mut paths = vec![root().join(folder)];
+    while let Some(path) = paths.pop() {
+        assert!(path.exists(), "{} does not exist", path.display());
+        if path.is_dir() {
+            let entries = fs::read_dir(&path).expect("a folder");
+            paths.extend(entries.map(|entry| entry.expect("an entry").path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.push(Source {
+                text: fs::read_to_string(&path).expect("text"),
+                path: relative(&path),
+            });
         }
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));

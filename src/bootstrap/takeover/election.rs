@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::etcd_data::{Member, Summary, Writes};
-use crate::etcd3::log::Position;
+use crate::upstream::etcd_data::{Member, Summary, Writes};
+use crate::upstream::etcd3::log::Position;
 
 /// The state of a host, which it stores before it shows it to the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

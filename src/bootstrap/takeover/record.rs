@@ -72,8 +72,8 @@ impl Record {
 mod tests {
     use super::super::election::Phase;
     use super::*;
-    use crate::etcd_data::Directory;
     use crate::store::HistoryLimits;
+    use crate::upstream::etcd_data::Directory;
 
     #[test]
     fn format_1_is_read_and_written() {

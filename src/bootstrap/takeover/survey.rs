@@ -8,10 +8,10 @@ use hyper::{Request, Uri};
 
 use super::election::{Phase, State, find_best};
 use crate::cluster::{Address, peer_address};
-use crate::etcd_data::Member;
 use crate::membership::api::TAKEOVER_PATH;
 use crate::net::tls::Connector;
 use crate::transport::http;
+use crate::upstream::etcd_data::Member;
 
 /// The timeout of one request. A round takes this long if a host is down, and clients have no cluster meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);

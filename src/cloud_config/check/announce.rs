@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::checked::Checked;
 use super::variables;
-use crate::announce::settings::{self, variable};
+use crate::agent::announce::settings::{self, variable};
 use crate::cloud_config::document::{self, Document, Located};
 use crate::cloud_config::paths;
 use crate::cloud_config::report::{Report, quoted};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_yaml::{Mapping, Value};
 
+use crate::agent::hook;
 use crate::cloud_config::document::{self, Located, Setting};
 use crate::cloud_config::hook_record::{HookFile, HostHooks};
 use crate::cloud_config::paths;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Position, Report, quoted};
-use crate::hook;
 
 /// The changes to the hooks of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -250,7 +250,7 @@ mod tests {
         let read: Value = serde_yaml::from_str(&checked[0].content).expect("YAML");
         assert_eq!(read["templates"][0]["mode"], "0640");
         assert_eq!(read["wait"]["min"], 2);
-        assert!(crate::hook::parse(&checked[0].content).is_ok());
+        assert!(crate::agent::hook::parse(&checked[0].content).is_ok());
     }
 
     #[test]

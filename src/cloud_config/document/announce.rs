@@ -1,11 +1,11 @@
 //! `coreos.announce`
 
-use crate::announce::settings::{self, CHECKS, Kind, SECONDS, SETTINGS};
+use crate::agent::announce::settings::{self, CHECKS, Kind, SECONDS, SETTINGS};
+use crate::agent::hook::Api;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted, suggestion};
 use crate::cloud_config::scalar::parse_integer;
 use crate::duration::{self, Unit};
-use crate::hook::Api;
 
 use super::Variables;
 

@@ -3,7 +3,7 @@
 //! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
 //! ignored), so each hook is first normalized to the nodes of its file.
 
-use crate::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
+use crate::agent::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 use crate::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};

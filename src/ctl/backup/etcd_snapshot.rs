@@ -7,12 +7,12 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::backup::Backup;
+use crate::ctl::notation::quote;
 use crate::ctl::terminal::table;
-use crate::ctl::v3::quote;
 use crate::ctl::{Exit, Output};
-use crate::etcd3::{self, Origin};
 use crate::host::stderr;
 use crate::plural::counted;
+use crate::upstream::etcd3::{self, Origin};
 
 /// The number of keys that a warning names.
 const KEYS_SHOWN: usize = 10;

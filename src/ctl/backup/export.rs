@@ -24,6 +24,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
 use crate::plural::counted;
+use crate::upstream::data_dir::find_v3_keys;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -212,7 +213,7 @@ fn read_directory(directory: &Path, prefix: &str, apis: Apis) -> Result<Dump, Ex
         return Err(Exit::usage("--data-dir reads only the keys of the v2 API"));
     }
     let (mut dump, notes) = data_dir::read(directory, Timestamp::now()).map_err(Exit::usage)?;
-    if let Some(reason) = data_dir::find_v3_keys(directory).filter(|_| apis.v3) {
+    if let Some(reason) = find_v3_keys(directory).filter(|_| apis.v3) {
         return Err(Exit::refused(format!("{reason}; {ONLY_TREE}")));
     }
     for note in notes {

@@ -5,9 +5,9 @@ use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
 use serde_json::{Map, Number, Value};
 
-use super::members;
 use crate::client::Request;
 use crate::ctl::health::survey;
+use crate::ctl::members;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output, args, global, session};

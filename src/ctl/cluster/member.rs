@@ -6,9 +6,9 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 
-use super::members::{self, Member};
 use crate::client::{Answer, Request};
 use crate::ctl::health::survey::{self, Answered, Survey};
+use crate::ctl::members::{self, Member};
 use crate::ctl::session::Session;
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output, args, session};

@@ -4,6 +4,5 @@ pub(super) mod alarm;
 pub(super) mod config;
 pub(super) mod discovery;
 pub(super) mod member;
-pub(super) mod members;
 pub(super) mod recover;
 pub(super) mod version;

@@ -1,18 +1,17 @@
 //! `etcdctl host drain` and `host resume`.
 
 mod remaining;
-mod watch;
 
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
-pub(super) use self::watch::{CHECK_TIMEOUT, DrainWatch, HostState};
 use super::security::auth::{self, print_done};
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, session};
-use crate::report::view::State;
-use crate::rollout::Cause;
+use crate::agent::drain::DrainWatch;
+use crate::fleet::report::view::Presence;
+use crate::fleet::rollout::Cause;
 
 /// The time for a host to withdraw its keys, after which the remaining ones are named.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -82,7 +81,7 @@ async fn drain(
         .client
         .set_drain(Some(name), Cause::Operator, Some(reason))
         .await?;
-    Ok(if state == Some(State::Reporting) {
+    Ok(if state == Some(Presence::Reporting) {
         format!("Host {name} drained")
     } else {
         format!("Host {name} drained; it does not report now, and complies once its etcd does")
@@ -127,7 +126,7 @@ async fn resume(session: &Session, name: &str) -> Result<String, Exit> {
     })
 }
 
-async fn find_state(session: &Session, name: &str) -> Result<Option<State>, Exit> {
+async fn find_state(session: &Session, name: &str) -> Result<Option<Presence>, Exit> {
     let view = session.client.read_fleet().await?;
     Ok(view.host(name).map(|host| host.state))
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::agent::lock::DRAIN_GRACE;
 use crate::client::{Client, Get, Node};
 use crate::ctl::Exit;
-use crate::ctl::lock::DRAIN_GRACE;
-use crate::report::view::{Host, View};
-use crate::report::{ANNOUNCED, CUT_OFF, HOLDING};
+use crate::fleet::report::view::{Host, View};
+use crate::fleet::report::{ANNOUNCED, CUT_OFF, HOLDING};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NOT_FOUND: u16 = 404;

@@ -9,15 +9,15 @@ use clap::{ArgMatches, Command};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
-use super::health::backups::BackupStatus;
 use super::hook::STATE_DIRECTORY;
 use super::session::{self, Session};
 use super::{Exit, GlobalOptions, args};
+use crate::agent::backups::BackupStatus;
+use crate::agent::hook::status::{self, Statuses};
 use crate::client::{FleetError, report};
-use crate::hook::status::{self, Statuses};
+use crate::fleet::report::view::View;
+use crate::fleet::report::{Items, Push, is_valid_name};
 use crate::host::stderr;
-use crate::report::view::View;
-use crate::report::{Items, Push, is_valid_name};
 
 /// The seconds for which the daemon trusts the result of `host report`: three runs of its timer, with room for delays.
 const FILES_TTL: u16 = 120;

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 
 use crate::ctl::terminal::table;
-use crate::report::view::{Check, Host, State, format_age};
-use crate::report::{ANNOUNCED, HOLDING, Item, Level};
+use crate::fleet::report::view::{Check, Host, Presence, format_age};
+use crate::fleet::report::{ANNOUNCED, HOLDING, Item, Level};
 
 /// The number of items that a cell names; it counts the others.
 const NAMED_MAX: usize = 3;
@@ -16,7 +16,7 @@ const DETAIL_LENGTH_MAX: usize = 48;
 pub(super) fn format_hosts(hosts: &[Host]) -> String {
     let row = |host: &Host| {
         let items = &host.items;
-        let [hooks, services, locks] = if host.state == State::Reporting {
+        let [hooks, services, locks] = if host.state == Presence::Reporting {
             [
                 summarize(&items.hooks, ""),
                 summarize(&items.services, ANNOUNCED),
@@ -82,7 +82,7 @@ fn list_notes(host: &Host) -> Vec<String> {
             .map(|drain| format!("drained: {}", shorten(&drain.reason))),
     );
     for (check, item) in host.list_items() {
-        if check == Check::Backup && item.level != Level::Ok && host.state == State::Reporting {
+        if check == Check::Backup && item.level != Level::Ok && host.state == Presence::Reporting {
             notes.push(format!("backup {}", item.state));
         } else if check == Check::Rollout && !item.detail.is_empty() {
             notes.push(format!("rollout {}: {}", item.name, item.state));
@@ -90,7 +90,7 @@ fn list_notes(host: &Host) -> Vec<String> {
     }
     let others = host.problems.iter().filter(|problem| {
         matches!(problem.check, Check::Certificate | Check::Name)
-            || problem.check == Check::Report && host.state == State::Reporting
+            || problem.check == Check::Report && host.state == Presence::Reporting
     });
     notes.extend(others.map(|problem| problem.text.clone()));
     notes

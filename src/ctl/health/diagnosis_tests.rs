@@ -1,6 +1,6 @@
 use super::*;
-use crate::ctl::cluster::members::Member;
 use crate::ctl::health::survey::Absence;
+use crate::ctl::members::Member;
 
 fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
     Answered {

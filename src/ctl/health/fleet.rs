@@ -6,9 +6,9 @@ use super::survey::Survey;
 use crate::client::FleetError;
 use crate::client::report::read_own_report;
 use crate::ctl::session::Session;
+use crate::fleet::report::view::{Check, Host, Presence, Problem, Role, View};
+use crate::fleet::report::{self, Report};
 use crate::plural::counted;
-use crate::report::view::{Check, Host, Problem, Role, State, View};
-use crate::report::{self, Report};
 
 const CHECK: &str = "hosts";
 
@@ -40,7 +40,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         mut hosts,
         ..
     } = view;
-    hosts.retain(|host| host.state != State::Revoked);
+    hosts.retain(|host| host.state != Presence::Revoked);
     let mut findings = Vec::new();
     for host in &hosts {
         let is_down = |name: &str| {
@@ -79,7 +79,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
     if findings.is_empty() {
         let count = hosts
             .iter()
-            .filter(|host| host.state == State::Reporting)
+            .filter(|host| host.state == Presence::Reporting)
             .count();
         let hosts = counted(count, "host reports", "hosts report");
         let text = format!("{hosts} no failing hook, service or backup");
@@ -127,7 +127,7 @@ fn to_finding(host: &Host, problem: &Problem) -> Finding {
         Check::Rollout => "see etcdctl rollout status".to_owned(),
         Check::Name => "give each host its own -name; a worker then needs a join token".to_owned(),
         Check::Enrolment => "correct that host, or stop its etcd".to_owned(),
-        Check::Report if host.state == State::Unknown => format!("upgrade {name}"),
+        Check::Report if host.state == Presence::Unknown => format!("upgrade {name}"),
         Check::Lock | Check::Report => format!("see etcdctl host show {name}"),
     };
     finding(level, CHECK, format!("{name}: {}", problem.text), advice)

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::backups::BackupStatus;
 use super::finding::{Finding, Level, finding};
-use crate::hook::status::{self, Condition, HookStatus};
+use crate::agent::backups::BackupStatus;
+use crate::agent::hook::status::{self, Condition, HookStatus};
 
 /// Checks the hooks with this state directory, and the backups. What the host does not use has no finding.
 pub(super) fn diagnose(state: &Path) -> impl Iterator<Item = Finding> {

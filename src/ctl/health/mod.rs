@@ -1,6 +1,5 @@
 //! Commands that diagnose the cluster.
 
-pub(super) mod backups;
 mod cas;
 pub(super) mod cluster_health;
 pub(super) mod debug;

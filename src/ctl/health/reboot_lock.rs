@@ -1,7 +1,7 @@
 //! The check of `doctor` for holders of the reboot lock that may never release it.
 
 use super::finding::{Finding, Level, finding};
-use crate::report::view::{RebootHolder, State, View, format_age};
+use crate::fleet::report::view::{Presence, RebootHolder, View, format_age};
 
 /// The seconds of silence after which a holder is not just rebooting.
 const REBOOT_SECONDS_MAX: u64 = 15 * 60;
@@ -15,9 +15,9 @@ pub(super) fn diagnose(view: &View) -> Vec<Finding> {
 fn check(view: &View, holder: &RebootHolder) -> Option<Finding> {
     let host = holder.host.as_ref().and_then(|name| view.host(name));
     let (level, state) = match host.map(|host| (host.state, host.seen)) {
-        Some((State::Reporting | State::Unknown, _)) => return None,
-        Some((State::Revoked, _)) => (Level::Problem, "is revoked".to_owned()),
-        Some((State::Silent, Some(seconds))) => {
+        Some((Presence::Reporting | Presence::Unknown, _)) => return None,
+        Some((Presence::Revoked, _)) => (Level::Problem, "is revoked".to_owned()),
+        Some((Presence::Silent, Some(seconds))) => {
             let level = if seconds < REBOOT_SECONDS_MAX {
                 Level::Warning
             } else {
@@ -28,7 +28,7 @@ fn check(view: &View, holder: &RebootHolder) -> Option<Finding> {
                 format!("has been silent for {}", format_age(seconds)),
             )
         }
-        Some((State::Silent, None)) => (Level::Warning, "is silent".to_owned()),
+        Some((Presence::Silent, None)) => (Level::Warning, "is silent".to_owned()),
         None => (Level::Warning, "is unknown to the cluster".to_owned()),
     };
     let name = holder

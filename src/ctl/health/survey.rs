@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::metrics::Metrics;
 use crate::client::{Answer, Client, Request};
 use crate::cluster::Address;
-use crate::ctl::cluster::members::{self, Member};
+use crate::ctl::members::{self, Member};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, PORT};
 use crate::membership::status::MemberStatus;
@@ -325,7 +325,7 @@ async fn summary(session: &Session, member: &Member) -> Option<Report> {
         Some(("alarm", "CORRUPT")),
         status.diverged.into(),
     );
-    let now = crate::hook::status::now();
+    let now = crate::agent::hook::status::now();
     for (name, number) in [
         ("etcd_server_is_leader", u64::from(status.state == "leader")),
         ("etcd_server_is_learner", u64::from(!status.votes)),

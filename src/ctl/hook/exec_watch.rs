@@ -8,9 +8,9 @@ use clap::{ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
 use super::{api_option, read_api};
+use crate::agent::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 use crate::ctl::{Exit, GlobalOptions, args, global, number};
 use crate::duration::Unit;
-use crate::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 
 /// The flags that 0.4 did not have.
 const NEWER: [&str; 10] = [
@@ -99,7 +99,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ..global.clone()
     };
     let plan = plan(matches);
-    crate::hook::raise_open_files();
+    crate::agent::hook::raise_open_files();
     serve(
         &global,
         read_api(matches) == Api::V2,

@@ -5,8 +5,8 @@ use std::path::Path;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use serde_json::json;
 
+use crate::agent::hook::accept_cluster;
 use crate::ctl::{Exit, GlobalOptions};
-use crate::hook::accept_cluster;
 
 #[derive(Parser)]
 #[command(

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::hook_service::print_line;
+use crate::agent::hook::{
+    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
+    find_if_empty,
+};
 use crate::client::Request;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
-use crate::hook::{
-    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
-    find_if_empty,
-};
 
 /// Check the files of these hooks, and render their templates from the keys if a member can be reached. With
 /// `must_render`, keys that cannot be read are an error.

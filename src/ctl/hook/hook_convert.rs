@@ -6,9 +6,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
 use super::{api_option, read_api};
+use crate::agent::hook::confd::Resource;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
-use crate::hook::confd::Resource;
 use crate::host::stderr;
 use crate::user_file;
 

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
 use super::hook_status;
+use crate::agent::backups::BackupStatus;
+use crate::agent::hook::status::{self, Condition, HookStatus, Statuses};
 use crate::ctl::Exit;
-use crate::ctl::health::backups::BackupStatus;
 use crate::ctl::terminal::output;
-use crate::hook::status::{self, Condition, HookStatus, Statuses};
 use crate::host::atomic_file;
 use crate::metrics::{Format, HOOK_TABLE, Sample};
 

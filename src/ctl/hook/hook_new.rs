@@ -9,9 +9,9 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
 use super::{api_option, read_api};
+use crate::agent::hook::{Api, is_name};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
-use crate::hook::{Api, is_name};
 
 /// The text of a new file; `NAME` stands for the name of the hook.
 const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_new_file_is_valid() {
-        let hook = crate::hook::parse(&TEXT.replace("NAME", "proxy")).expect("it is valid");
+        let hook = crate::agent::hook::parse(&TEXT.replace("NAME", "proxy")).expect("it is valid");
         assert!(hook.is_by_state());
     }
 }

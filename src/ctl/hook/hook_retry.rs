@@ -5,8 +5,8 @@ use std::path::Path;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
+use crate::agent::hook::request_retry;
 use crate::ctl::{Exit, GlobalOptions, args};
-use crate::hook::request_retry;
 
 /// Returns the command line.
 pub(crate) fn command() -> Command {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::task::LocalSet;
 
+use crate::agent::hook::{ReadError, RunError, Shutdown};
 use crate::client::Client;
 use crate::cluster::Address;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::hook::{ReadError, RunError, Shutdown};
 use crate::yaml::report::escape_controls;
 
 /// The behaviour if no member can be reached at start.

@@ -6,10 +6,10 @@ use std::path::Path;
 use clap::Command;
 use serde_json::json;
 
-use crate::ctl::health::backups::BackupStatus;
+use crate::agent::backups::BackupStatus;
+use crate::agent::hook::status::{self, HookStatus, Statuses};
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output};
-use crate::hook::status::{self, HookStatus, Statuses};
 
 /// The command line.
 pub(crate) fn command() -> Command {

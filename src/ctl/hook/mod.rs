@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::terminal::table;
 use super::{Exit, GlobalOptions, args};
-use crate::hook::{
+use crate::agent::hook::{
     Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, TEMPLATE_ITEM_KEYS, run_hooks,
 };
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
@@ -264,7 +264,7 @@ fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
 }
 
 fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    crate::hook::raise_open_files();
+    crate::agent::hook::raise_open_files();
     let hooks = open_directory(matches)?;
     let names = given_names(&hooks, matches)?;
     let all = matches.get_flag("all");
@@ -318,7 +318,7 @@ fn state_directory(matches: &ArgMatches) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hook::parse;
+    use crate::agent::hook::parse;
 
     /// A file with these keys and the values that the help shows.
     fn file(wanted: impl Fn(&HookKey) -> bool) -> String {

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use clap::{ArgMatches, Command};
 use tokio::time::sleep;
 
+use crate::agent::hook::{self, Subject};
 use crate::client::watch::{Change, Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Fault};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, GlobalOptions, args, session};
-use crate::hook::{self, Subject};
 use crate::host::stderr;
 
 /// The delay before the members are tried again.

@@ -2,10 +2,10 @@
 
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
+use crate::agent::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 use crate::config::VERSION;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 use crate::ctl::hook::{DIRECTORY, STATE_DIRECTORY};
-use crate::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 
 /// The sections of the configuration file, with the headings of their options.
 const CONF_SECTIONS: [(Option<&str>, &str); 3] = [
@@ -323,7 +323,7 @@ fn see_also(page: &mut Roff, pages: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hook;
+    use crate::agent::hook;
 
     #[test]
     fn the_pages_have_every_option_and_key() {

@@ -1,64 +1,18 @@
 //! `etcdctl reboot`: reboots under CoreOS's reboot lock.
-//!
-//! `plan` decides, `before` acts up to the reboot, and `after` from the boot on. `pending` connects the two.
 
-mod after;
-mod before;
-mod daemon;
-mod lock;
+mod cluster;
 mod operator;
-mod pending;
-mod plan;
-mod system;
-
-use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgGroup, ArgMatches, Command};
-use tokio::time::{sleep, timeout};
+use nix::sys::signal::Signal;
 
+use super::session::Session;
 use super::{Exit, GlobalOptions, args, session};
-use crate::client::{self, Client, Fault, RecordError};
-use crate::ctl::terminal::output::escape_controls;
-use crate::host::{stderr, systemd};
-use crate::report::Item;
-
-/// The delay before the facts are read again.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The timeout for reading the facts, or for one change.
-const STEP_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The failure of a step.
-enum Failure {
-    /// The lock has changed since it was read.
-    Conflict,
-    /// A retry may succeed.
-    Unavailable(Exit),
-    Fatal(Exit),
-}
-
-impl From<Exit> for Failure {
-    fn from(exit: Exit) -> Self {
-        Self::Fatal(exit)
-    }
-}
-
-impl From<client::Error> for Failure {
-    fn from(error: client::Error) -> Self {
-        Self::Unavailable(error.into())
-    }
-}
-
-impl From<RecordError> for Failure {
-    fn from(error: RecordError) -> Self {
-        if error.fault() == Fault::Unavailable {
-            Self::Unavailable(error.into())
-        } else {
-            Self::Fatal(error.into())
-        }
-    }
-}
+use crate::agent::lock::{CODE_SIGNALLED, is_service};
+use crate::agent::reboot::{RebootError, finish, read_machine_id, reboot};
+use crate::fleet::rollout::semaphore::DIRECTORY;
+use crate::host::stderr;
 
 /// Returns the command line.
 pub(super) fn command() -> Command {
@@ -99,7 +53,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
     if matches.get_flag("release") {
         let host = args::text(matches, "host");
-        let host = &host.map_or_else(system::read_machine_id, |host| Ok(host.to_owned()))?;
+        let host = &host.map_or_else(read_machine_id, |host| Ok(host.to_owned()))?;
         return session::run(global, async |session| {
             operator::release(session, host).await
         });
@@ -113,7 +67,9 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         return Err(Exit::usage("only root can reboot this host"));
     }
     if matches.get_flag("finish") {
-        return session::block_on(global.total_timeout, after::finish(global));
+        return session::block_on(global.total_timeout, async {
+            Ok(finish(&Session::new(global)).await?)
+        });
     }
     let flags = ["peers", "config", "username", "cert-file"];
     let is_set = |flag: &&str| {
@@ -125,73 +81,46 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
              /etc/etcd/client.conf says"
         ));
     }
-    session::block_on(None, before::reboot(global, matches.get_flag("force")))
+    session::block_on(None, async {
+        let (session, is_forced) = (Session::new(global), matches.get_flag("force"));
+        reboot(&session, session.sync(), global.total_timeout, is_forced)
+            .await
+            .map_err(|exit| session.explain_refusal(exit))
+    })
 }
 
-/// The status line, on stderr and for systemd.
-#[derive(Default)]
-struct Progress {
-    last: String,
-}
-
-impl Progress {
-    fn show(&mut self, status: &str) {
-        if status != self.last {
-            let line = escape_controls(status).replace('\n', "; ");
-            stderr::line(&line);
-            systemd::ready(&line);
-            status.clone_into(&mut self.last);
-        }
-    }
-
-    async fn wait_for(&mut self, reason: &str) {
-        self.show(&format!("waiting for {reason}"));
-        sleep(POLL_INTERVAL).await;
-    }
-
-    /// Prepares the retry of a step, or returns the error that ends the command.
-    async fn recover(&mut self, client: &Client, failure: Failure) -> Result<(), Exit> {
-        match failure {
-            Failure::Conflict => {}
-            Failure::Unavailable(exit) => {
-                client.prefer_next();
-                // The reason differs from member to member; one line for each outage is enough.
-                if !self.last.starts_with("waiting for the cluster") {
-                    self.show(&format!("waiting for the cluster: {}", exit.reason()));
+impl From<RebootError> for Exit {
+    fn from(error: RebootError) -> Self {
+        match error {
+            RebootError::Local(text) => Self::usage(text),
+            RebootError::NoDaemon(text) => Self::unreachable(text),
+            RebootError::Refused(text) => Self::refused(text),
+            RebootError::Client(error) => error.into(),
+            RebootError::Records(error) => error.into(),
+            RebootError::LockResponse(response) => {
+                let mut exit = Self::from_answer(&response);
+                if response.status == 401 && !response.is_unavailable() {
+                    exit.message += &format!(
+                        "\nhint: the reboot lock needs a role that may write {DIRECTORY}/*"
+                    );
                 }
-                sleep(POLL_INTERVAL).await;
+                exit
             }
-            Failure::Fatal(exit) => return Err(exit),
-        }
-        Ok(())
-    }
-}
-
-/// Awaits the requests of one step.
-async fn limit<T>(step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let silence = || Failure::Unavailable(Exit::refused("no response"));
-    timeout(STEP_TIMEOUT, step)
-        .await
-        .unwrap_or_else(|_| Err(silence()))
-}
-
-/// Repeats a change of the lock until no other change comes between.
-async fn without_conflict<T>(change: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Exit> {
-    loop {
-        match change().await {
-            Ok(result) => return Ok(result),
-            Err(Failure::Conflict) => {}
-            Err(Failure::Unavailable(exit) | Failure::Fatal(exit)) => return Err(exit),
+            RebootError::SignalHandler(error) => error.into(),
+            RebootError::Interrupted(signal) => explain_signal(signal),
+            RebootError::TimedOut => {
+                Self::refused("--total-timeout has passed; this host was not rebooted")
+            }
         }
     }
 }
 
-/// Returns the keys of the services or locks that are in one of these states.
-fn list_keys(items: &[Item], states: &[&str]) -> Vec<String> {
-    let found = items
-        .iter()
-        .filter(|item| states.contains(&item.state.as_str()));
-    found
-        .map(|item| item.key.as_ref().unwrap_or(&item.name).clone())
-        .collect()
+fn explain_signal(signal: Signal) -> Exit {
+    if signal == Signal::SIGTERM && is_service() {
+        return Exit::success();
+    }
+    Exit::plain(
+        u8::try_from(CODE_SIGNALLED + signal as i32).unwrap_or(u8::MAX),
+        "",
+    )
 }

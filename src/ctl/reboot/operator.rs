@@ -2,17 +2,14 @@
 
 use serde_json::json;
 
-use super::daemon::Daemon;
-use super::lock::Lock;
-use super::plan::Holder;
-use super::{system, without_conflict};
+use crate::agent::reboot::{Daemon, Holder, Lock, read_machine_id, without_conflict};
 use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::output::escape_controls;
 use crate::ctl::terminal::table;
+use crate::fleet::rollout::Cause;
 use crate::host::stderr;
-use crate::rollout::Cause;
 
 pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
     let Lock {
@@ -76,7 +73,7 @@ pub(super) async fn release(session: &Session, host: &str) -> Result<(), Exit> {
     }
     // A holder without a name is locksmith, which does not drain.
     if released.as_ref().is_none_or(|holder| holder.name.is_some()) {
-        let is_own = system::read_machine_id()
+        let is_own = read_machine_id()
             .is_ok_and(|id| released.as_ref().is_some_and(|holder| holder.id == id));
         end_drain(session, name, is_own).await?;
     }

@@ -11,10 +11,10 @@ use super::security::auth::print_done;
 use super::session::{self, Session};
 use super::terminal::table;
 use super::{Exit, GlobalOptions, args, global};
+use crate::agent::hook::Api;
 use crate::client::RecordError;
-use crate::hook::Api;
-use crate::report::{self, view::State};
-use crate::rollout::{Group, ListedHost, ListedRollout, Order, Overview, Phase};
+use crate::fleet::report::{self, view::Presence};
+use crate::fleet::rollout::{Group, ListedHost, ListedRollout, Order, Overview, Phase};
 
 /// The rollouts that a command line names.
 struct Selection<'a> {
@@ -214,7 +214,8 @@ async fn find_silent(session: &Session, rollouts: &[ListedRollout]) -> Silent {
     let view = (session.client.read_fleet().await)
         .map_err(|error| format!("cannot tell which hosts are silent: {error}"))?;
     let is_silent = |name: &&String| {
-        (view.host(name)).is_some_and(|host| matches!(host.state, State::Silent | State::Revoked))
+        (view.host(name))
+            .is_some_and(|host| matches!(host.state, Presence::Silent | Presence::Revoked))
     };
     let hosts = rollouts.iter().flat_map(|rollout| &rollout.hosts);
     Ok(hosts

@@ -8,11 +8,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Selection, Silent, describe, find_silent, name_phase, to_line};
+use crate::agent::hook::{Subject, read_state};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
-use crate::hook::{Subject, read_state};
+use crate::fleet::rollout::{Group, ListedHost, ListedRollout, Overview, Phase};
 use crate::plural::counted;
-use crate::rollout::{Group, ListedHost, ListedRollout, Overview, Phase};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -36,7 +36,11 @@ struct Files<'a> {
 }
 
 /// Enrols a client with a new key, or renews an enrolled one.
-pub(super) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), Exit> {
+pub(in crate::ctl) async fn add(
+    session: &Session,
+    name: &str,
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
     let files = Files::open(Path::new(args::text(matches, "dir").unwrap_or(name)))?;
     let (role, ttl) = (args::text(matches, "role"), matches.get_one("ttl").copied());
     let list = host_api::list(session).await?;

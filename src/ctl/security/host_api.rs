@@ -31,7 +31,7 @@ pub(in crate::ctl) async fn has_access_control(session: &Session) -> Result<bool
 }
 
 /// Sends a request to `path` below `/v2`, and fails unless it succeeds.
-pub(super) async fn send(
+pub(in crate::ctl) async fn send(
     session: &Session,
     method: Method,
     path: &str,

@@ -23,7 +23,7 @@ pub(in crate::ctl) fn warn_of_restored(hosts: &Hosts) {
 }
 
 /// Formats one line for each host.
-pub(super) fn format_hosts(hosts: &[ListedHost], revoked_tokens: &[String]) -> String {
+pub(in crate::ctl) fn format_hosts(hosts: &[ListedHost], revoked_tokens: &[String]) -> String {
     let rows = hosts.iter().map(|host| {
         let token = match &host.token {
             Some(id) if revoked_tokens.contains(id) => format!("{id} (revoked)"),
@@ -47,7 +47,7 @@ pub(super) fn format_hosts(hosts: &[ListedHost], revoked_tokens: &[String]) -> S
 }
 
 /// Formats all that is known of a client.
-pub(super) fn format_client(client: &ListedHost) -> String {
+pub(in crate::ctl) fn format_client(client: &ListedHost) -> String {
     let facts = [
         ("Name:", client.name.clone()),
         ("Role:", client.role.clone()),

@@ -3,8 +3,7 @@
 pub(super) mod auth;
 mod browser;
 pub(super) mod certificates;
-pub(super) mod host;
-mod host_add;
+pub(super) mod host_add;
 pub(super) mod host_api;
 pub(super) mod host_print;
 pub(super) mod role;

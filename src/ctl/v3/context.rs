@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 
 use super::failure::{DEADLINE_EXCEEDED, Failure, Outcome, Status};
 use super::print::Printer;
+use crate::agent::hook::use_own_api;
 use crate::client::{self, Cause, Client};
 use crate::ctl::GlobalOptions;
 use crate::ctl::mode::Mode;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::unreachable;
-use crate::hook::use_own_api;
 use crate::host::stderr;
 use crate::net::ConnectError;
 

@@ -8,12 +8,13 @@ use tonic::Code;
 
 use super::failure::{DEADLINE_EXCEEDED, Failure, Status};
 use super::json::{self, Object};
-use super::print::{Format, field, header_fields, quote};
+use super::print::{Format, field, header_fields};
 use super::report::{Report, format_size};
 use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, subcommand};
 use crate::client::Client;
 use crate::client::v3::Call;
 use crate::ctl::client_config::parse_endpoint;
+use crate::ctl::notation::quote;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, PORT, args, global};

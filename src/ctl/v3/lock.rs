@@ -16,19 +16,20 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::failure::Failure;
 use super::lease::{RENEWAL_TIMEOUT_MAX, RETRY_AFTER};
 use super::{Context, Outcome, bytes_arg, describe, read_bytes, read_number, ttl_arg};
+use crate::agent::drain::{CHECK_TIMEOUT, DrainWatch};
+use crate::agent::hook::Api;
+use crate::agent::lock::{Contender, Rivals, Signals, Turn, end_of, publish, report};
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::client::v3::{self, Watch, WatchEvent};
-use crate::ctl::drain::{CHECK_TIMEOUT, DrainWatch, watch_drains};
-use crate::ctl::lock::{Contender, Rivals, Signals, Turn, end_of, publish, report};
+use crate::ctl::drain::watch_drains;
 use crate::ctl::{Exit, args};
-use crate::hook::Api;
+use crate::fleet::report::{HOLDING, Level};
 use crate::host::stderr;
 use crate::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
     SortOrder, WatchCreateRequest,
 };
-use crate::report::{HOLDING, Level};
 
 /// The TTL of a candidate, and of a lock with `--ttl 0`, in seconds.
 const SESSION_TTL: i64 = 60;

@@ -3,10 +3,11 @@
 use clap::{Arg, ArgMatches, Command};
 
 use super::json::{self, Object};
-use super::print::{Format, field, header_fields, quote};
+use super::print::{Format, field, header_fields};
 use super::report::Report;
 use super::{Context, Outcome, describe, subcommand};
 use crate::ctl::args;
+use crate::ctl::notation::quote;
 use crate::proto::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,

@@ -26,16 +26,13 @@ use bytes::Bytes;
 use clap::builder::ValueParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
+use super::notation::{ZERO, format_lease, parse_lease};
 use super::terminal::output;
 use super::{Exit, GlobalOptions, args, global};
 use crate::client::v3::prefix_end;
 use context::{Context, Span};
 use failure::Outcome;
-pub(super) use print::quote;
 use print::{Format, Printer};
-
-/// The lowest key; as the end of a range, no end.
-pub(super) const ZERO: Bytes = Bytes::from_static(b"\0");
 
 /// A command of etcd's program.
 struct Verb {
@@ -211,18 +208,4 @@ fn read_range(matches: &ArgMatches) -> (Bytes, Bytes) {
         return (key, read_bytes(matches, "end").unwrap_or_default());
     };
     (key.max(ZERO), end)
-}
-
-/// Formats the id of a lease: 16 hexadecimal digits, of which a sign takes one.
-pub(super) fn format_lease(id: i64) -> String {
-    if id < 0 {
-        format!("-{:015x}", id.unsigned_abs())
-    } else {
-        format!("{id:016x}")
-    }
-}
-
-/// Parses the id of a lease.
-pub(super) fn parse_lease(text: &str) -> Result<i64, &'static str> {
-    i64::from_str_radix(text, 16).map_err(|_| "expected the id of a lease, in hexadecimal")
 }

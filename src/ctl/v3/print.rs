@@ -7,6 +7,7 @@ use clap::ArgMatches;
 use super::failure::{Failure, Status};
 use super::json::{self, Object};
 use super::{Outcome, format_lease};
+use crate::ctl::notation::quote;
 use crate::ctl::terminal::output;
 use crate::ctl::{Output, args};
 use crate::proto::{
@@ -435,27 +436,4 @@ pub(super) fn event_type(event: &Event) -> &'static str {
     } else {
         "PUT"
     }
-}
-
-/// Quotes bytes as Go's `%q` does.
-pub(crate) fn quote(bytes: &[u8]) -> String {
-    // After another character, Rust escapes the same Unicode categories as Go.
-    let is_printable = |c: char| format!("a{c}").escape_debug().count() == 2;
-    let mut quoted = String::from('"');
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            let code = u32::from(c);
-            match c {
-                '"' | '\\' => quoted.extend(['\\', c]),
-                '\x07'..='\r' => quoted.extend(['\\', char::from(b"abtnvfr"[code as usize - 7])]),
-                ' '..='~' => quoted.push(c),
-                _ if c.is_ascii() => quoted += &format!("\\x{code:02x}"),
-                _ if is_printable(c) => quoted.push(c),
-                ..='\u{ffff}' => quoted += &format!("\\u{code:04x}"),
-                _ => quoted += &format!("\\U{code:08x}"),
-            }
-        }
-        quoted += &output::escape_bytes(chunk.invalid());
-    }
-    quoted + "\""
 }

@@ -4,12 +4,13 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command};
 
 use super::json::{self, Object};
-use super::print::{field, header_fields, quote};
+use super::print::{field, header_fields};
 use super::report::Report;
 use super::{Context, Outcome, ZERO, describe, range_args, read_bytes, read_range, subcommand};
 use crate::client::Client;
 use crate::client::v3::prefix_end;
 use crate::ctl::args;
+use crate::ctl::notation::quote;
 use crate::proto::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest, Permission, PermissionType,

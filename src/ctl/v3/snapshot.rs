@@ -18,9 +18,9 @@ use crate::ctl::backup::snapshot;
 use crate::ctl::client_config::{parse_endpoint, split};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
-use crate::etcd3;
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::{stderr, systemd};
+use crate::upstream::etcd3;
 
 /// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
 const DEFAULT_NAME: &str = "default";

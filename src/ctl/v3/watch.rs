@@ -5,9 +5,10 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command};
 
 use super::failure::Status;
-use super::print::{event_type, quote};
+use super::print::event_type;
 use super::{Context, Outcome, number_arg, range_args, read_number, read_range};
 use crate::client::v3::{Watch, WatchEvent};
+use crate::ctl::notation::quote;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::host::stderr;

@@ -7,8 +7,8 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 use super::caller::{is_from_here, is_via_proxy};
 use super::denied::Denied;
 use super::enrolled::EnrolledHost;
+use crate::fleet::report::instance::{INSTANCE_HEADER, Instance};
 use crate::http::{ApiState, Source};
-use crate::report::instance::{INSTANCE_HEADER, Instance};
 
 /// The header in which a worker or standby gives its name, percent-encoded, to the requests of its own host.
 const OWN_HOST: HeaderName = HeaderName::from_static("x-oxetcd-host");

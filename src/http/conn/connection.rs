@@ -7,6 +7,7 @@ use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN, SERVER, USER_AGENT};
 use hyper::{HeaderMap, Method, Request};
 
 use super::activity::{Activity, RequestGuard};
+use crate::fleet::report::LOCAL_PREFIX;
 use crate::grpc;
 use crate::http::auth::browser::{self, Invalid};
 use crate::http::auth::{caller, cors};
@@ -18,7 +19,6 @@ use crate::http::standby::AtV3Address;
 use crate::http::v3::{self, Session};
 use crate::http::{Endpoint, ListenerOptions, Source, local};
 use crate::net::http::{OWN_AGENT, OWN_SERVER};
-use crate::report::LOCAL_PREFIX;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 

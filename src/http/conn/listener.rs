@@ -6,13 +6,13 @@ use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
 
+use crate::fleet::report::own::Reporter;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
 use crate::http::{Endpoint, route, v3};
 use crate::net::http::OWN_AGENT;
-use crate::report::own::Reporter;
 
 /// The properties of a listener that its endpoint does not have.
 #[derive(Clone, Default)]

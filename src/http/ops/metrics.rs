@@ -8,12 +8,12 @@ use hyper::header::ACCEPT;
 use crate::access::GUEST;
 use crate::cluster::ClusterVersion;
 use crate::consensus::{AppliedState, Metrics, Role};
+use crate::fleet::report::Level;
+use crate::fleet::report::view::{Check, Host, Presence};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
 use crate::http::{ApiState, ServerMetrics};
 use crate::metrics::{Format, Sample};
-use crate::report::Level;
-use crate::report::view::{Check, Host, State};
 use crate::transport::stats::Reading;
 
 /// Returns the metrics of a member.
@@ -157,7 +157,7 @@ fn sample_v3(sample: &mut Sample, view: &AppliedState) {
 
 /// Adds numbers of hosts. Their names are only for root.
 fn sample_hosts(sample: &mut Sample, hosts: &[Host]) {
-    for state in State::ALL {
+    for state in Presence::ALL {
         let count = hosts.iter().filter(|host| host.state == state).count();
         sample.set_for("oxetcd_hosts", [state.name()], count as u64);
     }

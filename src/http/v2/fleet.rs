@@ -7,6 +7,9 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, ORIGIN};
 
 use crate::access::{Need, Principal};
+use crate::fleet::report::{
+    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
+};
 use crate::http::auth::caller::is_via_proxy;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
@@ -15,9 +18,6 @@ use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
 use crate::membership::reports::{Proof, ReportRefusal};
-use crate::report::{
-    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
-};
 use crate::service::hosts::{Application, HostError};
 
 /// The limits of a report, and of the status of one process.

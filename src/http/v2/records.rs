@@ -13,12 +13,12 @@ use tracing::info;
 
 use super::json;
 use crate::access::{Need, Principal};
+use crate::fleet::rollout::{Change, DrainOrder, Order, OwnName, Verdict};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
-use crate::rollout::{Change, DrainOrder, Order, OwnName, Verdict};
 use crate::service::names::OwnHost;
 use crate::service::records::RecordError;
 

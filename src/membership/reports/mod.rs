@@ -22,11 +22,11 @@ use crate::access::hosts::KeyId;
 use crate::access::{Need, Principal};
 use crate::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address};
 use crate::consensus::Handle;
-use crate::report::instance::{Instance, Sightings};
-use crate::report::own::Reporter;
-use crate::report::table::{Full, SharedEntry, Table};
-use crate::report::view::{self, Enrolment, Host, Role, State, View};
-use crate::report::{self, Heartbeat, RefusedHost, Report, to_json};
+use crate::fleet::report::instance::{Instance, Sightings};
+use crate::fleet::report::own::Reporter;
+use crate::fleet::report::table::{Full, SharedEntry, Table};
+use crate::fleet::report::view::{self, Enrolment, Host, Presence, Role, View};
+use crate::fleet::report::{self, Heartbeat, RefusedHost, Report, to_json};
 use crate::transport::timeouts::scaled;
 use crate::transport::{Local, Purpose, dial};
 
@@ -262,7 +262,7 @@ impl Reports {
                 token: token.to_string(),
             });
             if record.is_revoked {
-                host.state = State::Revoked;
+                host.state = Presence::Revoked;
             }
             hosts.insert(name.clone(), host);
         }
@@ -270,7 +270,7 @@ impl Reports {
             let mut host = Host::new(&member.name, role);
             host.address = peer_address(&member.peer_url).ok().map(|own| own.host);
             if self.peer(member.id).is_outdated.load(Ordering::Relaxed) {
-                host.state = State::Unknown;
+                host.state = Presence::Unknown;
             }
             if store
                 .hosts()

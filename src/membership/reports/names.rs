@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{Query, Reports, TIMEOUT, lock};
-use crate::report::RefusedHost;
-use crate::report::instance::Instance;
+use crate::fleet::report::RefusedHost;
+use crate::fleet::report::instance::Instance;
 use crate::transport::timeouts::scaled;
 
 /// The time in which a running standby finds a new leader and reports to it.

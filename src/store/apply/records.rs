@@ -1,7 +1,7 @@
 //! Rollouts and drains; their rules are in `rollout`.
 
 use crate::cluster::ClusterVersion;
-use crate::rollout::{Change, Records, Refusal, Verdict};
+use crate::fleet::rollout::{Change, Records, Refusal, Verdict};
 use crate::store::{Action, Code, Error, Event, Store};
 
 impl Store {

@@ -5,9 +5,9 @@ use imbl::OrdMap;
 
 use super::access_codec::text;
 use crate::api::Api;
-use crate::rollout::{
+use crate::fleet::rollout::{
     Cause, Change, Condition, Group, Halt, Phase, Rank, Records, Registration, Request, Rollout,
-    Step, View,
+    RolloutStep, View,
 };
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_RECORDS;
@@ -174,13 +174,13 @@ pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
     })
 }
 
-fn put_step(out: &mut Vec<u8>, step: &Step) {
+fn put_step(out: &mut Vec<u8>, step: &RolloutStep) {
     match step {
-        Step::Applied { view } => {
+        RolloutStep::Applied { view } => {
             out.push(kind::APPLIED);
             put_view(out, view);
         }
-        Step::Ask {
+        RolloutStep::Ask {
             view,
             condition,
             is_retry,
@@ -191,7 +191,7 @@ fn put_step(out: &mut Vec<u8>, step: &Step) {
             put_variant(out, CONDITIONS, condition);
             out.extend([*is_retry, *is_overdue].map(u8::from));
         }
-        Step::Failed {
+        RolloutStep::Failed {
             view,
             phase,
             reason,
@@ -203,28 +203,28 @@ fn put_step(out: &mut Vec<u8>, step: &Step) {
             put_text(out, reason);
             out.push((*is_new).into());
         }
-        Step::Leave => out.push(kind::LEAVE),
+        RolloutStep::Leave => out.push(kind::LEAVE),
     }
 }
 
-fn step(reader: &mut Reader<'_>) -> Result<Step, Malformed> {
+fn step(reader: &mut Reader<'_>) -> Result<RolloutStep, Malformed> {
     Ok(match reader.byte()? {
-        kind::APPLIED => Step::Applied {
+        kind::APPLIED => RolloutStep::Applied {
             view: view(reader)?,
         },
-        kind::ASK => Step::Ask {
+        kind::ASK => RolloutStep::Ask {
             view: view(reader)?,
             condition: variant(reader, CONDITIONS)?,
             is_retry: reader.flag()?,
             is_overdue: reader.flag()?,
         },
-        kind::FAILED => Step::Failed {
+        kind::FAILED => RolloutStep::Failed {
             view: view(reader)?,
             phase: variant(reader, PHASES)?,
             reason: text(reader)?,
             is_new: reader.flag()?,
         },
-        kind::LEAVE => Step::Leave,
+        kind::LEAVE => RolloutStep::Leave,
         _ => return Err(Malformed("unknown kind of step of a rollout")),
     })
 }

@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER;
 use super::*;
 use crate::access::hosts::HostChange;
 use crate::api::Api;
-use crate::rollout::{Cause, Change, Condition, Group, Phase, Request, Step, View};
+use crate::fleet::rollout::{Cause, Change, Condition, Group, Phase, Request, RolloutStep, View};
 
 /// Returns a change of each kind, and of each kind of step. Each has an effect.
 fn all_changes() -> Vec<Change> {
@@ -31,13 +31,13 @@ fn all_changes() -> Vec<Change> {
             step,
         },
     };
-    let ask = || Step::Ask {
+    let ask = || RolloutStep::Ask {
         view: view(7),
         condition: Condition::Unfinished,
         is_retry: false,
         is_overdue: true,
     };
-    let failed = |phase| Step::Failed {
+    let failed = |phase| RolloutStep::Failed {
         view: view(7),
         phase,
         reason: "exit 1".to_owned(),
@@ -50,7 +50,7 @@ fn all_changes() -> Vec<Change> {
         seen,
     };
     vec![
-        step(1, "w1", Step::Applied { view: view(5) }),
+        step(1, "w1", RolloutStep::Applied { view: view(5) }),
         step(2, "w1", ask()),
         step(3, "w1", failed(Phase::RolledBack)),
         Change::Resume {
@@ -63,8 +63,8 @@ fn all_changes() -> Vec<Change> {
             seen: 5,
         },
         step(6, "w2", failed(Phase::Failed)),
-        step(7, "w3", Step::Applied { view: view(9) }),
-        step(8, "w3", Step::Leave),
+        step(7, "w3", RolloutStep::Applied { view: view(9) }),
+        step(8, "w3", RolloutStep::Leave),
         drain(9, "w1", Cause::Operator, Some("new disk")),
         drain(10, "w1", Cause::Reboot, None),
         drain(11, "w4", Cause::Reboot, Some("kernel")),

@@ -1,39 +1,17 @@
-//! The keys in the data directory of a stopped etcd: 0.4, 2.x, or 3.x with the v2 API. Nothing in it is changed.
-//!
-//! [`goraft`] and [`wal`] read the two formats; the snapshot and the changes of the log give a [`Tree`].
-
-mod goraft;
-mod wal;
+//! The export of the data directory of a stopped etcd.
 
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
-use crate::etcd_data::tree::{self, Tree};
-use crate::etcd3;
 use crate::plural::counted;
-
-/// The way to export the v3 keys of a data directory.
-const V3_ADVICE: &str = "for its v3 keys, start etcd 3.4 or later with a copy of the directory and --force-new-cluster, and \
-                         run 'etcdctl export' against it";
-
-/// The content of a data directory.
-struct Found {
-    tree: Tree,
-    /// The key of the directory that has the clients' keys.
-    prefix: &'static str,
-    /// The program that wrote it, with its version.
-    server: String,
-    cluster_id: Option<String>,
-    /// Warnings about unreadable data.
-    notes: Vec<String>,
-}
+use crate::upstream::data_dir;
+use crate::upstream::etcd_data::tree::{self, Tree};
 
 /// Read a data directory as it is at `now`. Returns its keys, and what could not be read.
 ///
@@ -41,23 +19,7 @@ struct Found {
 ///
 /// It is not a data directory of one of these versions, or its snapshots cannot be read.
 pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String>), String> {
-    let is_there = |name: &str| directory.join(name).exists();
-    let found = if directory.join("member").is_file() {
-        Err(String::from(
-            "a data directory of oxetcd: start etcd with it, and export from the running server",
-        ))
-    } else if is_there("member/wal") {
-        wal::read(&directory.join("member"))
-    } else if is_there("wal") && is_there("snap") {
-        wal::read(directory)
-    } else if is_there("log") && (is_there("snapshot") || is_there("conf")) {
-        goraft::read(directory)
-    } else if let Err(error) = std::fs::read_dir(directory) {
-        Err(error.to_string())
-    } else {
-        Err(String::from("not a data directory of etcd 0.4, 2 or 3"))
-    };
-    let found = found.map_err(|error| format!("{}: {error}", directory.display()))?;
+    let found = data_dir::read(directory)?;
     let mut notes = found.notes;
     let is_access_rule =
         |key: &String| key.starts_with("/2/users/") || key.starts_with("/2/roles/");
@@ -84,15 +46,6 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
         order: None,
     };
     Ok((dump, notes))
-}
-
-/// Returns the reason why [`read`] would leave out v3 keys; none if the directory has none.
-pub(crate) fn find_v3_keys(directory: &Path) -> Option<String> {
-    let database = directory.join("member/snap/db");
-    let is_empty =
-        File::open(&database).is_ok_and(|file| matches!(etcd3::has_keys(file), Ok(false)));
-    (database.exists() && !is_empty)
-        .then(|| format!("{} is not exported; {V3_ADVICE}", database.display()))
 }
 
 /// The nodes to save, in the order of a listing, and the number of those that have expired.

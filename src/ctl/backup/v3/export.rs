@@ -8,7 +8,7 @@ use super::order::Order;
 use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId, to_directory};
 use crate::client::Client;
 use crate::client::v3::{Error, prefix_end};
-use crate::ctl::v3::ZERO;
+use crate::ctl::notation::ZERO;
 use crate::proto::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest};
 
 /// Reads the keys that a `--prefix` selects, at one revision, and their order.

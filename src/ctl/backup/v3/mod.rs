@@ -24,7 +24,7 @@ use self::order::Order;
 use crate::backup::Backup;
 use crate::client::v3::Error;
 use crate::ctl::args;
-use crate::ctl::v3::{format_lease, parse_lease, quote};
+use crate::ctl::notation::{format_lease, parse_lease, quote};
 
 /// The number of concurrent requests about leases.
 const LEASE_CALLS_MAX: usize = 32;

@@ -1,0 +1,87 @@
+//! One run of the health check.
+
+use std::io::{self, Write};
+use std::process::Stdio;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::health::Reason;
+use super::output::LastLine;
+use crate::agent::hook::use_own_api;
+
+/// The time to wait for the end of a failed check's output. A process that has left the group may keep it open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A shell command that exits with 0 while the service is healthy.
+pub(crate) struct Check<'a> {
+    pub(crate) command: &'a str,
+    pub(crate) timeout: Duration,
+}
+
+/// A process group, which is killed when this is dropped.
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = killpg(self.0, Signal::SIGKILL);
+    }
+}
+
+impl Check<'_> {
+    /// Runs the check. Its process group is killed when it ends or is cancelled.
+    pub(super) async fn run(&self) -> Result<(), Reason> {
+        let mut child = use_own_api(&mut Command::new("/bin/sh"))
+            .args(["-c", self.command])
+            .env_remove("NOTIFY_SOCKET")
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .map_err(|error| Reason {
+                end: format!("cannot start /bin/sh: {error}"),
+                output: Vec::new(),
+            })?;
+        let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
+        let lines = [
+            child.stdout.take().map(|pipe| read(pipe, io::sink())),
+            child.stderr.take().map(|pipe| read(pipe, io::stderr())),
+        ];
+        let end = match timeout(self.timeout, child.wait()).await {
+            Ok(Ok(status)) if status.success() => return Ok(()),
+            Ok(Ok(status)) => status.to_string(),
+            Ok(Err(error)) => format!("cannot wait for /bin/sh: {error}"),
+            Err(_) => format!("timed out after the check-timeout of {:.1?}", self.timeout),
+        };
+        drop(group);
+        let (deadline, mut output) = (Instant::now() + OUTPUT_TIMEOUT, Vec::new());
+        for mut line in lines.into_iter().flatten() {
+            let _ = timeout_at(deadline, async { while line.changed().await.is_ok() {} }).await;
+            output.extend(line.borrow().to_text());
+        }
+        Err(Reason { end, output })
+    }
+}
+
+/// Copies a pipe in a task of its own, and returns its last line so far. The channel closes with the pipe.
+fn read(
+    mut pipe: impl AsyncRead + Send + Unpin + 'static,
+    mut copy: impl Write + Send + 'static,
+) -> watch::Receiver<LastLine> {
+    let (sender, line) = watch::channel(LastLine::default());
+    tokio::spawn(async move {
+        let mut buffer = vec![0; 8192];
+        while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
+            sender.send_modify(|line| line.push(&buffer[..length]));
+            // The check must not fail because stderr is closed.
+            let _ = copy.write_all(&buffer[..length]);
+        }
+    });
+    line
+}

@@ -1,0 +1,179 @@
+//! An announced key of the v2 API. A write is known by its `createdIndex`, which renewals keep.
+
+use std::sync::Arc;
+
+use super::claim::Found;
+use super::keyspace::{AnnounceFailure, Entry, Keyspace};
+use crate::client::watch::{Watch, WatchEvent, WatchSubject};
+use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
+
+const UNAUTHORIZED: u16 = 401;
+const NOT_FOUND: u16 = 404;
+
+/// The statuses for a key that does not exist, and for a comparison that failed.
+const CHANGED: [u16; 2] = [NOT_FOUND, 412];
+
+/// The last write of this announcer.
+#[derive(Clone, Copy)]
+enum Written {
+    Never,
+    /// It got no response, so any write of the same value may be it.
+    Unconfirmed,
+    /// It has this `createdIndex`.
+    At(u64),
+}
+
+/// The announced key in the v2 tree.
+pub(super) struct Key<'a> {
+    client: Arc<Client>,
+    entry: Entry<'a>,
+    written: Written,
+    /// Whether the key was written to a server that supports `refresh`. etcd 0.4 would erase the value.
+    can_refresh: bool,
+    /// The `modifiedIndex` of the key when it was last read or written; none if the user may not read it.
+    modified_index: Option<u64>,
+    /// The index of the store at the last read or write.
+    index: u64,
+}
+
+impl Key<'_> {
+    /// Sends a request. Returns the response if it is a success or has an `expected` status.
+    async fn send(&self, request: &Request, expected: &[u16]) -> Result<Answer, AnnounceFailure> {
+        let client = &self.client;
+        let why = match self.entry.limit(client, client.send(request)).await? {
+            Ok(response) if response.is_success() || expected.contains(&response.status) => {
+                return Ok(response);
+            }
+            Ok(response) if response.is_worth_failover() => response.to_error().to_string(),
+            Ok(response) => return Err(AnnounceFailure::Refused(response.to_error().into())),
+            Err(error) => error.to_string(),
+        };
+        client.prefer_next();
+        Err(AnnounceFailure::Unavailable(why))
+    }
+
+    /// Returns the node of a successful response, and notes its indices.
+    fn note(&mut self, response: &Answer) -> Result<Node, AnnounceFailure> {
+        let event = response.event();
+        let node = event
+            .map_err(|error| AnnounceFailure::Unavailable(error.to_string()))?
+            .node;
+        self.modified_index = Some(node.modified_index);
+        self.index = node.modified_index.max(response.index.unwrap_or(0));
+        Ok(node)
+    }
+
+    /// Returns the `prevValue` that protects a key which another process has taken over. The API accepts no empty one.
+    fn condition(&self) -> Option<String> {
+        (!self.entry.value.is_empty()).then(|| self.entry.value.to_owned())
+    }
+}
+
+impl<'a> Keyspace<'a> for Key<'a> {
+    fn new(client: Arc<Client>, entry: Entry<'a>) -> Self {
+        Self {
+            client,
+            entry,
+            written: Written::Never,
+            can_refresh: false,
+            modified_index: None,
+            index: 0,
+        }
+    }
+
+    async fn read(&mut self) -> Result<Found, AnnounceFailure> {
+        let get = Get {
+            quorum: true,
+            consistent: true,
+            ..Get::default()
+        };
+        let request = get.request(self.entry.key);
+        let response = self.send(&request, &[NOT_FOUND, UNAUTHORIZED]).await?;
+        if response.status == UNAUTHORIZED {
+            // A user who may only write renews and removes whatever write has this value.
+            self.modified_index = None;
+            return Ok(Found::Own);
+        }
+        if !response.is_success() {
+            return Ok(Found::Missing);
+        }
+        let node = self.note(&response)?;
+        if node.dir || node.value.unwrap_or_default() != self.entry.value {
+            return Ok(Found::Different);
+        }
+        Ok(match (self.written, node.ttl) {
+            (_, None) => Found::Permanent,
+            (Written::Unconfirmed, _) => Found::Own,
+            (Written::At(index), _) if index == node.created_index => Found::Own,
+            (Written::Never | Written::At(_), Some(ttl)) => {
+                Found::Shared(ttl.try_into().unwrap_or(0))
+            }
+        })
+    }
+
+    async fn write(&mut self) -> Result<(), AnnounceFailure> {
+        let set = Put {
+            ttl: Some(self.entry.ttl.as_secs()),
+            value: Some(self.entry.value.to_owned().into()),
+            ..Put::default()
+        };
+        (self.written, self.can_refresh) = (Written::Unconfirmed, false);
+        let response = self.send(&set.request(self.entry.key), &[]).await?;
+        self.written = Written::At(self.note(&response)?.created_index);
+        self.can_refresh = response.is_oxetcd;
+        Ok(())
+    }
+
+    async fn renew(&mut self) -> Result<bool, AnnounceFailure> {
+        if !self.can_refresh {
+            return self.write().await.map(|()| true);
+        }
+        let refresh = Put {
+            ttl: Some(self.entry.ttl.as_secs()),
+            refresh: true,
+            prev_exist: Some(true),
+            prev_index: self.modified_index,
+            prev_value: self.condition(),
+            ..Put::default()
+        };
+        let request = refresh.request(self.entry.key);
+        Ok(self.send(&request, &CHANGED).await?.is_success())
+    }
+
+    async fn remove(&mut self) -> Result<bool, AnnounceFailure> {
+        let delete = Delete {
+            prev_index: self.modified_index,
+            prev_value: self.condition(),
+            ..Delete::default()
+        };
+        let response = self.send(&delete.request(self.entry.key), &CHANGED).await?;
+        Ok(response.is_success() || self.modified_index.is_none())
+    }
+
+    async fn release(&mut self) {
+        self.written = Written::Never;
+    }
+
+    fn removal(&self) -> impl Future<Output = bool> + 'a {
+        let subject = WatchSubject {
+            key: self.entry.key.to_owned(),
+            recursive: false,
+            since: Some(self.index.saturating_add(1)),
+        };
+        let mut watch = Watch::start(Arc::clone(&self.client), subject);
+        async move {
+            while let Ok(event) = watch.next().await {
+                if let WatchEvent::Change(change) = event
+                    && ["delete", "compareAndDelete", "expire"].contains(&&*change.event.action)
+                {
+                    return true;
+                }
+            }
+            false
+        }
+    }
+
+    fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+}

@@ -1,0 +1,164 @@
+//! An announced key of the v3 API. A write is known by its lease, which no other key has.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tonic::Code;
+
+use super::claim::Found;
+use super::keyspace::{AnnounceFailure, Entry, Keyspace};
+use crate::client::v3::{Call, Error, Watch, WatchEvent};
+use crate::client::{Client, Fault};
+use crate::proto::{
+    Compare, CompareTarget, DeleteRangeRequest, FilterType, LeaseGrantRequest,
+    LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, OpRequest, PutRequest,
+    RangeRequest, RequestOp, ResponseHeader, TargetUnion, TxnRequest, WatchCreateRequest,
+};
+
+/// The announced key in the v3 keyspace.
+pub(super) struct Key<'a> {
+    client: Arc<Client>,
+    entry: Entry<'a>,
+    key: Bytes,
+    /// The lease of this announcer.
+    lease: Option<i64>,
+    /// The `mod_revision` of the key when it was last read.
+    mod_revision: i64,
+    /// The revision of the store at the last read or write.
+    revision: i64,
+}
+
+impl Key<'_> {
+    async fn call<C: Call>(&self, call: &C) -> Result<C::Response, AnnounceFailure> {
+        let called = self.entry.limit(&self.client, self.client.call(call));
+        called.await?.map_err(|error| {
+            if may_pass(&error) {
+                AnnounceFailure::Unavailable(error.to_string())
+            } else {
+                AnnounceFailure::Refused(error)
+            }
+        })
+    }
+
+    fn note(&mut self, header: Option<&ResponseHeader>) {
+        self.revision = header.map_or(0, |header| header.revision);
+    }
+}
+
+/// Returns whether an error may end by itself, as an outage, a full quota or the expiry of the lease does.
+fn may_pass(error: &Error) -> bool {
+    error.fault() == Fault::Unavailable || error.code() == Some(Code::NotFound)
+}
+
+impl<'a> Keyspace<'a> for Key<'a> {
+    fn new(client: Arc<Client>, entry: Entry<'a>) -> Self {
+        Self {
+            client,
+            entry,
+            key: entry.key.to_owned().into(),
+            lease: None,
+            mod_revision: 0,
+            revision: 0,
+        }
+    }
+
+    async fn read(&mut self) -> Result<Found, AnnounceFailure> {
+        let range = RangeRequest {
+            key: self.key.clone(),
+            ..RangeRequest::default()
+        };
+        let mut response = self.call(&range).await?;
+        self.note(response.header.as_ref());
+        let Some(found) = response.kvs.pop() else {
+            return Ok(Found::Missing);
+        };
+        if found.value != self.entry.value {
+            return Ok(Found::Different);
+        }
+        self.mod_revision = found.mod_revision;
+        Ok(match found.lease {
+            0 => Found::Permanent,
+            id if Some(id) == self.lease => Found::Own,
+            id => {
+                let left = self
+                    .call(&LeaseTimeToLiveRequest { id, keys: false })
+                    .await?;
+                // It is rounded down, and -1 for a lease that is gone.
+                Found::Shared(left.ttl.saturating_add(1).try_into().unwrap_or(0))
+            }
+        })
+    }
+
+    async fn write(&mut self) -> Result<(), AnnounceFailure> {
+        if !self.renew().await? {
+            let ttl = self.entry.ttl.as_secs().cast_signed();
+            self.lease = Some(self.call(&LeaseGrantRequest { ttl, id: 0 }).await?.id);
+        }
+        let put = PutRequest {
+            key: self.key.clone(),
+            value: self.entry.value.to_owned().into(),
+            lease: self.lease.unwrap_or_default(),
+            ..PutRequest::default()
+        };
+        let response = self.call(&put).await?;
+        self.note(response.header.as_ref());
+        Ok(())
+    }
+
+    async fn renew(&mut self) -> Result<bool, AnnounceFailure> {
+        match self.lease {
+            Some(id) => Ok(self.call(&LeaseKeepAliveRequest { id }).await?.ttl > 0),
+            None => Ok(false),
+        }
+    }
+
+    async fn remove(&mut self) -> Result<bool, AnnounceFailure> {
+        let is_unchanged = Compare {
+            target: CompareTarget::Mod as i32,
+            key: self.key.clone(),
+            target_union: Some(TargetUnion::ModRevision(self.mod_revision)),
+            ..Compare::default()
+        };
+        let delete = OpRequest::RequestDeleteRange(DeleteRangeRequest {
+            key: self.key.clone(),
+            ..DeleteRangeRequest::default()
+        });
+        let txn = TxnRequest {
+            compare: vec![is_unchanged],
+            success: vec![RequestOp {
+                request: Some(delete),
+            }],
+            failure: Vec::new(),
+        };
+        Ok(self.call(&txn).await?.succeeded)
+    }
+
+    async fn release(&mut self) {
+        if let Some(id) = self.lease.take() {
+            // This also voids a put that is still under way. If it fails, the lease expires.
+            let _ = self.call(&LeaseRevokeRequest { id }).await;
+        }
+    }
+
+    fn removal(&self) -> impl Future<Output = bool> + 'a {
+        let request = WatchCreateRequest {
+            key: self.key.clone(),
+            start_revision: self.revision.saturating_add(1),
+            filters: vec![FilterType::Noput as i32],
+            ..WatchCreateRequest::default()
+        };
+        let mut watch = Watch::start(Arc::clone(&self.client), request);
+        async move {
+            while let Ok(event) = watch.next().await {
+                if matches!(event, WatchEvent::Events(_)) {
+                    return true;
+                }
+            }
+            false
+        }
+    }
+
+    fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+}

@@ -1,0 +1,115 @@
+//! The status of the scheduled backups of this host.
+//!
+//! `etcd-backup.service` records each result itself, so a backup that was killed or could not start counts too:
+//! `.last-result` has systemd's result and the allowed age, in hours or with a unit, and `.last-success` is touched.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+use std::{env, fmt, fs};
+
+use serde::Serialize;
+
+use crate::agent::hook::status;
+use crate::fleet::report::{Item, Level};
+
+/// The state directory of the unit, unless `ETCDCTL_BACKUP_STATE` names another.
+const DIRECTORY: &str = "/var/lib/etcd-backup";
+
+/// The links that systemd keeps while the timer is enabled, and while it is active.
+const TIMER_LINKS: [&str; 2] = [
+    "/etc/systemd/system/timers.target.wants/etcd-backup.timer",
+    "/run/systemd/units/invocation:etcd-backup.timer",
+];
+
+/// The file that systemd touches when the timer elapses.
+const TIMER_STAMP: &str = "/var/lib/systemd/timers/stamp-etcd-backup.timer";
+
+/// A day, the timer's random delay, and an hour to spare.
+const AGE_HOURS_MAX: u64 = 26;
+
+const HOUR: u64 = 3600;
+
+/// The result of the backups so far.
+#[derive(Debug, Serialize)]
+pub(crate) struct BackupStatus {
+    /// The time of the last success, in seconds since 1970.
+    pub(crate) succeeded_at: Option<u64>,
+    /// The result of the last attempt, if that failed.
+    pub(crate) failure: Option<String>,
+    /// Whether backups are scheduled and the last success is too old.
+    pub(crate) is_overdue: bool,
+}
+
+impl BackupStatus {
+    /// Reads the status; returns `None` if this host makes no backups.
+    pub(crate) fn read() -> io::Result<Option<Self>> {
+        let own = env::var_os("ETCDCTL_BACKUP_STATE").filter(|path| !path.is_empty());
+        let scheduled_at = match &own {
+            Some(directory) => modified(directory),
+            None => TIMER_LINKS.iter().find_map(modified),
+        };
+        let directory = own.map_or(PathBuf::from(DIRECTORY), PathBuf::from);
+        let record = match fs::read_to_string(directory.join(".last-result")) {
+            Ok(text) => Some(text),
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            Err(_) if scheduled_at.is_none() => return Ok(None),
+            Err(_) => None,
+        };
+        let mut words = record.as_deref().unwrap_or("success").split_whitespace();
+        // A full disk leaves the file empty.
+        let result = words.next().unwrap_or("not recorded");
+        let age: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
+        let hours = age.first().and_then(|hours| hours.parse::<u64>().ok());
+        let age_max = match crate::duration::parse(&age.join(" ")) {
+            Ok(length) => length.as_secs(),
+            Err(_) => hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR),
+        };
+        let succeeded_at = modified(directory.join(".last-success"));
+        // The unit of earlier releases recorded nothing.
+        let elapsed_at = modified(TIMER_STAMP).filter(|_| record.is_none());
+        let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));
+        Ok(Some(Self {
+            succeeded_at,
+            failure: (result != "success").then(|| result.to_owned()),
+            is_overdue: since.is_some_and(|since| status::now().saturating_sub(since) > age_max),
+        }))
+    }
+
+    /// Returns the status for the report of this host.
+    pub(crate) fn to_item(&self) -> Item {
+        let (state, level) = if self.failure.is_some() {
+            ("failed", Level::Problem)
+        } else if self.is_overdue {
+            ("overdue", Level::Problem)
+        } else {
+            ("ok", Level::Ok)
+        };
+        Item::new("etcd-backup", state, level).with_detail(self.to_string())
+    }
+}
+
+impl fmt::Display for BackupStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(result) = &self.failure {
+            write!(f, "the last backup failed ({result}); ")?;
+        }
+        if self.is_overdue {
+            f.write_str("a backup is overdue; ")?;
+        }
+        match self.succeeded_at {
+            Some(time) => write!(
+                f,
+                "the newest backup is {} h old",
+                status::now().saturating_sub(time) / HOUR
+            ),
+            None => f.write_str("no successful backup is recorded yet"),
+        }
+    }
+}
+
+/// Returns the modification time of a file or link, in seconds since 1970.
+fn modified(path: impl AsRef<Path>) -> Option<u64> {
+    let time = fs::symlink_metadata(path).ok()?.modified().ok()?;
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
+}

@@ -1,0 +1,291 @@
+//! The functions of confd and of Go templates that read no keys. Jinja's own differ from them at the edges.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use minijinja::value::{Value, ValueKind};
+use minijinja::{Error, ErrorKind, State};
+
+use super::format::{print, printf, show};
+use super::value::{entries, from_json, integer, is_nil, list, mismatch, text};
+use crate::agent::hook::reconcile::memory::{charge_json, reserve_items, reserve_parts};
+use crate::agent::hook::reconcile::text::{
+    Layout, check_size, find_control, invalid, is_printable,
+};
+use crate::yaml::scalar::decode_base64;
+
+/// The longest result of `seq`.
+const SEQUENCE_MAX: i64 = 100_000;
+
+/// Fails if the result of a function would not fit into the memory of a rendering.
+pub(super) fn reserve(state: &mut State, name: &str, arguments: &[Value]) -> Result<(), Error> {
+    match (name, arguments) {
+        ("json" | "jsonArray", [x]) => charge_json(state, text(x)?),
+        ("split", [x, by]) => reserve_parts(state, text(x)?, Some(text(by)?)),
+        ("print" | "println" | "printf" | "urlquery" | "join", _) => {
+            let all = arguments.iter().cloned().collect();
+            Layout::default().measure(state, &all).map(drop)
+        }
+        // Each item becomes a list, which the engine does not count.
+        ("items", [x]) => {
+            let count = x.len().unwrap_or(0);
+            reserve_items(state, 3 * count)?;
+            state.consume_fuel(count as u64)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Calls a function.
+pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
+    // A line break in the result is the template's own unless a value has brought one in.
+    let to_value = |text: String| {
+        if find_control(&text).is_some() && arguments.iter().all(is_clean) {
+            Value::from_safe_string(text)
+        } else {
+            Value::from(text)
+        }
+    };
+    Ok(match (name, arguments) {
+        ("json" | "jsonArray" | "atoi" | "parseBool" | "base64Decode", [x]) => {
+            parse(name, text(x)?)?
+        }
+        ("add" | "sub" | "mul" | "div" | "mod" | "seq", [x, y]) => {
+            calculate(name, integer(x)?, integer(y)?)?
+        }
+        ("eq" | "ne" | "lt" | "le" | "gt" | "ge", [x, others @ ..]) => others
+            .iter()
+            .try_fold(false, |holds, y| {
+                Ok::<_, Error>(holds || compare(name, x, y)?)
+            })?
+            .into(),
+        ("contains", [x, part]) => text(x)?.contains(text(part)?).into(),
+        ("split", [x, by]) if text(by)?.is_empty() => {
+            text(x)?.chars().map(String::from).map(to_value).collect()
+        }
+        ("split", [x, by]) => text(x)?
+            .split(text(by)?)
+            .map(String::from)
+            .map(to_value)
+            .collect(),
+        ("len", [x]) => length(x)?.into(),
+        ("index", [x, path @ ..]) => path.iter().try_fold(x.clone(), |x, at| index(&x, at))?,
+        ("field", [x, path @ ..]) => {
+            let start = if x.is_none() {
+                Value::UNDEFINED
+            } else {
+                x.clone()
+            };
+            path.iter().try_fold(start, |x, at| {
+                if x.is_undefined() {
+                    Ok(x)
+                } else {
+                    index(&x, at)
+                }
+            })?
+        }
+        ("slice", [x, bounds @ ..]) if x.as_str().is_none() => {
+            list(x)?[to_range(x, bounds)?].to_vec().into()
+        }
+        ("items", [x]) => entries(x)?
+            .into_iter()
+            .map(|(key, item)| vec![key, item])
+            .collect(),
+        ("values", [x]) => entries(x)?.into_iter().map(|(_, item)| item).collect(),
+        ("reverse", [x]) => list(x)?.into_iter().rev().collect(),
+        ("sortByLength" | "sortKVByLength", [x]) => {
+            let mut items = list(x)?;
+            items.sort_by_key(|item| {
+                item.as_str()
+                    .map(str::len)
+                    .or_else(|| length(&item.get_attr("Key").ok()?).ok())
+            });
+            items.into()
+        }
+        _ => to_value(make_text(name, arguments)?),
+    })
+}
+
+fn is_clean(value: &Value) -> bool {
+    is_printable(value)
+        && entries(value)
+            .iter()
+            .flatten()
+            .all(|(key, item)| is_printable(key) && is_clean(item))
+}
+
+fn make_text(name: &str, arguments: &[Value]) -> Result<String, Error> {
+    Ok(match (name, arguments) {
+        ("print", values) => print(values)?,
+        ("println", values) => {
+            values
+                .iter()
+                .map(show)
+                .collect::<Result<Vec<_>, _>>()?
+                .join(" ")
+                + "\n"
+        }
+        ("printf", [format, values @ ..]) => printf(text(format)?, values)?,
+        ("urlquery", values) => {
+            let form: String = form_urlencoded::byte_serialize(print(values)?.as_bytes()).collect();
+            form.replace('*', "%2A").replace("%7E", "~")
+        }
+        ("base", [x]) => base(text(x)?).to_owned(),
+        ("dir", [x]) => dir(text(x)?),
+        // Go maps each character to one character.
+        ("toUpper", [x]) => {
+            let upper = |letter: char| letter.to_uppercase().to_string().parse().unwrap_or(letter);
+            text(x)?.chars().map(upper).collect()
+        }
+        ("toLower", [x]) => text(x)?
+            .chars()
+            .filter_map(|letter| letter.to_lowercase().next())
+            .collect(),
+        ("trimSuffix", [x, end]) => text(x)?
+            .strip_suffix(text(end)?)
+            .unwrap_or(text(x)?)
+            .to_owned(),
+        ("base64Encode", [x]) => STANDARD.encode(text(x)?),
+        ("join", [x, by]) => {
+            check_size(length(x)? * length(by)?)?;
+            list(x)?
+                .iter()
+                .map(text)
+                .collect::<Result<Vec<_>, _>>()?
+                .join(text(by)?)
+        }
+        ("replace", [x, from, to, count]) => {
+            let count = usize::try_from(integer(count)?).unwrap_or(usize::MAX);
+            check_size(text(x)?.matches(text(from)?).take(count).count() * length(to)?)?;
+            text(x)?.replacen(text(from)?, text(to)?, count)
+        }
+        ("slice", [x, bounds @ ..]) => {
+            let part = text(x)?.get(to_range(x, bounds)?);
+            part.ok_or_else(|| invalid("the slice ends inside a character"))?
+                .to_owned()
+        }
+        _ => return Err(ErrorKind::UnknownMethod.into()),
+    })
+}
+
+fn parse(name: &str, text: &str) -> Result<Value, Error> {
+    let value = match (name, text) {
+        ("atoi", _) => text.parse::<i64>().ok().map(Value::from),
+        ("parseBool", "1" | "t" | "T" | "true" | "TRUE" | "True") => Some(true.into()),
+        ("parseBool", "0" | "f" | "F" | "false" | "FALSE" | "False") => Some(false.into()),
+        ("parseBool", _) => None,
+        ("base64Decode", _) => {
+            let bytes = decode_base64(text).map_err(|_| invalid("a value is not valid Base64"))?;
+            Some(String::from_utf8(bytes).map_err(invalid)?.into())
+        }
+        _ => {
+            let json = if name == "json" {
+                serde_json::from_str::<Option<_>>(text)
+                    .map(|pairs| serde_json::Value::Object(pairs.unwrap_or_default()))
+            } else {
+                serde_json::from_str::<Option<_>>(text)
+                    .map(|items| serde_json::Value::Array(items.unwrap_or_default()))
+            };
+            Some(from_json(json.map_err(|error| {
+                // The message about a wrong type quotes the value.
+                if error.is_data() {
+                    return invalid(format!("a value is JSON of another type than {name} reads"));
+                }
+                invalid(format!("not valid JSON: {error}"))
+            })?))
+        }
+    };
+    value.ok_or_else(|| invalid(format!("{name} cannot parse a value")))
+}
+
+fn calculate(name: &str, x: i64, y: i64) -> Result<Value, Error> {
+    Ok(match name {
+        "seq" if y.saturating_sub(x) < SEQUENCE_MAX => (x..=y).collect(),
+        "seq" => return Err(invalid(format!("seq is longer than {SEQUENCE_MAX}"))),
+        "add" => x.wrapping_add(y).into(),
+        "sub" => x.wrapping_sub(y).into(),
+        "mul" => x.wrapping_mul(y).into(),
+        _ if y == 0 => return Err(invalid("division by zero")),
+        "div" => x.wrapping_div(y).into(),
+        _ => x.wrapping_rem(y).into(),
+    })
+}
+
+fn compare(name: &str, x: &Value, y: &Value) -> Result<bool, Error> {
+    let is_equality = matches!(name, "eq" | "ne");
+    if is_equality && (is_nil(x) || is_nil(y)) {
+        return Ok((is_nil(x) == is_nil(y)) == (name == "eq"));
+    }
+    let is_ordered = x.is_number() || x.as_str().is_some();
+    if x.kind() != y.kind() || x.is_integer() != y.is_integer() || !(is_ordered || is_equality) {
+        return Err(mismatch("two values of the same type to compare", x));
+    }
+    Ok(match name {
+        "eq" => x == y,
+        "ne" => x != y,
+        "lt" => x < y,
+        "le" => x <= y,
+        "gt" => x > y,
+        _ => x >= y,
+    })
+}
+
+/// Returns the number of bytes or items.
+fn length(x: &Value) -> Result<usize, Error> {
+    x.as_str()
+        .map(str::len)
+        .or_else(|| x.len())
+        .ok_or_else(|| mismatch("a value with a length", x))
+}
+
+fn index(x: &Value, at: &Value) -> Result<Value, Error> {
+    if x.kind() == ValueKind::Map {
+        return x.get_attr(text(at)?);
+    }
+    if at.as_str().is_some() {
+        return Err(mismatch("a mapping", x));
+    }
+    let (at, length) = (integer(at)?, length(x)?);
+    let found = usize::try_from(at).ok().filter(|at| *at < length);
+    let at = found.ok_or_else(|| invalid("the index is out of range"))?;
+    x.as_str().map_or_else(
+        || x.get_item_by_index(at),
+        |text| Ok(text.as_bytes()[at].into()),
+    )
+}
+
+fn to_range(x: &Value, bounds: &[Value]) -> Result<std::ops::Range<usize>, Error> {
+    let bound = |at: usize, default| {
+        bounds.get(at).map_or(Ok(default), |bound| {
+            usize::try_from(integer(bound)?).map_err(invalid)
+        })
+    };
+    let (start, end) = (bound(0, 0)?, bound(1, length(x)?)?);
+    (start <= end && end <= length(x)?)
+        .then_some(start..end)
+        .ok_or_else(|| invalid("the slice is out of range"))
+}
+
+/// Returns the last component of a path.
+pub(super) fn base(path: &str) -> &str {
+    let last = path.rsplit('/').find(|part| !part.is_empty());
+    last.unwrap_or(if path.is_empty() { "." } else { "/" })
+}
+
+/// Returns the path up to its last slash, in its shortest form.
+fn dir(path: &str) -> String {
+    let (mut parts, is_absolute) = (Vec::new(), path.starts_with('/'));
+    for part in path.rsplit_once('/').unwrap_or_default().0.split('/') {
+        match part {
+            "" | "." => {}
+            ".." if is_absolute || parts.last().is_some_and(|last| *last != "..") => {
+                _ = parts.pop()
+            }
+            _ => parts.push(part),
+        }
+    }
+    match parts.join("/") {
+        path if is_absolute => format!("/{path}"),
+        path if path.is_empty() => String::from("."),
+        path => path,
+    }
+}

@@ -1,0 +1,279 @@
+//! A template resource of confd, and the hook's file that does the same.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use toml::{Table, Value};
+
+use super::scan::{Piece, scan};
+use super::template::translate;
+use super::writer::quote;
+use super::{REMARKS_MAX, Remark};
+use crate::agent::hook::reconcile::quote::escape_for_yaml;
+use crate::agent::hook::reconcile::render::check_syntax;
+use crate::agent::hook::reconcile::tree::{Tree, clean, is_within};
+use crate::agent::hook::schema::file::parse;
+use crate::agent::hook::subject::Api;
+use crate::user_file::{SIZE_MAX, excerpt};
+use crate::yaml::scalar::parse_integer;
+
+/// The table `[template]` of a resource. An empty text, and a negative id, are not set.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Resource {
+    /// The path of the template, below the directory of templates.
+    pub(crate) src: String,
+    dest: String,
+    keys: Vec<String>,
+    prefix: String,
+    mode: String,
+    uid: Option<i64>,
+    gid: Option<i64>,
+    check_cmd: String,
+    reload_cmd: String,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+/// The reason why a file is not a template resource.
+#[derive(Debug, thiserror::Error)]
+#[error("not a template resource of confd: {0}")]
+pub(crate) struct ResourceError(String);
+
+impl Resource {
+    /// Parses a resource. `prefix` is that of confd's own configuration, which takes precedence; empty for none.
+    pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
+        let file = text.parse::<Table>().map_err(|error| {
+            let before = error
+                .span()
+                .and_then(|span| text.get(..span.start))
+                .unwrap_or_default();
+            ResourceError(format!(
+                "line {}: {}",
+                before.matches('\n').count() + 1,
+                excerpt(error.message())
+            ))
+        })?;
+        let Some(Value::Table(table)) = to_lowercase(file).remove("template") else {
+            return Err(ResourceError(String::from("it has no table [template]")));
+        };
+        let resource = to_lowercase(table).try_into::<Self>();
+        let mut resource = resource.map_err(|error| {
+            ResourceError(excerpt(&error.to_string().trim().replace('\n', " ")))
+        })?;
+        if resource.src.is_empty() || resource.dest.is_empty() {
+            return Err(ResourceError(String::from("`src` and `dest` are required")));
+        }
+        resource.prefix = clean(if prefix.is_empty() {
+            &resource.prefix
+        } else {
+            prefix
+        });
+        Ok(resource)
+    }
+
+    /// Returns the hook file, with the template `text` inside, and the remarks about it.
+    pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
+        let (mut template, mut remarks) = translate(text, &self.header());
+        let mut errors = Vec::new();
+        if remarks.is_empty() {
+            errors.extend(
+                check_syntax("the converted template", &template)
+                    .err()
+                    .map(|error| error.to_string()),
+            );
+        }
+        let key = self.common_key();
+        let tree = Tree::empty(&key, api, 0);
+        errors.extend(
+            self.full_keys()
+                .find_map(|key| tree.watched(&key).err())
+                .map(|error| error.to_string()),
+        );
+        let head = format!(
+            "{}key: {}\ntemplates:\n  - dest: {}\n{}",
+            if api == Api::V3 { "api: v3\n" } else { "" },
+            scalar(&key),
+            scalar(&self.dest),
+            self.options(&mut errors)
+        );
+        let problems = parse(&format!("{head}    inline: x"))
+            .err()
+            .unwrap_or_default();
+        errors.extend(problems.iter().map(ToString::to_string));
+        for error in &errors {
+            template.insert_str(0, &format!("{{{{ convert_by_hand({}) }}}}", quote(error)));
+        }
+        let mut hook = format!("{head}    inline: {}\n", block(&template));
+        if !self.reload_cmd.trim().is_empty() {
+            hook.push_str(&format!("command: {}\n", json(&self.reload_cmd)));
+        }
+        if hook.len() as u64 > SIZE_MAX {
+            errors.push(String::from("the hook file is larger than 1 MiB"));
+        }
+        for (texts, is_error) in [(errors, true), (self.notes(&key), false)] {
+            remarks.extend(texts.into_iter().map(|text| Remark {
+                line: None,
+                text,
+                is_error,
+            }));
+        }
+        (hook, remarks)
+    }
+
+    fn header(&self) -> String {
+        let keys: Vec<String> = self.keys.iter().map(|key| quote(key)).collect();
+        format!(
+            "set confd = confd_resource(prefix={}, keys=[{}])",
+            quote(&self.prefix),
+            keys.join(", ")
+        )
+    }
+
+    /// Returns the lines for `mode`, `owner` and `check`.
+    fn options(&self, errors: &mut Vec<String>) -> String {
+        // confd reads a number as Go writes it, and applies its permission bits only.
+        let mode = parse_integer(&self.mode, true).filter(|mode| *mode >= 0);
+        let mode = mode.map_or_else(|| self.mode.clone(), |mode| format!("{:04o}", mode & 0o777));
+        if self.mode.starts_with('0')
+            && self.mode.contains(['8', '9'])
+            && !self.mode.contains(['x', 'X'])
+        {
+            errors.push(String::from("`mode` is not an octal number"));
+        }
+        let ids = [self.uid, self.gid].map(|id| {
+            id.filter(|id| *id >= 0)
+                .map(|id| id.to_string())
+                .unwrap_or_default()
+        });
+        let owner = if ids.concat().is_empty() {
+            String::new()
+        } else {
+            ids.join(":")
+        };
+        let check = self.check().unwrap_or_else(|| {
+            errors.push(String::from(
+                "`check_cmd` has an action other than {{.src}}",
+            ));
+            self.check_cmd.clone()
+        });
+        let options = [("mode", mode), ("owner", owner), ("check", check)];
+        let given = options.iter().filter(|(_, value)| !value.trim().is_empty());
+        given
+            .map(|(name, value)| format!("    {name}: {}\n", json(value)))
+            .collect()
+    }
+
+    fn check(&self) -> Option<String> {
+        let pieces = scan(&self.check_cmd).into_iter().map(|piece| match piece {
+            Piece::Text(text) => Some(text),
+            Piece::Trimmed(_) => Some(""),
+            Piece::Action(_, action) => (action == ".src").then_some("{{path}}"),
+        });
+        pieces.collect()
+    }
+
+    fn notes(&self, key: &str) -> Vec<String> {
+        let unknown = self.others.keys().take(REMARKS_MAX);
+        let unknown = unknown.map(|name| {
+            format!(
+                "`{}` is not a key of confd's, which ignores it; left out",
+                excerpt(name)
+            )
+        });
+        let others = [
+            (
+                key == "/",
+                "the hook watches all keys, because the keys of the resource have no directory in common",
+            ),
+            (
+                self.mode.starts_with(|first| matches!(first, '1'..='9')),
+                "`mode` has no leading zero, so confd reads it as a decimal number",
+            ),
+            (
+                !self.check_cmd.is_empty() && !self.check_cmd.contains(".src"),
+                "`check_cmd` does not name the new file, {{.src}}, so it checks the old one",
+            ),
+        ];
+        let others = others
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, note)| note.to_owned());
+        unknown.chain(others).collect()
+    }
+
+    /// Returns whether the key of the hook is above all keys of the resource.
+    pub(crate) fn has_wider_key(&self) -> bool {
+        let common = self.common_key();
+        self.keys.len() > 1 && self.full_keys().all(|key| key != common)
+    }
+
+    fn full_keys(&self) -> impl Iterator<Item = String> {
+        self.keys
+            .iter()
+            .map(|key| clean(&format!("{}/{key}", self.prefix)))
+    }
+
+    /// Returns the longest key that all keys of the resource are at or below.
+    fn common_key(&self) -> String {
+        let common = self.full_keys().reduce(|mut common, key| {
+            while !is_within(&key, &common) {
+                common.truncate(common.rfind('/').unwrap_or(0));
+            }
+            common
+        });
+        clean(common.as_ref().unwrap_or(&self.prefix))
+    }
+}
+
+/// Folds the names of a table, which confd matches in any case.
+fn to_lowercase(table: Table) -> Table {
+    table
+        .into_iter()
+        .map(|(name, value)| (name.to_lowercase(), value))
+        .collect()
+}
+
+/// Returns a quoted scalar.
+fn json(text: &str) -> String {
+    escape_for_yaml(&serde_json::Value::from(text).to_string())
+}
+
+fn scalar(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    if text.starts_with('/') && text.chars().all(is_plain) {
+        String::from(text)
+    } else {
+        json(text)
+    }
+}
+
+/// Returns a template, which begins with a tag, as a literal block below `    inline:`.
+fn block(text: &str) -> String {
+    // YAML takes some other characters for line breaks.
+    let is_break = |letter: char| {
+        matches!(
+            letter,
+            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        )
+    };
+    let is_literal =
+        |letter: char| matches!(letter, '\n' | '\t') || !(letter.is_control() || is_break(letter));
+    if !text.chars().all(is_literal) {
+        return json(text);
+    }
+    let end = match (text.ends_with("\n\n"), text.ends_with('\n')) {
+        (true, _) => "+",
+        (false, true) => "",
+        (false, false) => "-",
+    };
+    let mut block = format!("|{end}");
+    for line in text.strip_suffix('\n').unwrap_or(text).split('\n') {
+        block.push('\n');
+        if !line.is_empty() {
+            block.push_str("      ");
+            block.push_str(line);
+        }
+    }
+    block
+}

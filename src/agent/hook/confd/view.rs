@@ -1,0 +1,172 @@
+//! The object `confd` of a converted template: the keys as confd sees them, and its functions.
+//!
+//! confd knows only keys with values, only those below the `keys` of the resource, and without the prefix.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minijinja::value::{Kwargs, Object, ObjectRepr, Value};
+use minijinja::{Environment, Error, State};
+
+use super::library;
+use super::value::{Pair, text};
+use crate::agent::hook::reconcile::pattern::Pattern;
+use crate::agent::hook::reconcile::readers::{charge_scan, glob};
+use crate::agent::hook::reconcile::text::{Layout, invalid};
+use crate::agent::hook::reconcile::trace;
+use crate::agent::hook::reconcile::tree::{Tree, TreeNode, clean, is_within};
+
+#[derive(Debug)]
+struct View {
+    tree: Arc<Tree>,
+    variables: Arc<BTreeMap<String, String>>,
+    /// Empty, or a clean key.
+    prefix: String,
+    /// The keys of the resource, with the prefix.
+    keys: Vec<String>,
+}
+
+/// Adds `confd_resource(keys=[...], prefix=...)`, which returns the object.
+pub(in crate::agent::hook) fn add(
+    engine: &mut Environment<'static>,
+    tree: &Arc<Tree>,
+    variables: &Arc<BTreeMap<String, String>>,
+) {
+    let (tree, variables) = (Arc::clone(tree), Arc::clone(variables));
+    engine.add_function("confd_resource", move |state: &State, options: Kwargs| {
+        Layout::default().measure(state, &options.peek("keys")?)?;
+        let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
+        let keys = options.get::<Value>("keys")?.try_iter()?;
+        let keys = keys.map(|key| trace::check_watched(&tree, &format!("{prefix}/{key}")));
+        options.assert_all_used()?;
+        Ok::<_, Error>(Value::from_object(View {
+            keys: keys.collect::<Result<_, _>>()?,
+            prefix: prefix.trim_end_matches('/').to_owned(),
+            tree: Arc::clone(&tree),
+            variables: Arc::clone(&variables),
+        }))
+    });
+}
+
+impl Object for View {
+    fn repr(self: &Arc<Self>) -> ObjectRepr {
+        ObjectRepr::Plain
+    }
+
+    fn call_method(
+        self: &Arc<Self>,
+        state: &mut State<'_, '_>,
+        name: &str,
+        arguments: &[Value],
+    ) -> Result<Value, Error> {
+        let missing = |key: &Value| {
+            invalid(format!(
+                "the key {} does not exist, or is not among `keys`",
+                trace::show_key(&self.tree, &format!("{}{key}", self.prefix))
+            ))
+        };
+        Ok(match (name, arguments) {
+            ("exists", [key]) => self.get(text(key)?).is_some().into(),
+            ("get", [key]) => Value::from_object(self.get(text(key)?).ok_or_else(|| missing(key))?),
+            ("getv", [key, default @ ..]) => {
+                let value = self.get(text(key)?).map(|pair| pair.value.into());
+                value.or(to_default(default)?).ok_or_else(|| missing(key))?
+            }
+            ("gets", [pattern]) => self
+                .matches(state, text(pattern)?)?
+                .into_iter()
+                .map(Value::from_object)
+                .collect(),
+            ("getvs", [pattern]) => {
+                let mut pairs = self.matches(state, text(pattern)?)?;
+                pairs.sort_by(|one, other| one.value.cmp(&other.value));
+                pairs.into_iter().map(|pair| pair.value).collect()
+            }
+            ("ls" | "lsdir", [key]) => self.list(state, text(key)?, name == "ls")?.into(),
+            ("getenv", [name, default @ ..]) => {
+                let value = self
+                    .variables
+                    .get(text(name)?)
+                    .filter(|value| !value.is_empty());
+                value
+                    .map(|value| Value::from(value.as_str()))
+                    .or(to_default(default)?)
+                    .unwrap_or_else(|| "".into())
+            }
+            _ => {
+                library::reserve(state, name, arguments)?;
+                library::call(name, arguments).inspect_err(|_| trace::blame(arguments.first()))?
+            }
+        })
+    }
+}
+
+fn to_default(rest: &[Value]) -> Result<Option<Value>, Error> {
+    rest.first()
+        .map(|value| text(value).map(|_| value.clone()))
+        .transpose()
+}
+
+impl View {
+    fn is_visible(&self, node: &TreeNode) -> bool {
+        node.value.is_some() && self.keys.iter().any(|key| is_within(&node.key, key))
+    }
+
+    fn to_pair(&self, node: &TreeNode) -> Option<Pair> {
+        let value = Some(node)
+            .filter(|node| self.is_visible(node))
+            .and_then(trace::read)?;
+        let key = node.key.strip_prefix(&self.prefix)?;
+        let key = if key.is_empty() { "/" } else { key }.into();
+        Some(Pair { key, value })
+    }
+
+    /// Looks a key up by its exact text: `a` and `/a/` are not `/a`.
+    fn get(&self, key: &str) -> Option<Pair> {
+        let node = self.tree.find(&clean(&format!("{}/{key}", self.prefix)))?;
+        self.to_pair(node).filter(|pair| *pair.key == *key)
+    }
+
+    fn matches(&self, state: &State, pattern: &str) -> Result<Vec<Pair>, Error> {
+        let parsed = Pattern::with_classes(pattern);
+        let parsed = parsed.ok_or_else(|| {
+            invalid(format!(
+                "{} is not a valid pattern",
+                trace::show_key(&self.tree, pattern)
+            ))
+        })?;
+        let nodes = glob(state, &self.tree, &parsed.below(&self.prefix))?;
+        Ok(nodes
+            .into_iter()
+            .filter_map(|node| self.to_pair(node))
+            .collect())
+    }
+
+    fn list(&self, state: &State, key: &str, with_files: bool) -> Result<Vec<String>, Error> {
+        if !key.starts_with('/') || key.contains("//") {
+            return Ok(Vec::new());
+        }
+        if with_files && self.get(key).is_some() {
+            return Ok(vec![library::base(key).to_owned()]);
+        }
+        let (mut names, mut scanned) = (Vec::new(), 0);
+        for child in self.tree.children(&clean(&format!("{}{key}", self.prefix))) {
+            // confd lists no directory of the root.
+            let is_wanted = child.value.is_some() && with_files || child.is_dir && key != "/";
+            if is_wanted && self.has_value(child, &mut scanned) {
+                names.push(child.name().to_owned());
+            }
+        }
+        charge_scan(state, scanned).map(|()| names)
+    }
+
+    /// Whether a visible key is at or below a node.
+    fn has_value(&self, node: &TreeNode, scanned: &mut usize) -> bool {
+        *scanned += 1;
+        self.is_visible(node)
+            || self
+                .tree
+                .children(&node.key)
+                .any(|child| self.has_value(child, scanned))
+    }
+}

@@ -1,0 +1,80 @@
+//! The text of a converted template.
+
+use crate::agent::hook::reconcile::text::find_control;
+
+/// Writes texts and tags.
+///
+/// White space that Go trims stays for the layout, with a trim marker, wherever Jinja would trim no more than that.
+#[derive(Default)]
+pub(super) struct Writer {
+    pub(super) out: String,
+    /// Trimmed white space since the last text or tag.
+    pub(super) gap: String,
+    follows_tag: bool,
+}
+
+impl Writer {
+    pub(super) fn text(&mut self, text: &str) {
+        self.escape_brace();
+        let gap = std::mem::take(&mut self.gap);
+        if self.follows_tag && !gap.is_empty() && !text.starts_with(char::is_whitespace) {
+            self.out.insert(self.out.len() - 2, '-');
+            self.out.push_str(&gap);
+        }
+        self.out
+            .push_str(&text.replace("{%", "{{ '{%' }}").replace("{#", "{{ '{#' }}"));
+        self.follows_tag = false;
+    }
+
+    pub(super) fn statement(&mut self, code: &str) {
+        self.tag("{%", code, "%}");
+    }
+
+    pub(super) fn print(&mut self, code: &str) {
+        self.tag("{{", code, "}}");
+    }
+
+    pub(super) fn comment(&mut self, text: &str) {
+        self.tag("{#", &text.replace("#}", "# }"), "#}");
+    }
+
+    fn tag(&mut self, open: &str, inside: &str, close: &str) {
+        let gap = std::mem::take(&mut self.gap);
+        if gap.is_empty() || self.out.ends_with(char::is_whitespace) {
+            self.escape_brace();
+            self.out.push_str(open);
+        } else {
+            self.out.extend([&gap, open, "-"]);
+        }
+        self.out.extend([" ", inside, " ", close]);
+        self.follows_tag = true;
+    }
+
+    /// Keeps a final `{` from forming a tag with what follows.
+    fn escape_brace(&mut self) {
+        if self.out.ends_with('{') {
+            self.out.push_str("{ '{' }}");
+        }
+    }
+}
+
+/// Returns a string literal. Its line breaks are the template's own, so they may be printed.
+pub(super) fn quote(text: &str) -> String {
+    let escapes = [
+        ('\\', r"\\"),
+        ('\'', r"\'"),
+        ('\n', r"\n"),
+        ('\t', r"\t"),
+        ('\r', r"\r"),
+    ];
+    let escaped = escapes
+        .iter()
+        .fold(text.to_owned(), |text, (letter, escape)| {
+            text.replace(*letter, escape)
+        });
+    if find_control(text).is_some() {
+        format!("('{escaped}' | safe)")
+    } else {
+        format!("'{escaped}'")
+    }
+}

@@ -1,0 +1,104 @@
+//! The part of a hook's keys that its user may read. A key that is missing from such a part may still exist.
+
+use std::collections::BTreeSet;
+
+use super::subject::Subject;
+use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
+use crate::client::{Client, Error, Get};
+use crate::fleet::rollout::Gap;
+
+/// The keys that a listing has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    #[default]
+    Whole,
+    /// In v3, those below the hook's key, which itself may not be read. This is the usual permission.
+    Prefix,
+    /// In v3, those below the hook's key, which may be read, but not in one range with them.
+    Below,
+    /// In v3, only the hook's key.
+    Own,
+    /// In v2, some of those below the hook's key.
+    Part,
+}
+
+impl Coverage {
+    /// Returns whether the operator is to be warned.
+    pub(super) fn is_partial(self) -> bool {
+        !matches!(self, Self::Whole | Self::Prefix)
+    }
+
+    /// Returns the keys that may be left out, for a rollout.
+    pub(super) fn to_gap(self) -> Option<Gap> {
+        match self {
+            Self::Whole => None,
+            Self::Prefix | Self::Below => Some(Gap::Key),
+            Self::Own | Self::Part => Some(Gap::Below),
+        }
+    }
+
+    /// Returns the warning about the keys that are left out.
+    pub(super) fn describe(self, subject: &Subject) -> Option<String> {
+        let key = &subject.key;
+        let left_out = match self {
+            Self::Whole | Self::Prefix => return None,
+            Self::Below => "the value of",
+            Self::Own => "every key below",
+            Self::Part => {
+                let directory = key.trim_end_matches('/');
+                return Some(format!(
+                    "keys below {key} may be left out: the user may not read all of {directory}/*"
+                ));
+            }
+        };
+        Some(format!(
+            "{left_out} {key} is left out: the user may not read the whole prefix {key}"
+        ))
+    }
+
+    /// Returns those of the keys that a listing lacks which it would lack even if they exist.
+    ///
+    /// # Errors
+    ///
+    /// No member responds.
+    pub(super) async fn find_unreadable(
+        self,
+        client: &Client,
+        subject: &Subject,
+        mut missing: BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, Error> {
+        match self {
+            Self::Whole => missing.clear(),
+            Self::Prefix | Self::Below => missing.retain(|key| *key == subject.key),
+            Self::Own => missing.retain(|key| *key != subject.key),
+            Self::Part => {
+                let mut gone = BTreeSet::new();
+                for key in &missing {
+                    let mut above = key.match_indices('/').map(|(end, _)| &key[..end]);
+                    if above.any(|directory| gone.contains(directory))
+                        || is_gone(client, key).await?
+                    {
+                        gone.insert(key.clone());
+                    }
+                }
+                missing.retain(|key| !gone.contains(key));
+            }
+        }
+        Ok(missing)
+    }
+}
+
+/// Returns whether a v2 key certainly does not exist.
+async fn is_gone(client: &Client, key: &str) -> Result<bool, Error> {
+    let get = Get {
+        quorum: true,
+        ..Get::default()
+    };
+    match client.get(key, &get).await {
+        Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
+            Ok(true)
+        }
+        Err(error) if !error.is_unauthorized() => Err(error),
+        Ok(_) | Err(_) => Ok(false),
+    }
+}

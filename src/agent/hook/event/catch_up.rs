@@ -1,0 +1,244 @@
+//! Reading what a watch has missed. Every change that the member still has remains an event; a listing stands only for the
+//! older ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::changes::Batch;
+use super::ledger::Ledger;
+use super::queue::Item;
+use super::relist::Listing;
+use crate::agent::hook::read_error::ReadError;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::agent::hook::watch::{self, Update};
+use crate::agent::hook::{listing, v3};
+use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
+use crate::client::{Client, Error};
+
+/// The time without events after which the member is asked whether more are due.
+const PROBE_AFTER: Duration = Duration::from_millis(10);
+
+/// The timeout for reading the history.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The attempts to read a history whose beginning moves on.
+const ATTEMPTS_MAX: usize = 6;
+
+/// The changes after a gap.
+pub(super) struct CatchUp {
+    pub(super) listing: Listing,
+    /// The v2 events up to the index of the listing, which exempts their keys.
+    pub(super) events: Vec<Item>,
+    /// Whether the listing exempts the keys of the later v3 changes that are handled already.
+    pub(super) exempts_ahead: bool,
+}
+
+/// Lists the keys for a comparison with the ledger. The known keys that may not be read are exempt.
+pub(super) async fn list(
+    client: &Client,
+    subject: &Subject,
+    ledger: &Ledger,
+) -> Result<Listing, ReadError> {
+    let listing = listing::read(client, subject, ledger.taken()).await?;
+    exempt_unreadable(client, subject, ledger, listing).await
+}
+
+/// Reads the changes after a gap that ends before the index `oldest`, if that is known. Returns none if the member no longer has
+/// that revision.
+pub(super) async fn read(
+    client: &Arc<Client>,
+    subject: &Subject,
+    ledger: &Ledger,
+    oldest: Option<u64>,
+) -> Result<Option<CatchUp>, ReadError> {
+    let (mut events, mut exempts_ahead) = (Vec::new(), false);
+    let listing = match (
+        subject.api,
+        oldest.filter(|oldest| *oldest > ledger.taken()),
+    ) {
+        (_, None) => list(client, subject, ledger).await?,
+        (Api::V3, Some(revision)) => match v3::read(client, subject, revision).await {
+            Err(error) if error.code() == Some(tonic::Code::OutOfRange) => return Ok(None),
+            range => {
+                let listing = Listing::from_range(range?);
+                let mut listing = exempt_unreadable(client, subject, ledger, listing).await?;
+                if is_same_store(client, ledger, &listing) {
+                    let reading = read_keys_ahead(client, subject, ledger, listing.index);
+                    match timeout(HISTORY_TIMEOUT, reading).await {
+                        Ok(Err(error)) if error.needs_listing() => return Ok(None),
+                        Ok(keys) => {
+                            listing.exempt.extend(keys?);
+                            exempts_ahead = true;
+                        }
+                        // The user may no longer read the last of these changes. They run again, but nothing undoes them.
+                        Err(_) => {
+                            let known = ledger.known().iter();
+                            let later = known.filter(|(_, version)| version.index > revision);
+                            listing.exempt.extend(later.map(|(key, _)| key.clone()));
+                        }
+                    }
+                }
+                listing
+            }
+        },
+        // The tree cannot be read at a past index.
+        (Api::V2, Some(oldest)) => {
+            let mut listing = list(client, subject, ledger).await?;
+            if is_same_store(client, ledger, &listing)
+                && let Some((since, found)) =
+                    read_rest(client, subject, oldest, listing.index).await?
+            {
+                listing.exempt_changed(ledger.known(), since, &found);
+                events = found;
+            }
+            listing
+        }
+    };
+    Ok(Some(CatchUp {
+        listing,
+        events,
+        exempts_ahead,
+    }))
+}
+
+/// Returns the keys of the v3 changes after a revision that are handled already. The ledger has no trace of a deleted one.
+async fn read_keys_ahead(
+    client: &Arc<Client>,
+    subject: &Subject,
+    ledger: &Ledger,
+    mut reached: u64,
+) -> Result<Vec<String>, ReadError> {
+    let mut watch = watch::Watch::since(client, subject, reached.saturating_add(1));
+    let mut keys = Vec::new();
+    while ledger.last_ahead().is_some_and(|last| last > reached) {
+        match watch.next().await? {
+            Update::Changes(changes) => {
+                let Batch { items, index, .. } = Batch::new(changes, subject);
+                let handled = items.iter().filter(|item| ledger.is_ahead(item));
+                keys.extend(handled.map(|item| item.change.event.node.key.clone()));
+                reached = index;
+            }
+            Update::Progress(index) => reached = index,
+            Update::Established { .. } => {}
+            Update::Lost(_) => return Err(Error::NoMember(Vec::new()).into()),
+        }
+    }
+    Ok(keys)
+}
+
+/// Lists the keys for [`Listing::missed`]: those whose removal the watch may still deliver are exempt.
+pub(super) async fn audit(
+    client: &Arc<Client>,
+    subject: &Subject,
+    ledger: &Ledger,
+) -> Result<Listing, ReadError> {
+    let mut listing = list(client, subject, ledger).await?;
+    let (known, handled) = (ledger.known(), ledger.handled());
+    let mut pending: Vec<String> = listing.missing(known).cloned().collect();
+    if pending.is_empty() || !is_same_store(client, ledger, &listing) {
+        return Ok(listing);
+    }
+    // Without the history the watch fails too, and the keys are listed.
+    if subject.api == Api::V3 {
+        if let Ok(range) = v3::read(client, subject, handled).await
+            && range.coverage == listing.coverage
+        {
+            pending.retain(|key| {
+                range
+                    .keys
+                    .binary_search_by(|kv| kv.key[..].cmp(key.as_bytes()))
+                    .is_ok()
+            });
+        }
+    } else if let Ok(Some(events)) = read_history(client, subject, handled + 1, listing.index).await
+    {
+        listing.exempt_changed(known, handled + 1, &events);
+        pending.clear();
+    }
+    listing.exempt.extend(pending);
+    Ok(listing)
+}
+
+fn is_same_store(client: &Client, ledger: &Ledger, listing: &Listing) -> bool {
+    listing.index >= ledger.taken() && !ledger.is_of_another(client.cluster_id().as_deref())
+}
+
+async fn exempt_unreadable(
+    client: &Client,
+    subject: &Subject,
+    ledger: &Ledger,
+    mut listing: Listing,
+) -> Result<Listing, ReadError> {
+    let missing = listing.missing(ledger.known()).cloned().collect();
+    listing.exempt = listing
+        .coverage
+        .find_unreadable(client, subject, missing)
+        .await?;
+    Ok(listing)
+}
+
+/// Reads the v2 events up to `until` that the member still has, and returns them with the index at which they begin.
+async fn read_rest(
+    client: &Arc<Client>,
+    subject: &Subject,
+    mut since: u64,
+    until: u64,
+) -> Result<Option<(u64, Vec<Item>)>, ReadError> {
+    for attempt in 0..ATTEMPTS_MAX {
+        let error = match read_history(client, subject, since, until).await {
+            Ok(events) => return Ok(events.map(|events| (since, events))),
+            Err(error) => ReadError::from(error),
+        };
+        let oldest = error.oldest_index().ok_or(error)?;
+        // Under constant writes, the oldest event is gone before a request arrives.
+        since = oldest.saturating_add(if attempt == 0 { 0 } else { 4 << (2 * attempt) });
+    }
+    Ok(None)
+}
+
+/// Reads the v2 events from `since` up to `until`. Returns none if the server cannot tell when it has sent them all.
+async fn read_history(
+    client: &Arc<Client>,
+    subject: &Subject,
+    since: u64,
+    until: u64,
+) -> Result<Option<Vec<Item>>, Error> {
+    let from = |since| WatchSubject {
+        key: subject.key.clone(),
+        recursive: subject.recursive,
+        since: Some(since),
+    };
+    let reading = async {
+        let mut watch = Watch::start(Arc::clone(client), from(since));
+        let (mut events, mut next, mut current) = (Vec::new(), since, None);
+        while next <= until {
+            let reached = tokio::select! {
+                event = watch.next() => match event? {
+                    WatchEvent::Established { member, .. } => {
+                        if fetch_status(client, &member).await.is_ok_and(|status| !status.is_oxetcd) {
+                            return Ok(None);
+                        }
+                        current = Some(member);
+                        None
+                    }
+                    WatchEvent::Change(change) => {
+                        let index = change.event.node.modified_index;
+                        events.extend((index <= until).then(|| Item::new(index, change)));
+                        Some(index)
+                    }
+                    WatchEvent::Progress { index } => Some(index),
+                    WatchEvent::Lost { .. } => return Err(Error::NoMember(Vec::new())),
+                },
+                Some(index) = async {
+                    sleep(PROBE_AFTER).await;
+                    fetch_progress(client, current.as_ref()?, &from(next)).await
+                } => Some(index),
+            };
+            next = reached.map_or(next, |index| next.max(index.saturating_add(1)));
+        }
+        Ok(Some(events))
+    };
+    timeout(HISTORY_TIMEOUT, reading).await.unwrap_or(Ok(None))
+}

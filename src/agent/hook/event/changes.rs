@@ -1,0 +1,97 @@
+//! The changes of a hook's keys in either API, in one form: that of v2 events.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::queue::Item;
+use super::relist::to_node;
+use crate::agent::hook::subject::Subject;
+use crate::agent::hook::v3::{Warnings, is_within, to_index, to_text};
+use crate::agent::hook::watch::Changes;
+use crate::client::Event;
+use crate::client::watch::Change;
+use crate::proto::{self, EventType, KeyValue};
+
+/// The next changes, which are all up to `index`, and warnings about those that were left out.
+pub(super) struct Batch {
+    pub(super) items: Vec<Item>,
+    pub(super) index: u64,
+    pub(super) warnings: Warnings,
+    /// The keys of those that were left out, each with whether it exists afterwards.
+    pub(super) omitted: Vec<(Bytes, bool)>,
+}
+
+impl Batch {
+    pub(super) fn new(changes: Changes, subject: &Subject) -> Self {
+        let change = match changes {
+            Changes::V2(change) => change,
+            Changes::V3(events) => return from_events(&events, subject),
+        };
+        let index = change.event.node.modified_index;
+        Self {
+            items: vec![Item::new(index, change)],
+            index,
+            warnings: Warnings::default(),
+            omitted: Vec::new(),
+        }
+    }
+}
+
+/// Converts the events of whole revisions. The hook's own key has place 0 and those below it count from 1, so that a place
+/// does not depend on the range that the user may read.
+fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
+    let (mut items, mut omitted, mut warnings) = (Vec::new(), Vec::new(), Warnings::default());
+    let (mut index, mut below) = (0, 0);
+    for event in events {
+        let Some(kv) = &event.kv else {
+            continue;
+        };
+        if index != to_index(kv.mod_revision) {
+            (index, below) = (to_index(kv.mod_revision), 0);
+        }
+        if !is_within(subject, &kv.key) {
+            continue;
+        }
+        let is_below = kv.key != subject.key;
+        below += u64::from(is_below);
+        match to_text(&kv.key, &mut warnings) {
+            Some(key) => items.push(Item {
+                position: index,
+                place: Some(if is_below { below } else { 0 }),
+                change: to_change(key, kv, event),
+            }),
+            None => omitted.push((kv.key.clone(), event.r#type != EventType::Delete as i32)),
+        }
+    }
+    Batch {
+        items,
+        index,
+        warnings,
+        omitted,
+    }
+}
+
+fn to_change(key: &str, kv: &KeyValue, event: &proto::Event) -> Arc<Change> {
+    let is_put = event.r#type != EventType::Delete as i32;
+    let action = if is_put { "set" } else { "delete" };
+    let (mut node, mut node_json) = to_node(key, kv);
+    if !is_put {
+        node.value = None;
+        node_json = json!({ "key": key, "modifiedIndex": node.modified_index, "createdIndex": 0 });
+    }
+    let mut json = json!({ "action": action, "node": node_json });
+    let prev_node = event.prev_kv.as_ref().map(|previous| {
+        let (node, node_json) = to_node(key, previous);
+        json["prevNode"] = node_json;
+        node
+    });
+    let event = Event {
+        action: action.to_owned(),
+        node,
+        prev_node,
+    };
+    let json = json.to_string().into();
+    Arc::new(Change { event, json })
+}

@@ -1,0 +1,341 @@
+//! The record of handled changes. Pure.
+//!
+//! The ledger has the index up to which every change is handled, the positions above it that are handled, and
+//! the keys that existed at that point with the index of their last change. After a gap in the event history,
+//! comparing these keys with the tree shows what changed and what was removed.
+//!
+//! In v3 a position is a revision, which may have several events. Until all are handled, the ledger has the places of those
+//! that are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use twox_hash::XxHash3_64;
+
+use super::queue::Item;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::client::Node;
+use crate::client::watch::Change;
+
+/// The keys that exist, each as it was handled.
+pub(crate) type KnownKeys = BTreeMap<String, Version>;
+
+/// One state of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Version {
+    /// The index of its last change; 0 if that was in another cluster.
+    pub(crate) index: u64,
+    /// The digest of its value; none for a directory, and in state files of earlier releases.
+    pub(crate) digest: Option<u64>,
+}
+
+impl Version {
+    /// Returns the version of a node.
+    pub(crate) fn of(node: &Node) -> Self {
+        let value = node.value.as_deref().unwrap_or_default();
+        Self {
+            index: node.modified_index,
+            digest: (!node.dir).then(|| XxHash3_64::oneshot(value.as_bytes())),
+        }
+    }
+
+    /// Returns the version of a v3 key. A value that is not UTF-8 is only in the JSON of its node.
+    pub(super) fn of_v3(node: &Node, json: &Value) -> Self {
+        let encoded = json["valueBase64"].as_str();
+        match encoded.and_then(|text| STANDARD.decode(text).ok()) {
+            Some(bytes) => Self {
+                index: node.modified_index,
+                digest: Some(XxHash3_64::oneshot(&bytes)),
+            },
+            None => Self::of(node),
+        }
+    }
+}
+
+impl From<u64> for Version {
+    fn from(index: u64) -> Self {
+        Self {
+            index,
+            digest: None,
+        }
+    }
+}
+
+/// The handled changes of one watch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    /// Every change up to this index is handled.
+    handled: u64,
+    /// Positions above `handled` that are handled.
+    above: BTreeSet<u64>,
+    /// The handled events of revisions that are handled in part: the revision, and the place in it.
+    places: BTreeSet<(u64, u64)>,
+    /// Positions that are taken and not handled yet, with their number of changes: after a gap in the
+    /// history several changes share one position.
+    open: BTreeMap<u64, usize>,
+    /// The last position that was taken or skipped.
+    taken: u64,
+    known: KnownKeys,
+    /// The id of the cluster these indices are from, if a member has told it.
+    cluster: Option<String>,
+}
+
+/// The effect of a change on the keys that exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeyUpdate {
+    /// The key exists in this version.
+    Set(String, Version),
+    /// The key and all keys below it were removed.
+    Removed(String),
+    /// The v3 key was removed; those below it stay.
+    Deleted(String),
+}
+
+impl KeyUpdate {
+    /// Returns the effect of removing a key.
+    pub(crate) fn from_removal(key: String, api: Api) -> Self {
+        match api {
+            Api::V2 => Self::Removed(key),
+            Api::V3 => Self::Deleted(key),
+        }
+    }
+
+    /// The effect of a change.
+    pub(crate) fn from_change(change: &Change, api: Api) -> Self {
+        let event = &change.event;
+        let key = event.node.key.clone();
+        match event.action.as_str() {
+            "delete" | "expire" | "compareAndDelete" => Self::from_removal(key, api),
+            _ if api == Api::V3 && event.node.value.is_none() => {
+                let json: Value = serde_json::from_slice(&change.json).unwrap_or_default();
+                Self::Set(key, Version::of_v3(&event.node, &json["node"]))
+            }
+            _ => Self::Set(key, Version::of(&event.node)),
+        }
+    }
+}
+
+impl Ledger {
+    /// A ledger where every change up to `handled` is handled and these keys exist.
+    pub(crate) fn new(
+        handled: u64,
+        above: impl IntoIterator<Item = u64>,
+        known: KnownKeys,
+    ) -> Self {
+        let above: BTreeSet<u64> = above
+            .into_iter()
+            .filter(|position| *position > handled)
+            .collect();
+        Self {
+            handled,
+            above,
+            places: BTreeSet::new(),
+            open: BTreeMap::new(),
+            taken: handled,
+            known,
+            cluster: None,
+        }
+    }
+
+    /// The same in the cluster with this id.
+    #[must_use]
+    pub(crate) fn in_cluster(self, cluster: Option<String>) -> Self {
+        Self { cluster, ..self }
+    }
+
+    /// The id of the cluster, if it is known.
+    pub(crate) fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
+    /// Whether `cluster` is certainly another one, whose indices mean something else.
+    pub(crate) fn is_of_another(&self, cluster: Option<&str>) -> bool {
+        matches!((self.cluster(), cluster), (Some(own), Some(other)) if own != other)
+    }
+
+    /// Continues in another store, from its beginning. Every known key counts as changed, except those in `kept`. Every
+    /// change that was taken must be handled.
+    pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
+        self.restart_at(0);
+        self.cluster = cluster;
+        self.known
+            .values_mut()
+            .for_each(|version| *version = Version::default());
+        self.known.extend(kept);
+    }
+
+    /// Whether keys are known from the cluster before, and not handled in this one. No event tells which of them are
+    /// gone.
+    pub(crate) fn has_keys_of_another(&self) -> bool {
+        self.handled == 0 || self.known.values().any(|version| version.index == 0)
+    }
+
+    /// Every change up to this index is handled.
+    pub(crate) fn handled(&self) -> u64 {
+        self.handled
+    }
+
+    /// The positions above [`Ledger::handled`] that are handled.
+    pub(crate) fn above(&self) -> impl Iterator<Item = u64> + '_ {
+        self.above.iter().copied()
+    }
+
+    /// Returns the handled events of revisions that are handled in part.
+    pub(crate) fn places(&self) -> &BTreeSet<(u64, u64)> {
+        &self.places
+    }
+
+    /// Records that an event of a revision is handled. Returns false if the whole revision is.
+    pub(crate) fn add_place(&mut self, position: u64, place: u64) -> bool {
+        let is_partial = position > self.handled && !self.above.contains(&position);
+        if is_partial {
+            self.places.insert((position, place));
+        }
+        is_partial
+    }
+
+    /// The keys that exist.
+    pub(crate) fn known(&self) -> &KnownKeys {
+        &self.known
+    }
+
+    /// The last position that was taken or skipped.
+    pub(crate) fn taken(&self) -> u64 {
+        self.taken
+    }
+
+    /// Take a change; false if it is already handled.
+    pub(crate) fn take(&mut self, position: u64) -> bool {
+        let is_new = position > self.handled && !self.above.contains(&position);
+        if is_new {
+            *self.open.entry(position).or_default() += 1;
+        }
+        self.taken = self.taken.max(position);
+        self.advance();
+        is_new
+    }
+
+    /// Takes a change, unless its position, or its place in it, is handled already.
+    pub(crate) fn take_item(&mut self, item: &Item) -> bool {
+        let is_handled = |place| self.places.contains(&(item.position, place));
+        !item.place.is_some_and(is_handled) && self.take(item.position)
+    }
+
+    /// There are no more changes up to this position.
+    pub(crate) fn skip_to(&mut self, position: u64) {
+        self.taken = self.taken.max(position);
+        self.advance();
+    }
+
+    /// The store was replaced by another one with its own indices: continue at `position` with the known keys.
+    /// Every change that was taken must be handled.
+    pub(crate) fn restart_at(&mut self, position: u64) {
+        self.handled = position;
+        self.taken = position;
+        self.above.clear();
+        self.places.clear();
+        self.open.clear();
+    }
+
+    /// Returns the last position that was handled out of order, whole or in part.
+    pub(super) fn last_ahead(&self) -> Option<u64> {
+        let partial = self.places.last().map(|(position, _)| *position);
+        self.above.last().copied().max(partial)
+    }
+
+    /// Returns whether a change was handled out of order.
+    pub(super) fn is_ahead(&self, item: &Item) -> bool {
+        let is_handled = |place| self.places.contains(&(item.position, place));
+        self.above.contains(&item.position) || item.place.is_some_and(is_handled)
+    }
+
+    /// Forgets the positions that were handled out of order, so that they are taken again.
+    pub(super) fn forget_ahead(&mut self) {
+        self.above.clear();
+        self.places.clear();
+    }
+
+    /// A change that was taken is handled.
+    pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
+        self.apply(update);
+        match self.open.get_mut(&position) {
+            Some(more) if *more > 1 => *more -= 1,
+            _ => {
+                self.open.remove(&position);
+                let whole = (position, 0)..=(position, u64::MAX);
+                self.places.extract_if(whole, |_| true).for_each(drop);
+                if position > self.handled {
+                    self.above.insert(position);
+                }
+            }
+        }
+        self.advance();
+    }
+
+    /// Adds the digests that a state file of an earlier release lacks. Returns whether it lacked any.
+    pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
+        listed.retain(|key, version| {
+            version.digest.is_some() && self.known.get(key) == Some(&version.index.into())
+        });
+        let is_changed = !listed.is_empty();
+        self.known.extend(listed);
+        is_changed
+    }
+
+    /// Returns the update that makes the directory of a removed key known, if it is watched. No event shows a
+    /// directory that was created with its first key, and once it is empty a listing would take it for a new one.
+    pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
+        let watched = &subject.key;
+        let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
+            return None;
+        };
+        let (parent, _) = key.rsplit_once('/')?;
+        let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
+        // A removal from a listing has no previous node, and its directory may be gone too.
+        let is_unknown =
+            is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
+        is_unknown
+            .then(|| KeyUpdate::Set(parent.to_owned(), change.event.node.modified_index.into()))
+    }
+
+    /// Update the keys that exist.
+    pub(crate) fn apply(&mut self, update: &KeyUpdate) {
+        match update {
+            KeyUpdate::Set(key, version) => {
+                self.known.insert(key.clone(), *version);
+            }
+            KeyUpdate::Deleted(key) => {
+                self.known.remove(key);
+            }
+            KeyUpdate::Removed(key) => {
+                self.known.remove(key);
+                let prefix = format!("{}/", key.trim_end_matches('/'));
+                let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+                let below = self.known.range::<str, _>(bounds);
+                let below: Vec<String> = below
+                    .map(|(key, _)| key)
+                    .take_while(|key| key.starts_with(&prefix))
+                    .cloned()
+                    .collect();
+                for key in below {
+                    self.known.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// Raise `handled` as far as possible.
+    fn advance(&mut self) {
+        let first_open = self.open.keys().next();
+        self.handled = match first_open {
+            Some(position) => self.handled.max(position.saturating_sub(1)),
+            None => self.handled.max(self.taken),
+        };
+        let next = self.handled.saturating_add(1);
+        self.above = self.above.split_off(&next);
+        self.places = self.places.split_off(&(next, 0));
+    }
+}

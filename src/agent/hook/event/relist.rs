@@ -1,0 +1,331 @@
+//! The changes made while no events were received: the tree as it is now, compared with the known keys. Pure.
+//!
+//! A key that is new or has another index than the known one is a change with the action `set`, a key that no
+//! longer exists one with `delete`. A directory with children is represented by its children. Keys that were
+//! created and removed in between are not seen, and of several changes of a key only the last one is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::ledger::{KeyUpdate, KnownKeys, Version};
+use super::queue::Item;
+use crate::agent::hook::coverage::Coverage;
+use crate::agent::hook::subject::Api;
+use crate::agent::hook::v3::{Range, Warnings, has_nul, to_index, to_text};
+use crate::client::watch::Change;
+use crate::client::{Event, Node};
+use crate::proto::KeyValue;
+
+/// The lowest index of a store that was restored or recovered.
+pub(in crate::agent::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
+
+/// The keys that exist.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Listing {
+    /// The store's index at the time.
+    pub(crate) index: u64,
+    /// The nodes that are watched, each without its children, by key.
+    nodes: BTreeMap<String, Listed>,
+    /// Warnings about the keys that were left out.
+    pub(crate) warnings: Warnings,
+    /// The v3 keys that are left out.
+    pub(super) omitted: BTreeSet<Bytes>,
+    pub(crate) coverage: Coverage,
+    /// The keys that are no change although they differ from the known ones: they may not be read, or have events.
+    pub(super) exempt: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Listed {
+    node: Node,
+    /// Whether it is a directory with children.
+    has_children: bool,
+    /// The JSON of a v3 key, which has more than its node.
+    json: Option<Value>,
+}
+
+impl Listed {
+    fn version(&self) -> Version {
+        match &self.json {
+            Some(json) => Version::of_v3(&self.node, json),
+            None => Version::of(&self.node),
+        }
+    }
+
+    /// Returns whether the node is as it was handled.
+    fn is_handled(&self, known: Version) -> bool {
+        if self.node.dir {
+            // It may be known from the removal of a child, which came later.
+            return self.node.modified_index <= known.index;
+        }
+        known == self.version() || known == self.node.modified_index.into()
+    }
+}
+
+/// The existing nodes that become changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Selection {
+    /// The changed ones, with the action `set`.
+    Changed,
+    /// All, with the action `get`.
+    All,
+}
+
+impl Listing {
+    /// From the response to a read; none if the key does not exist. Without `recursive` only the key itself
+    /// is watched.
+    pub(crate) fn new(index: u64, node: Option<Node>, recursive: bool) -> Self {
+        let mut listing = Self {
+            index,
+            ..Self::default()
+        };
+        let mut rest: Vec<Node> = node.into_iter().collect();
+        while let Some(mut node) = rest.pop() {
+            let below = std::mem::take(&mut node.nodes);
+            let has_children = !below.is_empty();
+            if recursive {
+                rest.extend(below);
+            }
+            // The root is not a key.
+            if !node.key.is_empty() && node.key != "/" {
+                listing.nodes.insert(
+                    node.key.clone(),
+                    Listed {
+                        node,
+                        has_children,
+                        json: None,
+                    },
+                );
+            }
+        }
+        listing
+    }
+
+    /// Builds it from the v3 keys of a hook's range. They have no directories.
+    pub(in crate::agent::hook) fn from_range(range: Range) -> Self {
+        let mut listing = Self {
+            index: range.index,
+            coverage: range.coverage,
+            ..Self::default()
+        };
+        for kv in range.keys {
+            let Some(key) = to_text(&kv.key, &mut listing.warnings) else {
+                listing.omitted.insert(kv.key);
+                continue;
+            };
+            let (node, json) = to_node(key, &kv);
+            let listed = Listed {
+                node,
+                has_children: false,
+                json: Some(json),
+            };
+            listing.nodes.insert(key.to_owned(), listed);
+        }
+        listing
+    }
+
+    /// Leaves out the keys with a NUL, also those that are known.
+    pub(super) fn omit_nul(&mut self, known: &KnownKeys) {
+        let found = self
+            .nodes
+            .extract_if(.., |key, _| has_nul(key, &mut self.warnings));
+        self.omitted.extend(found.map(|(key, _)| Bytes::from(key)));
+        self.exempt
+            .extend(known.keys().filter(|key| key.contains('\0')).cloned());
+    }
+
+    /// Returns the known keys that it lacks, except the exempt ones.
+    pub(super) fn missing<'k>(
+        &self,
+        known: &'k KnownKeys,
+    ) -> impl DoubleEndedIterator<Item = &'k String> {
+        let is_missing =
+            |key: &&String| !self.nodes.contains_key(*key) && !self.exempt.contains(*key);
+        known.keys().filter(is_missing)
+    }
+
+    /// Exempts the keys that `events` are about, which are all v2 events from index `since` on.
+    pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
+        let (mut changed, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        for item in events {
+            let key = item.change.event.node.key.as_str();
+            changed.insert(key);
+            if let KeyUpdate::Removed(_) = KeyUpdate::from_change(&item.change, Api::V2) {
+                removed.insert(key);
+            }
+        }
+        let is_below_removed = |key: &&String| {
+            key.match_indices('/')
+                .any(|(end, _)| removed.contains(&key[..end]))
+        };
+        // A directory that is created with its first key has no event of its own.
+        let nodes = self.nodes.values().map(|listed| &listed.node);
+        let created = nodes.filter(|node| node.dir && node.modified_index >= since);
+        self.exempt.extend(created.map(|node| node.key.clone()));
+        self.exempt
+            .extend(known.keys().filter(is_below_removed).cloned());
+        self.exempt.extend(changed.into_iter().map(String::from));
+    }
+
+    /// The keys that existed unchanged at this index.
+    pub(crate) fn known_at(&self, index: u64) -> KnownKeys {
+        let nodes = self.nodes.iter();
+        nodes
+            .map(|(key, listed)| (key.clone(), listed.version()))
+            .filter(|(_, version)| version.index <= index)
+            .collect()
+    }
+
+    /// Returns the keys that were handled in another store and do not differ in this one.
+    ///
+    /// A restored store may have an earlier write of the handled value. In an unrelated store the same index says
+    /// nothing, so the digest must be known.
+    pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
+        let is_restored = self.index >= RESTORED_INDEX_MIN;
+        let kept = self.nodes.iter().filter_map(|(key, listed)| {
+            let (before, now) = (*known.get(key)?, listed.version());
+            let is_earlier = now.digest == before.digest && now.index < before.index;
+            let is_kept = listed.has_children
+                || now == before
+                || is_restored && (is_earlier || before == now.index.into());
+            is_kept.then(|| (key.clone(), now))
+        });
+        kept.collect()
+    }
+
+    /// Returns the changes up to index `handled` that no event has shown, because the hook was not allowed to read them. The
+    /// keys that were removed later must be exempt.
+    pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
+        let mut items = self.changes(known, Selection::Changed);
+        items.retain(|item| {
+            let Event { action, node, .. } = &item.change.event;
+            let known = known.get(&node.key);
+            if action == "delete" {
+                return known.is_some_and(|known| known.index <= handled);
+            }
+            // A refresh raises the index without an event.
+            let differs =
+                |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
+            !node.dir && node.modified_index <= handled && known.is_none_or(differs)
+        });
+        items
+    }
+
+    /// Returns the keys for which no event after index `handled` is due, with the action `get`.
+    pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
+        let mut items = self.changes(&KnownKeys::new(), Selection::All);
+        items.retain(|item| {
+            let node = &item.change.event.node;
+            // A refresh raises the index without an event.
+            let is_known = |known: &Version| {
+                known.index == node.modified_index
+                    || node.ttl.is_some() && known.digest == self.digest(node)
+            };
+            node.modified_index <= handled || known.get(&node.key).is_some_and(is_known)
+        });
+        items
+    }
+
+    fn digest(&self, node: &Node) -> Option<u64> {
+        self.nodes.get(&node.key)?.version().digest
+    }
+
+    /// The changes, in order: removed keys from the leaves up, then existing keys by age.
+    pub(crate) fn changes(&self, known: &KnownKeys, selection: Selection) -> Vec<Item> {
+        let removed = self.missing(known).rev();
+        let mut items: Vec<Item> = removed.map(|key| self.removal(key)).collect();
+        let mut existing: Vec<&Node> = self
+            .nodes
+            .values()
+            .filter(|listed| !listed.has_children && !self.exempt.contains(&listed.node.key))
+            .filter(|listed| match selection {
+                Selection::Changed => !known
+                    .get(&listed.node.key)
+                    .is_some_and(|known| listed.is_handled(*known)),
+                Selection::All => true,
+            })
+            .map(|listed| &listed.node)
+            .collect();
+        existing.sort_by_key(|node| node.modified_index);
+        let action = match selection {
+            Selection::Changed => "set",
+            Selection::All => "get",
+        };
+        items.extend(
+            existing
+                .into_iter()
+                .map(|node| self.item(action, node.clone())),
+        );
+        items
+    }
+
+    fn removal(&self, key: &str) -> Item {
+        let node = Node {
+            key: key.to_owned(),
+            modified_index: self.index,
+            ..Node::default()
+        };
+        self.item("delete", node)
+    }
+
+    fn item(&self, action: &str, node: Node) -> Item {
+        let json = self
+            .nodes
+            .get(&node.key)
+            .and_then(|listed| listed.json.clone());
+        let json = json.unwrap_or_else(|| to_json(&node));
+        let text = json!({ "action": action, "node": json }).to_string();
+        let event = Event {
+            action: action.to_owned(),
+            node,
+            prev_node: None,
+        };
+        let json = Bytes::from(text);
+        Item::new(self.index, Arc::new(Change { event, json }))
+    }
+}
+
+/// Returns a v3 key as a node, and the JSON of that. A value that is not UTF-8 is only in the JSON, in Base64.
+pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
+    let node = Node {
+        key: key.to_owned(),
+        value: str::from_utf8(&kv.value).ok().map(String::from),
+        modified_index: to_index(kv.mod_revision),
+        created_index: to_index(kv.create_revision),
+        ..Node::default()
+    };
+    let mut json = to_json(&node);
+    json["version"] = json!(kv.version);
+    if node.value.is_none() {
+        json["valueBase64"] = json!(STANDARD.encode(&kv.value));
+    }
+    if kv.lease != 0 {
+        json["lease"] = json!(format!("{:016x}", kv.lease));
+    }
+    (node, json)
+}
+
+/// A node in the API's JSON form.
+fn to_json(node: &Node) -> Value {
+    let mut json = json!({
+        "key": node.key,
+        "modifiedIndex": node.modified_index,
+        "createdIndex": node.created_index,
+    });
+    if let Some(value) = &node.value {
+        json["value"] = json!(value);
+    }
+    if node.dir {
+        json["dir"] = json!(true);
+    }
+    if let Some(ttl) = node.ttl {
+        json["ttl"] = json!(ttl);
+        json["expiration"] = json!(node.expiration);
+    }
+    json
+}

@@ -1,0 +1,198 @@
+//! The listings of a watch: at its start, after a gap in the history, and after a change of rights.
+
+use super::{RETRY_AFTER, Run};
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::event::catch_up::{self, CatchUp};
+use crate::agent::hook::event::ledger::{KnownKeys, Ledger};
+use crate::agent::hook::event::queue::Item;
+use crate::agent::hook::event::relist::{Listing, Selection};
+use crate::agent::hook::notify::{EXEC_WATCH, Notify};
+use crate::agent::hook::plan::Plan;
+use crate::agent::hook::read_error::ReadError;
+use crate::agent::hook::subject::Api;
+use crate::client::Client;
+use crate::plural::counted;
+
+impl Run {
+    /// Determines the index to watch from, and the changes to run for first.
+    pub(super) async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
+        let resumes = ledger.is_some();
+        if let Some(ledger) = ledger {
+            self.ledger = ledger;
+            if !self.plan.initial {
+                if !self.ledger.has_keys_of_another() {
+                    self.resume();
+                }
+                return Ok(());
+            }
+        }
+        let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
+        // A hook retries until the keys can be read; `exec-watch` reports the error.
+        let mut listing = match self.plan.name {
+            Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
+            None => read().await?,
+        };
+        self.omit_nul(&mut listing);
+        self.note_store(&listing);
+        if !resumes {
+            let (from, known) = if self.plan.initial {
+                (listing.index, KnownKeys::new())
+            } else {
+                let from = self.plan.after.unwrap_or(listing.index);
+                (from, listing.known_at(from))
+            };
+            self.ledger = Ledger::new(from, [], known).in_cluster(self.client.cluster_id());
+        } else if self.ledger.has_keys_of_another() {
+            self.enqueue_listing(&listing, Selection::All, Vec::new());
+            return Ok(());
+        }
+        self.has_listed = !resumes;
+        if self.plan.initial {
+            self.enqueue_past(listing.unchanged(self.ledger.known(), self.ledger.handled()));
+        }
+        self.resume();
+        Ok(())
+    }
+
+    pub(super) fn is_in_another_cluster(&self) -> bool {
+        self.ledger
+            .is_of_another(self.client.cluster_id().as_deref())
+    }
+
+    /// Records the cluster of the last response, if the ledger has none.
+    pub(super) fn note_cluster(&mut self) {
+        if self.ledger.cluster().is_none() {
+            self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
+            self.saver.request_rewrite();
+        }
+    }
+
+    /// Moves the ledger to the store of a listing, if that is another one than before.
+    fn note_store(&mut self, listing: &Listing) {
+        self.report(listing);
+        let is_another = self.is_in_another_cluster();
+        let is_replaced = !is_another && listing.index < self.ledger.taken();
+        if is_replaced {
+            self.print("the store was replaced: its index is lower than before");
+        }
+        if is_another || is_replaced {
+            let kept = listing.kept(self.ledger.known());
+            self.ledger.move_to(self.client.cluster_id(), kept);
+        }
+        self.note_cluster();
+        self.has_listed = true;
+    }
+
+    /// Returns whether keys with a NUL are left out: only the JSON could name them.
+    pub(super) fn omits_nul(&self) -> bool {
+        self.plan.subject.api == Api::V3 && !self.plan.spec.json
+    }
+
+    fn omit_nul(&self, listing: &mut Listing) {
+        if self.omits_nul() {
+            listing.omit_nul(self.ledger.known());
+        }
+    }
+
+    /// Reports the keys that a listing lacks.
+    fn report(&mut self, listing: &Listing) {
+        self.warn(&listing.warnings);
+        self.omitted.clone_from(&listing.omitted);
+        self.lookout.set_omitted(self.omitted.len());
+        self.lookout.set_coverage(listing.coverage);
+    }
+
+    /// Queues the changes that have become readable since the watch passed their index.
+    pub(super) fn audit(&mut self, listing: Result<Listing, ReadError>) {
+        self.needs_audit = false;
+        let handled = self.ledger.handled();
+        match listing {
+            Ok(mut listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+                self.omit_nul(&mut listing);
+                self.report(&listing);
+                if self.ledger.add_digests(listing.known_at(handled)) {
+                    self.saver.request_rewrite();
+                }
+                self.enqueue_past(listing.missed(self.ledger.known(), handled));
+            }
+            // In both cases the watch fails too, and the next one is audited.
+            Ok(_) => {}
+            Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
+        }
+    }
+
+    /// Queues changes that do not move the position of the watch.
+    fn enqueue_past(&mut self, items: Vec<Item>) {
+        let position = self.ledger.handled();
+        self.backlog = items
+            .into_iter()
+            .map(|item| Item { position, ..item })
+            .collect();
+    }
+
+    /// Queues the changes after a gap. Without any, a new watch tells where the gap ends now.
+    pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
+        let Some(CatchUp {
+            mut listing,
+            events,
+            exempts_ahead,
+        }) = read
+        else {
+            return self.resume();
+        };
+        self.omit_nul(&mut listing);
+        self.note_store(&listing);
+        if self.plan.subject.api == Api::V3 && !exempts_ahead {
+            // The listing may undo a later change that was handled early, which must then run again.
+            self.ledger.forget_ahead();
+        }
+        self.enqueue_listing(&listing, Selection::Changed, events);
+        let (index, count) = (
+            listing.index,
+            counted(self.backlog.len(), "change", "changes"),
+        );
+        self.print(&format!("read all keys at index {index}: {count}"));
+    }
+
+    /// Queues the changes of a listing, then the events up to its index, and watches from there on.
+    fn enqueue_listing(&mut self, listing: &Listing, selection: Selection, mut events: Vec<Item>) {
+        let mut items = listing.changes(self.ledger.known(), selection);
+        if listing.index <= self.ledger.handled() {
+            self.ledger.restart_at(listing.index.saturating_sub(1));
+        }
+        // Until all of them are handled, nothing after the last known position is: a start in between lists again.
+        let position = self.ledger.handled().saturating_add(1);
+        for item in &mut items {
+            item.position = position;
+            self.ledger.take(position);
+        }
+        events.retain(|event| self.ledger.take_item(event));
+        self.ledger.skip_to(listing.index);
+        self.saver.request_rewrite();
+        self.backlog = items.into_iter().chain(events).collect();
+        self.watch_from(listing.index.saturating_add(1));
+    }
+}
+
+/// Repeats a read until it succeeds, and reports the first error.
+pub(super) async fn retry<T>(
+    client: &Client,
+    plan: &Plan,
+    notify: &Notify,
+    print: PrintLine,
+    read: impl AsyncFn() -> Result<T, ReadError>,
+) -> T {
+    let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
+    loop {
+        let error = match read().await {
+            Ok(found) => return found,
+            Err(error) => error.explain(&plan.subject),
+        };
+        let text = format!("cannot read the keys ({error}); retrying");
+        if notify.update(name, |status| status.block(&text)) {
+            print(plan.name.as_deref(), &text);
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+        client.reload_credentials();
+    }
+}

@@ -1,0 +1,528 @@
+//! One watch that runs its command for each change: carries out what `queue` and `ledger` decide.
+
+mod listings;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet};
+
+use super::catch_up;
+use super::changes::Batch;
+use super::ledger::{KeyUpdate, Ledger};
+use super::queue::{Completion, Item, Queue};
+use super::saver::{Saved, Saver};
+use super::state::{self, EventStateFile, Loaded, StateError};
+use crate::agent::hook::command::{self, Input, Outcome};
+use crate::agent::hook::environment;
+use crate::agent::hook::lookout::Lookout;
+use crate::agent::hook::notify::{EXEC_WATCH, Notify};
+use crate::agent::hook::plan::{OnFailure, Plan};
+use crate::agent::hook::read_error::ReadError;
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::status::{self, HookStatus};
+use crate::agent::hook::v3::{Warnings, has_nul};
+use crate::agent::hook::watch::{Update, Watch};
+use crate::agent::hook::{PrintLine, sleep_until};
+use crate::client::Client;
+use crate::cluster::Address;
+
+/// The delay before a watch or a read is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// An error that ends a watch before the shutdown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RunError {
+    /// The cluster cannot be reached, or refused the watch.
+    #[error("{0}")]
+    Cluster(ReadError),
+    /// The state file cannot be used.
+    #[error("{0}")]
+    State(StateError),
+    /// The task of the watch panicked.
+    #[error("watch failed: {0}")]
+    Lost(JoinError),
+    /// No signal handler can be installed.
+    #[error("cannot install a signal handler: {0}")]
+    Signal(std::io::Error),
+}
+
+/// The source of changes.
+enum Source {
+    Watch(Watch),
+    /// The tree is read once every change so far is handled; with the oldest index of the member, if that is known.
+    Relist(Option<u64>),
+    /// A watch is started at this time.
+    Retry(Instant),
+}
+
+struct Run {
+    plan: Plan,
+    client: Arc<Client>,
+    notify: Rc<Notify>,
+    stage: watch::Receiver<Stage>,
+    print: PrintLine,
+    queue: Queue,
+    ledger: Ledger,
+    saver: Saver,
+    source: Source,
+    /// Changes that were taken and are not in the queue yet.
+    backlog: VecDeque<Item>,
+    running: JoinSet<(String, Outcome)>,
+    /// The exit code, once no more commands are started.
+    exit_code: Option<u8>,
+    /// Whether the watch that is being established follows a listing.
+    has_listed: bool,
+    /// Whether the keys are to be compared with the ledger: the rights of the hook may have changed.
+    needs_audit: bool,
+    /// The warnings that were printed.
+    warnings: Warnings,
+    /// The existing keys that are left out.
+    omitted: BTreeSet<Bytes>,
+    lookout: Lookout,
+}
+
+/// Watch, and run the command for each change, until the shutdown or a failure that ends the watch. Returns the
+/// exit code.
+///
+/// # Errors
+///
+/// [`RunError::State`] if the state file cannot be used or, at the end, written; [`RunError::Cluster`] if the
+/// API refuses the watch, or if `exec-watch` cannot read the tree at its start.
+pub(crate) async fn run(
+    plan: Plan,
+    client: Arc<Client>,
+    stage: watch::Receiver<Stage>,
+    notify: Rc<Notify>,
+    print: PrintLine,
+) -> Result<u8, RunError> {
+    let (state, ledger) = match &plan.state {
+        Some(path) => {
+            let (state, loaded) =
+                EventStateFile::open(path, &plan.subject).map_err(RunError::State)?;
+            let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
+            notify.update(name, |status| status.has_lock = true);
+            (Some(state), restore(&plan, loaded, print)?)
+        }
+        None => (None, None),
+    };
+    let mut run = Run {
+        lookout: Lookout::start(plan.name.as_deref(), &plan.subject, &client, &notify, print),
+        omitted: BTreeSet::new(),
+        queue: Queue::new(plan.rules),
+        saver: Saver::new(plan.subject.clone(), state),
+        plan,
+        client,
+        notify,
+        stage,
+        print,
+        ledger: Ledger::default(),
+        source: Source::Relist(None),
+        backlog: VecDeque::new(),
+        running: JoinSet::new(),
+        exit_code: None,
+        has_listed: false,
+        needs_audit: false,
+        warnings: Warnings::default(),
+    };
+    if let Err(missing) = run.plan.spec.check() {
+        run.print(&format!("warning: {missing}"));
+    }
+    let mut stage = run.stage.clone();
+    tokio::select! {
+        started = run.start(ledger) => started.map_err(RunError::Cluster)?,
+        // No command was started, so there is nothing to save.
+        _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => return Ok(0),
+    }
+    run.notify.mark_started(run.hook_name());
+    run.update_status(|status| status.is_cut_off = true);
+    run.run_until_stopped(stage).await
+}
+
+/// The ledger of a state file. If a hook's key was changed, its state starts from the beginning; for
+/// `exec-watch` the wrong file may be a typing mistake.
+fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledger>, RunError> {
+    let found = match loaded {
+        Loaded::Missing => return Ok(None),
+        Loaded::Ledger(ledger) => return Ok(Some(ledger)),
+        Loaded::OtherSubject(found) => found,
+    };
+    let path = plan.state.clone().unwrap_or_default();
+    let subject = plan.subject.clone();
+    match &plan.name {
+        Some(name) => {
+            let text = format!(
+                "{} is the state of a watch of {found}, not of {subject}; starting from the current state",
+                path.display()
+            );
+            print(Some(name), &text);
+            Ok(None)
+        }
+        None => Err(RunError::State(StateError::OtherSubject(
+            path, found, subject,
+        ))),
+    }
+}
+
+impl Run {
+    async fn run_until_stopped(
+        &mut self,
+        mut stage: watch::Receiver<Stage>,
+    ) -> Result<u8, RunError> {
+        let mut reloads = self.client.reloads();
+        loop {
+            self.lookout.set_empty(self.seems_empty());
+            self.start_due();
+            self.saver.start(&self.ledger);
+            if let Some(code) = self.exit_code
+                && self.running.is_empty()
+                && self.saver.is_idle()
+            {
+                let finished = self.saver.finish(&self.ledger);
+                return finished
+                    .map(|()| code)
+                    .map_err(|error| RunError::State(StateError::Write(error)));
+            }
+            let due = self.queue.due_at(Instant::now());
+            let accepts_events = self.accepts_events();
+            let oldest = match self.source {
+                Source::Relist(oldest) => oldest,
+                Source::Watch(_) | Source::Retry(_) => None,
+            };
+            let (client, subject, ledger) = (&self.client, &self.plan.subject, &self.ledger);
+            let read_gap = async move || catch_up::read(client, subject, ledger, oldest).await;
+            tokio::select! {
+                Some(ended) = self.running.join_next() => self.handle_exit(ended),
+                saved = self.saver.saved() => self.handle_saved(saved),
+                event = next(&mut self.source), if accepts_events => {
+                    self.handle_event(event).map_err(RunError::Cluster)?;
+                }
+                read = listings::retry(client, &self.plan, &self.notify, self.print, read_gap), if self.may_relist() => {
+                    self.handle_gap(read);
+                }
+                listing = catch_up::audit(client, subject, ledger), if self.may_audit() => self.audit(listing),
+                Ok(()) = reloads.changed() => {
+                    if matches!(self.source, Source::Watch(_)) {
+                        self.resume();
+                    }
+                }
+                () = sleep_until(due), if self.exit_code.is_none() => {}
+                _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if self.exit_code.is_none() => {
+                    self.exit_code = Some(0);
+                }
+            }
+        }
+    }
+
+    /// Start every command that may start now.
+    fn start_due(&mut self) {
+        if self.exit_code.is_some() {
+            return;
+        }
+        while self.queue.has_room()
+            && let Some(item) = self.backlog.pop_front()
+        {
+            self.queue.push(item, Instant::now());
+        }
+        while let Some(job) = self.queue.start(Instant::now()) {
+            let variables = environment::variables(&job.change, self.plan.subject.api);
+            if job.failures == 0 {
+                for (name, reason) in &variables.left_out {
+                    self.print(&format!("{}: {name} not set: {reason}", job.key));
+                }
+            }
+            let (spec, stage) = (Arc::clone(&self.plan.spec), self.stage.clone());
+            let context = self.plan.name.as_deref();
+            let context = context.map(|name| environment::hook_variables(name, &self.client));
+            let input = Input {
+                context: context.unwrap_or_default(),
+                variables,
+                stdin: spec.json.then(|| job.change.json.clone()),
+            };
+            self.running.spawn(async move {
+                let outcome = command::run(spec, input, stage).await;
+                (job.key, outcome)
+            });
+            self.update_status(|status| {
+                status.running_since.get_or_insert_with(status::now);
+            });
+        }
+    }
+
+    /// Whether another event may be taken now.
+    fn accepts_events(&self) -> bool {
+        self.exit_code.is_none()
+            && self.backlog.is_empty()
+            && self.queue.has_room()
+            && !self.may_audit()
+    }
+
+    /// Returns whether every change that was taken is handled, and more may be started.
+    fn is_idle(&self) -> bool {
+        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
+    }
+
+    /// Returns whether no key is known, except for the hook's own directory.
+    fn seems_empty(&self) -> bool {
+        let mut known = self.ledger.known().iter();
+        known.all(|(key, version)| *key == self.plan.subject.key && version.digest.is_none())
+    }
+
+    fn may_audit(&self) -> bool {
+        self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
+    }
+
+    /// Whether the tree is to be read now.
+    fn may_relist(&self) -> bool {
+        matches!(self.source, Source::Relist(_)) && self.is_idle()
+    }
+
+    fn handle_event(&mut self, event: Option<Result<Update, ReadError>>) -> Result<(), ReadError> {
+        let has_failed = matches!(event, Some(Err(_) | Ok(Update::Lost(_))));
+        let has_new_credentials = has_failed && self.client.reload_credentials();
+        match event {
+            None => self.resume(),
+            Some(Ok(Update::Changes(changes))) => {
+                let Batch {
+                    mut items,
+                    index,
+                    mut warnings,
+                    mut omitted,
+                } = Batch::new(changes, &self.plan.subject);
+                if self.omits_nul() {
+                    let found = items.extract_if(.., |item| {
+                        has_nul(&item.change.event.node.key, &mut warnings)
+                    });
+                    omitted.extend(found.map(|item| {
+                        let event = &item.change.event;
+                        (
+                            Bytes::from(event.node.key.clone()),
+                            event.action != "delete",
+                        )
+                    }));
+                }
+                self.warn(&warnings);
+                for (key, exists) in omitted {
+                    if exists {
+                        self.omitted.insert(key);
+                    } else {
+                        self.omitted.remove(&key);
+                    }
+                    self.lookout.set_omitted(self.omitted.len());
+                }
+                // All events of a revision are taken at once, so that it is not handled before the last of them.
+                let new = items.into_iter().filter(|item| self.ledger.take_item(item));
+                self.backlog.extend(new);
+                self.ledger.skip_to(index);
+            }
+            Some(Ok(Update::Progress(index))) => {
+                self.ledger.skip_to(index);
+                self.saver.add(&state::format_handled(&self.ledger), None);
+            }
+            Some(Ok(Update::Established {
+                member,
+                index,
+                since,
+            })) => self.handle_established(&member, index, since),
+            Some(Ok(Update::Lost(cause))) => {
+                self.mark_lost(&format!("watch interrupted ({cause}); trying all members"));
+            }
+            Some(Err(error)) if error.needs_listing() => {
+                self.print(&format!("{error}; reading all keys"));
+                self.source = Source::Relist(error.oldest_index());
+            }
+            Some(Err(error)) if error.is_unavailable() => {
+                self.mark_lost(&format!("no member can be watched ({error}); retrying"));
+                self.source = Source::Retry(Instant::now() + RETRY_AFTER);
+            }
+            Some(Err(error))
+                if error.is_unauthorized() && (self.plan.name.is_some() || has_new_credentials) =>
+            {
+                let error = error.explain(&self.plan.subject);
+                self.mark_lost(&format!("may not read the keys ({error}); retrying"));
+                self.source = Source::Retry(Instant::now() + RETRY_AFTER);
+            }
+            Some(Err(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn handle_established(&mut self, member: &Address, index: u64, since: u64) {
+        if self.notify.update(self.hook_name(), HookStatus::unblock) {
+            self.print(&format!("watch re-established at {member}"));
+        }
+        if self.is_in_another_cluster() {
+            self.print(&format!(
+                "{member} is of another cluster than before; reading all keys"
+            ));
+            self.source = Source::Relist(None);
+        } else if index.saturating_add(1) < since {
+            self.print(&format!(
+                "{member} is at index {index}, below {since}: its store may have been replaced"
+            ));
+            self.source = Source::Relist(None);
+        } else {
+            self.note_cluster();
+            self.needs_audit = !std::mem::take(&mut self.has_listed) && self.plan.name.is_some();
+        }
+    }
+
+    /// Reports that the keys cannot be watched; logs it once.
+    fn mark_lost(&self, text: &str) {
+        if self
+            .notify
+            .update(self.hook_name(), |status| status.block(text))
+        {
+            self.print(text);
+        }
+    }
+
+    /// Watches from the first index that was not taken.
+    fn resume(&mut self) {
+        self.watch_from(self.ledger.taken().saturating_add(1));
+    }
+
+    fn watch_from(&mut self, since: u64) {
+        self.source = Source::Watch(Watch::since(&self.client, &self.plan.subject, since));
+    }
+
+    fn handle_exit(&mut self, ended: Result<(String, Outcome), JoinError>) {
+        let (key, outcome) = match ended {
+            Ok(ended) => ended,
+            Err(error) => {
+                // A task that runs a command neither panics nor is aborted.
+                self.print(&format!("task of a command failed: {error}"));
+                self.exit_code = Some(1);
+                return;
+            }
+        };
+        let name = self.plan.spec.name();
+        if outcome == Outcome::Stopped {
+            self.print(&format!("{key}: {name} {outcome}"));
+            return;
+        }
+        self.note_outcome(&outcome);
+        match self
+            .queue
+            .complete(&key, outcome.is_success(), Instant::now())
+        {
+            Completion::Handled(items) => self.mark_handled(key, &items),
+            Completion::Retry(delay) => {
+                let seconds = delay.as_secs();
+                self.print(&format!("{key}: {name} {outcome}; retrying in {seconds} s"));
+            }
+            Completion::Failed(items) => self.handle_failure(key, &items, &outcome),
+        }
+    }
+
+    fn handle_failure(&mut self, key: String, items: &[Item], outcome: &Outcome) {
+        let has_exited = matches!(outcome, Outcome::Exited(_));
+        if !has_exited || self.plan.prints_codes {
+            self.print(&format!("{key}: {} {outcome}", self.plan.spec.name()));
+        }
+        let was_started = !matches!(outcome, Outcome::NotStarted { .. });
+        match self.plan.on_failure {
+            OnFailure::Stop => self.exit_code = Some(outcome.code()),
+            OnFailure::Unset if !was_started => self.exit_code = Some(1),
+            OnFailure::Unset | OnFailure::Continue => self.mark_handled(key, items),
+        }
+    }
+
+    fn mark_handled(&mut self, key: String, items: &[Item]) {
+        let mut lines = String::new();
+        for item in items {
+            let update = KeyUpdate::from_change(&item.change, self.plan.subject.api);
+            self.ledger.complete(item.position, &update);
+            lines.push_str(&state::format_change(item.position, &update, &self.ledger));
+            if let Some(place) = item.place
+                && self.ledger.add_place(item.position, place)
+            {
+                lines.push_str(&state::format_place(item.position, place));
+            }
+            if let Some(parent) = self.ledger.unknown_parent(&item.change, &self.plan.subject) {
+                self.ledger.apply(&parent);
+                lines.push_str(&state::format_change(item.position, &parent, &self.ledger));
+            }
+        }
+        if self.saver.is_off() {
+            self.queue.settle(&key);
+        } else {
+            self.saver.add(&lines, Some(key));
+        }
+        self.update_status(|_| {});
+    }
+
+    fn handle_saved(&mut self, saved: Saved) {
+        match saved {
+            Saved::Keys(keys) => {
+                for key in keys {
+                    self.queue.settle(&key);
+                }
+            }
+            // The last attempt is made at the very end.
+            Saved::Failed(_) if self.exit_code.is_some() => self.saver.cancel(),
+            Saved::Failed(error) => {
+                self.print(&format!("cannot save the state, retrying: {error}"));
+            }
+        }
+    }
+
+    /// Note in the status how a command ended.
+    fn note_outcome(&self, outcome: &Outcome) {
+        let (now, is_idle) = (status::now(), self.running.is_empty());
+        self.update_status(|status| {
+            if outcome.is_success() {
+                status.succeed(now);
+            } else {
+                status.fail(outcome.summary(), now);
+            }
+            if is_idle {
+                status.running_since = None;
+            }
+        });
+    }
+
+    /// Change the status, and set the index up to which everything is handled.
+    fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
+        self.notify.update(self.hook_name(), |status| {
+            status.key = self.plan.subject.label();
+            status.index = Some(self.ledger.handled());
+            change(status);
+        });
+    }
+
+    /// Prints the warnings that are new.
+    fn warn(&mut self, warnings: &Warnings) {
+        let printed = self.warnings.clone();
+        for text in warnings.all() {
+            self.warnings.add(text.clone());
+        }
+        for text in self.warnings.since(&printed) {
+            self.print(&format!("warning: {text}"));
+        }
+    }
+
+    fn hook_name(&self) -> &str {
+        self.plan.name.as_deref().unwrap_or(EXEC_WATCH)
+    }
+
+    fn print(&self, text: &str) {
+        (self.print)(self.plan.name.as_deref(), text);
+    }
+}
+
+/// The next event; none when a watch is to be started.
+async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
+    match source {
+        Source::Watch(watch) => Some(watch.next().await),
+        Source::Relist(_) => std::future::pending().await,
+        Source::Retry(at) => {
+            tokio::time::sleep_until((*at).into()).await;
+            None
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The state file: which changes are handled.
+//!
+//! One JSON object per line. The first line names the subject, the second the cluster, the index up to which every
+//! change is handled and the positions above it, then there is one line per existing key. This part is written to a
+//! new file, synced, and renamed over the old one. Each handled change appends a line, synced before the
+//! change leaves the queue. An incomplete last line was never synced and is ignored.
+//!
+//! The line of a value is followed by `{"key":"xxh3:DIGEST"}`. Earlier releases refuse unknown fields and skip a key
+//! without `at`, so in this form the file survives a downgrade.
+//!
+//! Format 2 is that of a v3 watch. Its indices are revisions, `places` has the handled events of revisions that are handled
+//! in part, and `gone` removes one key only.
+
+use std::ffi::OsString;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use crate::agent::hook::subject::{Api, Subject};
+use crate::host::atomic_file;
+
+/// The format and its version, in the first line, for a v2 watch and for a v3 watch.
+const FORMAT_V2: &str = "etcdctl exec-watch 1";
+const FORMAT_V3: &str = "etcdctl exec-watch 2";
+
+/// The prefix of the digest of a value, in a line without `at`.
+const DIGEST: &str = "xxh3:";
+
+/// The file is rewritten when it has this many lines more than four times the number of existing keys.
+const SPARE_LINES: usize = 1000;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Head {
+    format: String,
+    key: String,
+    recursive: bool,
+}
+
+/// Any other line.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Line {
+    /// Every change up to this index is handled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    handled: Option<u64>,
+    /// The id of the cluster that the indices are from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<String>,
+    /// These positions are handled too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    above: Vec<u64>,
+    /// These events are handled too, each a revision and a place in it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    places: Vec<(u64, u64)>,
+    /// A key that exists, last changed at index `at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<u64>,
+    /// A key that was removed with all keys below it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gone: Option<String>,
+}
+
+/// The state file, locked by this process.
+pub(crate) struct EventStateFile {
+    path: PathBuf,
+    _lock: Lock,
+    /// Lines are appended here; none until the file has been rewritten.
+    file: Option<File>,
+    lines: usize,
+}
+
+/// The lock of a state file, held for as long as this lives.
+pub(crate) struct Lock {
+    _file: File,
+}
+
+impl Lock {
+    /// Lock a state file by the file `.lock` beside it.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has the lock.
+    pub(crate) fn take(path: &Path) -> Result<Self, StateError> {
+        let mut lock_path = OsString::from(path);
+        lock_path.push(".lock");
+        let file = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(&lock_path)
+            .map_err(|error| StateError::Lock(lock_path.into(), error))?;
+        match file.try_lock() {
+            Ok(()) => Ok(Self { _file: file }),
+            Err(_) => Err(StateError::InUse(path.to_owned())),
+        }
+    }
+}
+
+/// The content of a state file.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Loaded {
+    /// The file does not exist.
+    Missing,
+    /// The handled changes.
+    Ledger(Ledger),
+    /// The file belongs to a watch of another subject.
+    OtherSubject(Subject),
+}
+
+/// An error of the state file.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StateError {
+    /// The lock file cannot be opened.
+    #[error("cannot open {0}: {1}")]
+    Lock(PathBuf, io::Error),
+    /// Another process has the lock.
+    #[error("{0} is in use by another process")]
+    InUse(PathBuf),
+    /// The file cannot be read.
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, io::Error),
+    /// The first line is not that of a state file of this version.
+    #[error(
+        "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
+    )]
+    Format(PathBuf),
+    /// The state file of a hook by state has an unknown format.
+    #[error(
+        "{0} was written by a later release; upgrade, or remove it to start from the present files"
+    )]
+    Later(PathBuf),
+    /// A line, from 1, is not valid.
+    #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
+    Damaged(PathBuf, usize, serde_json::Error),
+    /// The file belongs to a watch of the first of these subjects, not of the second.
+    #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
+    OtherSubject(PathBuf, Subject, Subject),
+    /// The last write, at shutdown, failed.
+    #[error("cannot save the state: {0}")]
+    Write(io::Error),
+}
+
+impl EventStateFile {
+    /// Lock a state file and read it if it exists. Nothing is written yet.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has
+    /// the lock, [`StateError::Read`] if the file cannot be read, [`StateError::Format`] if it is not a state
+    /// file, [`StateError::Damaged`] if a complete line is not valid.
+    pub(crate) fn open(path: &Path, subject: &Subject) -> Result<(Self, Loaded), StateError> {
+        let lock = Lock::take(path)?;
+        let loaded = match std::fs::read_to_string(path) {
+            Ok(text) => parse(path, &text, subject)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Loaded::Missing,
+            Err(error) => return Err(StateError::Read(path.to_owned(), error)),
+        };
+        let state = Self {
+            path: path.to_owned(),
+            _lock: lock,
+            file: None,
+            lines: 0,
+        };
+        Ok((state, loaded))
+    }
+
+    /// Whether the file should be [rewritten](State::replace) rather than appended to.
+    pub(crate) fn is_long(&self, ledger: &Ledger) -> bool {
+        self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
+    }
+
+    /// Replace the file. Blocks until the new one is synced.
+    ///
+    /// # Errors
+    ///
+    /// The system's error if the new file cannot be written, synced or renamed; the old file is still there.
+    pub(crate) fn replace(&mut self, text: &str) -> io::Result<()> {
+        self.file = None;
+        let file = replace_file(&self.path, text)?;
+        self.lines = text.lines().count();
+        self.file = Some(file);
+        Ok(())
+    }
+
+    /// Append lines. Blocks until they are synced.
+    ///
+    /// # Errors
+    ///
+    /// The system's error if they cannot be written or synced; the file must then be
+    /// [replaced](State::replace), since it may end with an incomplete line.
+    pub(crate) fn append(&mut self, text: &str) -> io::Result<()> {
+        let Some(mut file) = self.file.take() else {
+            return Err(io::Error::other("the state file was not written yet"));
+        };
+        file.write_all(text.as_bytes())?;
+        file.sync_data()?;
+        self.lines += text.lines().count();
+        self.file = Some(file);
+        Ok(())
+    }
+}
+
+/// Replace a file by a new one with this text. Blocks until the new one is synced.
+///
+/// # Errors
+///
+/// The system's error if the new file cannot be written, synced or renamed; the old file is still there.
+pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
+    atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
+}
+
+/// The whole text of a state file.
+pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
+    let mut text = String::new();
+    let head = Head {
+        format: String::from(match subject.api {
+            Api::V2 => FORMAT_V2,
+            Api::V3 => FORMAT_V3,
+        }),
+        key: subject.key.clone(),
+        recursive: subject.recursive,
+    };
+    push(&mut text, &head);
+    let handled = Line {
+        handled: Some(ledger.handled()),
+        cluster: ledger.cluster().map(str::to_owned),
+        above: ledger.above().collect(),
+        places: ledger.places().iter().copied().collect(),
+        ..Line::default()
+    };
+    push(&mut text, &handled);
+    for (key, version) in ledger.known() {
+        let line = Line {
+            key: Some(key.clone()),
+            at: Some(version.index),
+            ..Line::default()
+        };
+        push(&mut text, &line);
+        push_digest(&mut text, *version);
+    }
+    text
+}
+
+/// The line for a handled change, which `ledger` already includes.
+pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) -> String {
+    let (key, at, gone) = match update {
+        KeyUpdate::Set(key, version) => (Some(key.clone()), Some(version.index), None),
+        KeyUpdate::Removed(key) | KeyUpdate::Deleted(key) => (None, None, Some(key.clone())),
+    };
+    let handled = ledger.handled();
+    let mut text = String::new();
+    let line = Line {
+        handled: Some(handled),
+        above: ledger.above().filter(|above| *above == position).collect(),
+        key,
+        at,
+        gone,
+        ..Line::default()
+    };
+    push(&mut text, &line);
+    if let KeyUpdate::Set(_, version) = update {
+        push_digest(&mut text, *version);
+    }
+    text
+}
+
+/// Returns the line for a handled event of a revision that is handled in part.
+pub(crate) fn format_place(position: u64, place: u64) -> String {
+    let mut text = String::new();
+    let line = Line {
+        places: vec![(position, place)],
+        ..Line::default()
+    };
+    push(&mut text, &line);
+    text
+}
+
+/// The line for the index up to which every change is handled.
+pub(crate) fn format_handled(ledger: &Ledger) -> String {
+    let mut text = String::new();
+    let line = Line {
+        handled: Some(ledger.handled()),
+        ..Line::default()
+    };
+    push(&mut text, &line);
+    text
+}
+
+fn push_digest(text: &mut String, version: Version) {
+    if let Some(digest) = version.digest {
+        let line = Line {
+            key: Some(format!("{DIGEST}{digest:016x}")),
+            ..Line::default()
+        };
+        push(text, &line);
+    }
+}
+
+fn push(text: &mut String, line: &impl Serialize) {
+    // Strings and numbers always have a JSON form.
+    if let Ok(line) = serde_json::to_string(line) {
+        text.push_str(&line);
+        text.push('\n');
+    }
+}
+
+fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateError> {
+    let complete = text.rfind('\n').map_or("", |end| &text[..end]);
+    let mut lines = complete.lines().enumerate();
+    let head: Head = lines
+        .next()
+        .and_then(|(_, line)| serde_json::from_str(line).ok())
+        .filter(|head: &Head| [FORMAT_V2, FORMAT_V3].contains(&head.format.as_str()))
+        .ok_or_else(|| StateError::Format(path.to_owned()))?;
+    let found = Subject {
+        api: if head.format == FORMAT_V3 {
+            Api::V3
+        } else {
+            Api::V2
+        },
+        key: head.key,
+        recursive: head.recursive,
+    };
+    if found != *subject {
+        return Ok(Loaded::OtherSubject(found));
+    }
+    let (mut handled, mut above, mut cluster) = (0, Vec::new(), None);
+    let mut ledger = Ledger::new(0, [], KnownKeys::new());
+    let (mut previous, mut places) = (None, Vec::new());
+    for (index, line) in lines {
+        let line: Line = serde_json::from_str(line)
+            .map_err(|error| StateError::Damaged(path.to_owned(), index + 1, error))?;
+        handled = line.handled.unwrap_or(handled);
+        cluster = line.cluster.or(cluster);
+        above.extend(line.above);
+        places.extend(line.places);
+        let digest = line.key.as_ref().filter(|_| line.at.is_none());
+        let digest = digest.and_then(|key| key.strip_prefix(DIGEST));
+        let digest = digest.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        if digest.is_none() {
+            previous = line.key.zip(line.at);
+        }
+        if let Some((key, index)) = previous.clone() {
+            ledger.apply(&KeyUpdate::Set(key, Version { index, digest }));
+        }
+        if let Some(key) = line.gone {
+            ledger.apply(&KeyUpdate::from_removal(key, subject.api));
+        }
+    }
+    let known = ledger.known().clone();
+    let mut ledger = Ledger::new(handled, above, known).in_cluster(cluster);
+    for (position, place) in places {
+        ledger.add_place(position, place);
+    }
+    Ok(Loaded::Ledger(ledger))
+}

@@ -1,0 +1,364 @@
+//! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::backup;
+use super::digest::digest;
+use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
+use super::plan::{FilePlan, StatePlan};
+use super::prepare::{PrepareError, Prepared};
+use super::record::{RecordFile, RenderRecord};
+use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::{PrintLine, elsewhere};
+use crate::client::Client;
+
+/// One attempt.
+pub(super) struct Attempt {
+    pub(super) plan: Arc<StatePlan>,
+    pub(super) client: Arc<Client>,
+    pub(super) file: Arc<RecordFile>,
+    /// The previous result. [`Attempt::run`] updates it.
+    pub(super) record: RenderRecord,
+    /// Variables for each command.
+    pub(super) context: Vec<(&'static str, String)>,
+    pub(super) stage: watch::Receiver<Stage>,
+    pub(super) print: PrintLine,
+    /// A line for each file that was replaced, whether the command succeeded or not.
+    pub(super) written: Vec<String>,
+}
+
+/// A state whose new files are written and checked.
+pub(super) struct Change {
+    index: u64,
+    /// The digests of the listing, and of each file.
+    tree: String,
+    digests: BTreeMap<PathBuf, String>,
+    is_partial: bool,
+    /// Whether the keys of a hook without templates have changed.
+    by_tree: bool,
+    new: Vec<NewFile>,
+    /// A line for each file whose content changes.
+    lines: Vec<String>,
+    /// Whether the command runs even if nothing differs.
+    pub(super) is_forced: bool,
+}
+
+impl Change {
+    pub(super) fn needs_command(&self) -> bool {
+        self.is_forced || self.by_tree || !self.lines.is_empty()
+    }
+}
+
+/// The failure of an attempt.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ApplyError {
+    #[error("{0}")]
+    Prepare(Arc<PrepareError>),
+    #[error("{0}")]
+    Write(WriteError),
+    /// The hook may not have found the keys that are meant, for this reason.
+    #[error("nothing was changed: {0}")]
+    Held(String),
+    /// The state file cannot be written.
+    #[error("cannot write the state file: {0}")]
+    Record(std::io::Error),
+    /// The check of a file, by its path, refused the new one.
+    #[error("the check of the new {0} {1}; no file was replaced")]
+    Check(String, Outcome),
+    /// The command, by its name.
+    #[error("{0} {1}")]
+    Command(String, Outcome),
+    /// The time in which `verify` did not pass, and its last result.
+    #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
+    Verify(Duration, Outcome),
+    /// The hook was stopped before the files had passed.
+    #[error("stopped before the files had passed; going on at the next start")]
+    Interrupted,
+    /// The thread that writes the files panicked.
+    #[error("cannot write the files: {0}")]
+    Lost(String),
+}
+
+impl ApplyError {
+    /// The error in a few words, for a status line.
+    pub(super) fn summary(&self) -> String {
+        match self {
+            Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
+            Self::Prepare(_) => String::from("template not rendered"),
+            Self::Write(error) => format!("file not written: {error}"),
+            Self::Record(_) | Self::Lost(_) => String::from("file not written"),
+            Self::Held(_) => String::from("files kept, because keys are missing"),
+            Self::Check(_, outcome) => format!("check: {}", outcome.summary()),
+            Self::Command(_, outcome) => outcome.summary(),
+            Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
+            Self::Interrupted => String::from("interrupted"),
+        }
+    }
+
+    /// Whether a command was terminated because the process is stopping.
+    pub(super) fn is_shutdown(&self) -> bool {
+        matches!(
+            self,
+            Self::Check(_, Outcome::Stopped)
+                | Self::Command(_, Outcome::Stopped)
+                | Self::Interrupted
+        )
+    }
+
+    /// The exit code for a hook that it stops.
+    pub(super) fn code(&self) -> u8 {
+        match self {
+            Self::Check(_, outcome) | Self::Command(_, outcome) | Self::Verify(_, outcome) => {
+                outcome.code()
+            }
+            Self::Prepare(_)
+            | Self::Write(_)
+            | Self::Held(_)
+            | Self::Record(_)
+            | Self::Interrupted
+            | Self::Lost(_) => 1,
+        }
+    }
+}
+
+impl Attempt {
+    /// Replaces the files and runs the command; does nothing if no byte of a file has changed. Returns whether the command has run.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`]. If a template, a check or a write failed, all files are as before; if the command failed, it
+    /// stays pending in the record.
+    pub(super) async fn run(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
+        let mut change = self.write_and_check(prepared).await?;
+        self.replace(&mut change).await?;
+        let has_run = self.record.is_command_pending && !self.plan.spec.words.is_empty();
+        if has_run {
+            self.run_command().await?;
+        }
+        self.finish(change).await?;
+        Ok(has_run)
+    }
+
+    /// Writes the new files beside the old ones, and checks them.
+    pub(super) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        let Prepared {
+            index,
+            tree,
+            files,
+            is_missing,
+            is_partial,
+            ..
+        } = prepared;
+        let files = files.map_err(ApplyError::Prepare)?;
+        let by_tree = files.is_empty() && tree != self.record.tree;
+        let digests = files.iter().map(|file| {
+            let content = digest([file.content.as_bytes()]);
+            (file.dest.clone(), content)
+        });
+        let digests: BTreeMap<_, _> = digests.collect();
+        let plan = Arc::clone(&self.plan);
+        let differing = in_thread(move || write_new(&plan, files)).await?;
+        let Differing { files, new } = differing;
+        let changed = files
+            .iter()
+            .filter(|(_, difference)| *difference == Difference::Content);
+        let changed: Vec<&Path> = changed.map(|(file, _)| &*file.dest).collect();
+        if is_partial && self.record.was_whole && (by_tree || !changed.is_empty()) {
+            return Err(ApplyError::Held(format!(
+                "the user may read only a part of the keys that the hook last acted on; grant the permission again, or, to go \
+                 on with that part, remove {} and restart the hook",
+                self.plan.state.display()
+            )));
+        }
+        if is_missing {
+            self.protect_foreign(&changed).await?;
+        }
+        self.check(&new).await?;
+        let lines = changed.iter().map(|dest| {
+            let path = dest.display();
+            if self.record.files.get(*dest) == digests.get(*dest) {
+                format!("{path} was changed or removed by another program; restored")
+            } else {
+                format!("wrote {path} for index {index}")
+            }
+        });
+        Ok(Change {
+            lines: lines.collect(),
+            index,
+            tree,
+            is_forced: false,
+            is_partial,
+            by_tree,
+            digests,
+            new,
+        })
+    }
+
+    /// Renames the new files over the old ones.
+    pub(super) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+        let mut new = std::mem::take(&mut change.new);
+        self.select_backups(&mut new);
+        self.record.is_command_pending |= change.needs_command();
+        if change.is_forced || !change.lines.is_empty() {
+            // A process that ends before the command has succeeded runs it at its next start.
+            self.save().await?;
+        }
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || {
+            // Another program may have removed the old file during the checks.
+            for file in new
+                .iter()
+                .filter(|file| file.is_backed_up && file.old.symlink_metadata().is_ok())
+            {
+                backup::save(&plan, &file.dest, &file.old).map_err(|error| file.error(error))?;
+            }
+            replace_all(&new)
+        })
+        .await?;
+        self.written = std::mem::take(&mut change.lines);
+        self.record.files = std::mem::take(&mut change.digests);
+        Ok(())
+    }
+
+    /// Records that the host has the state.
+    pub(super) async fn finish(&mut self, change: Change) -> Result<(), ApplyError> {
+        let cluster = self
+            .context
+            .iter()
+            .find(|(name, _)| *name == "ETCD_CLUSTER_ID");
+        self.record.cluster = cluster
+            .map(|(_, id)| id.clone())
+            .filter(|id| !id.is_empty());
+        (self.record.index, self.record.tree) = (change.index, change.tree);
+        (self.record.is_command_pending, self.record.was_whole) = (false, !change.is_partial);
+        self.record.working.clear();
+        self.save().await
+    }
+
+    /// Keeps each backup whose file was replaced since the command last succeeded.
+    fn select_backups(&mut self, new: &mut [NewFile]) {
+        if self.record.is_command_pending && self.record.working.is_empty() {
+            // An earlier release has saved this record, just before it replaced the files.
+            for FilePlan { dest, .. } in &self.plan.files {
+                let before = self.record.files.get(dest).cloned();
+                let before = before.unwrap_or_else(|| String::from("unknown"));
+                self.record.working.insert(dest.clone(), before);
+            }
+        }
+        for file in new {
+            let found = file
+                .old_digest
+                .clone()
+                .unwrap_or_else(|| String::from("none"));
+            let working = self.record.working.entry(file.dest.clone());
+            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
+        }
+    }
+
+    /// Fails if a hook without keys would replace a file that it has not written, while keys that it may have meant exist.
+    async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+        let is_foreign = |dest: &&&Path| {
+            !self.record.files.contains_key(**dest)
+                && dest.metadata().is_ok_and(|found| found.len() > 0)
+        };
+        let Some(dest) = changed.iter().find(is_foreign) else {
+            return Ok(());
+        };
+        let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(warning)) => warning,
+            Err(error) => {
+                format!("the hook has no keys, and cannot look into the other keyspace ({error})")
+            }
+        };
+        Err(ApplyError::Held(format!(
+            "{reason}; to render {} without keys, remove it",
+            dest.display()
+        )))
+    }
+
+    /// Check the new files with another content.
+    async fn check(&self, new: &[NewFile]) -> Result<(), ApplyError> {
+        for file in new {
+            let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
+            let Some(FilePlan {
+                check: Some(check),
+                check_dir,
+                ..
+            }) = plan
+            else {
+                continue;
+            };
+            let failed = |error| ApplyError::Write(file.error(error));
+            let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
+            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
+            let outcome = self.execute(spec).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
+            }
+            file.end_check(checked).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run_command(&self) -> Result<(), ApplyError> {
+        let spec = &self.plan.spec;
+        let outcome = self.execute(Arc::clone(spec)).await;
+        if outcome.is_success() {
+            return Ok(());
+        }
+        Err(ApplyError::Command(spec.name(), outcome))
+    }
+
+    pub(super) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
+        let input = Input {
+            context: self.context.clone(),
+            ..Input::default()
+        };
+        command::run(spec, input, self.stage.clone()).await
+    }
+
+    pub(super) async fn save(&self) -> Result<(), ApplyError> {
+        let (file, record) = (Arc::clone(&self.file), self.record.clone());
+        let saving = tokio::task::spawn_blocking(move || file.save(&record));
+        match saving.await {
+            Ok(saved) => saved.map_err(ApplyError::Record),
+            Err(error) => Err(ApplyError::Lost(error.to_string())),
+        }
+    }
+}
+
+/// The files that differ, and a new file for each.
+#[derive(Default)]
+struct Differing {
+    files: Vec<(Rendered, Difference)>,
+    new: Vec<NewFile>,
+}
+
+fn write_new(plan: &StatePlan, files: Vec<Rendered>) -> Result<Differing, WriteError> {
+    plan.create_directories()?;
+    let mut differing = Differing::default();
+    for file in files {
+        if let Some(difference) = file.difference()? {
+            differing.new.push(file.write_new()?);
+            differing.files.push((file, difference));
+        }
+    }
+    Ok(differing)
+}
+
+/// Do work that blocks on the disk.
+pub(super) async fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
+) -> Result<T, ApplyError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done.map_err(ApplyError::Write),
+        Err(error) => Err(ApplyError::Lost(error.to_string())),
+    }
+}

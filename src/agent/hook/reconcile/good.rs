@@ -1,0 +1,271 @@
+//! The last good files of a hook with `on-failure: rollback`: one JSON file, `NAME.good`, beside its state file.
+//!
+//! The backups do not serve: they may have the changes of other programs, and are not replaced as a set.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::backup;
+use super::digest::digest;
+use super::output::{self, NEW, WriteError};
+use super::plan::StatePlan;
+use super::record::RenderRecord;
+use super::text::TEXT_BYTES_MAX;
+use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
+use crate::host::extended_attributes::ExtendedAttributes;
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+/// The files of a hook at one time, by path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileSet {
+    format: u32,
+    files: BTreeMap<PathBuf, Entry>,
+}
+
+/// A directory entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Entry {
+    Absent,
+    Link(PathBuf),
+    File {
+        base64: String,
+        mode: u32,
+        user: u32,
+        group: u32,
+        /// None from 0.2.0, which also ignores it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        extended: Option<StoredAttributes>,
+    },
+}
+
+/// The stored form of [`ExtendedAttributes`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredAttributes {
+    values: BTreeMap<String, Vec<u8>>,
+    flags: u32,
+}
+
+impl FileSet {
+    /// Reads the files of a hook as they are.
+    pub(super) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
+        let mut set = Self::default();
+        set.complete(plan, &RenderRecord::default())?;
+        Ok(set)
+    }
+
+    /// Reads the last good files. Where the hook has kept none yet, the present file counts as good.
+    pub(super) fn load(plan: &StatePlan, record: &RenderRecord) -> Result<Self, WriteError> {
+        let path = plan.good_path();
+        let mut set = match fs::read(&path) {
+            Ok(bytes) => Self::parse(&bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+        .map_err(|error| WriteError::reading(&path, error))?;
+        set.files
+            .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
+        set.complete(plan, record)?;
+        Ok(set)
+    }
+
+    fn parse(bytes: &[u8]) -> io::Result<Self> {
+        let set = serde_json::from_slice::<Self>(bytes).ok();
+        set.filter(|set| set.format == FORMAT).ok_or_else(|| {
+            io::Error::other(
+                "it is damaged or of a later release; remove it to take the present files as the last good ones",
+            )
+        })
+    }
+
+    /// Makes these the last good files, durably.
+    pub(super) fn save(&self, plan: &StatePlan) -> Result<(), WriteError> {
+        let path = plan.good_path();
+        let write = || {
+            let bytes = serde_json::to_vec(self)?;
+            if fs::read(&path).is_ok_and(|found| found == bytes) {
+                return Ok(());
+            }
+            atomic_file::write(&path, &bytes, atomic_file::PRIVATE).map(drop)
+        };
+        write().map_err(|error| WriteError::new(&path, error))
+    }
+
+    /// Adds the files that it lacks, as they are. For one whose command has yet to succeed, it takes the backup.
+    fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
+        self.format = FORMAT;
+        for file in &plan.files {
+            if let Some(good) = self.files.get_mut(&file.dest) {
+                // A rollback must not undo a `chmod` or `setfacl` since the file has passed.
+                if !record.is_command_pending
+                    && let Ok(found) = Entry::read(&file.dest)
+                    && found.has_content_of(good)
+                {
+                    *good = found;
+                }
+                continue;
+            }
+            let mut entry = Entry::read(&file.dest)?;
+            let working = record.working.get(&file.dest);
+            if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
+                let backup = backup::locate(plan, &file.dest);
+                entry = backup.map_or(Ok(entry), |path| Entry::read(&path))?;
+            }
+            self.files.insert(file.dest.clone(), entry);
+        }
+        Ok(())
+    }
+
+    /// Returns whether none of its files exists.
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.values().all(|entry| *entry == Entry::Absent)
+    }
+
+    /// Returns whether its files have these digests, by path.
+    pub(super) fn has_digests(&self, digests: &BTreeMap<PathBuf, String>) -> bool {
+        let mut files = self.files.iter();
+        files.all(|(dest, entry)| digests.get(dest).is_some_and(|digest| entry.has(digest)))
+    }
+
+    /// Returns whether each of its files has the same content in `other`.
+    pub(super) fn is_within(&self, other: &Self) -> bool {
+        self.files.iter().all(|(dest, entry)| {
+            let found = other.files.get(dest);
+            found.is_some_and(|found| found.has_content_of(entry))
+        })
+    }
+
+    /// Puts its files in place, durably. A failure does not keep the other files from being restored.
+    pub(super) fn restore(&self) -> Result<(), WriteError> {
+        let results = self.files.iter().map(|(dest, entry)| {
+            if Entry::read(dest).is_ok_and(|found| found == *entry) {
+                return Ok(());
+            }
+            entry
+                .write(dest)
+                .map_err(|error| WriteError::new(dest, error))
+        });
+        results.collect::<Vec<_>>().into_iter().collect()
+    }
+}
+
+impl Entry {
+    fn read(dest: &Path) -> Result<Self, WriteError> {
+        match Self::try_read(dest) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::Absent),
+            read => read.map_err(|error| WriteError::reading(dest, error)),
+        }
+    }
+
+    fn try_read(dest: &Path) -> io::Result<Self> {
+        let path = output::open(dest)?.ok_or(ErrorKind::NotFound)?;
+        let found = fs::symlink_metadata(&*path)?;
+        if found.is_symlink() {
+            return fs::read_link(&*path).map(Self::Link);
+        }
+        if found.len() > TEXT_BYTES_MAX as u64 {
+            return Err(io::Error::other(
+                "it is too large to keep for a rollback; move it away",
+            ));
+        }
+        Ok(Self::File {
+            base64: STANDARD.encode(output::read_file(&path)?),
+            mode: found.mode() & MODE_BITS,
+            user: found.uid(),
+            group: found.gid(),
+            extended: output::read_extended(&path)?
+                .map(|ExtendedAttributes { values, flags }| StoredAttributes { values, flags }),
+        })
+    }
+
+    fn write(&self, dest: &Path) -> io::Result<()> {
+        let path = output::open(dest)?.ok_or_else(|| output::missing_directory(dest))?;
+        let new = atomic_file::reserve(output::to_temporary(&path, NEW))?;
+        match self {
+            Self::Absent => atomic_file::remove_if_exists(&path)?,
+            Self::Link(target) => {
+                symlink(target, &new)?;
+                fs::rename(&new, &*path)?;
+            }
+            Self::File {
+                base64,
+                mode,
+                user,
+                group,
+                extended,
+            } => {
+                let content = STANDARD
+                    .decode(base64.as_bytes())
+                    .map_err(io::Error::other)?;
+                let (user, group) = (Some(*user), Some(*group));
+                let attributes = Attributes {
+                    mode: *mode,
+                    owner: Owner { user, group },
+                    chown: Chown::IfPermitted,
+                };
+                let extended = match extended.clone() {
+                    None => output::read_extended(&path)?,
+                    Some(StoredAttributes { values, flags }) => {
+                        Some(ExtendedAttributes { values, flags })
+                    }
+                };
+                atomic_file::create_with(&new, &content[..], attributes, extended.as_ref())?;
+                output::install(&new, &path)?;
+            }
+        }
+        atomic_file::sync_directory_of(&path)
+    }
+
+    /// Returns whether it is a file with this digest.
+    fn has(&self, expected: &str) -> bool {
+        let Self::File { base64, .. } = self else {
+            return false;
+        };
+        let content = STANDARD.decode(base64.as_bytes());
+        content.is_ok_and(|content| digest([&content[..]]) == expected)
+    }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::File { base64: one, .. }, Self::File { base64: other, .. }) => one == other,
+            _ => self == other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extended_attributes_are_written_as_they_are_read() {
+        let fixture = include_str!("../../../../tests/data/hook-state/extended.good");
+        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        assert_eq!(
+            serde_json::to_string(&set).expect("JSON"),
+            fixture.trim_end()
+        );
+    }
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../tests/data/hook-state/app.good");
+        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        let entries: Vec<_> = set.files.values().collect();
+        assert!(entries[0].has(&digest([b"PORT=80\n".as_slice()])));
+        let link = Entry::Link(PathBuf::from("../run/app.env"));
+        assert_eq!(entries[1..], [&link, &Entry::Absent]);
+        let written = serde_json::to_string(&set).expect("JSON");
+        assert_eq!(written, fixture.trim_end());
+        assert!(FileSet::parse(fixture.replace(":1,", ":2,").as_bytes()).is_err());
+    }
+}

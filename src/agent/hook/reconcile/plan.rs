@@ -1,0 +1,251 @@
+//! The plan of a hook by state: its file, with users and paths resolved.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::digest::digest;
+use super::output::{self, Signature, WriteError};
+use super::render::Variables;
+use super::schedule::Wait;
+use crate::agent::hook::command::CommandSpec;
+use crate::agent::hook::hold::ACCEPT;
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::template::{Check, Template, TemplateText};
+use crate::agent::hook::subject::Subject;
+use crate::agent::hook::user::{self, UserError};
+use crate::agent::rollout::Options;
+use crate::host::atomic_file::Owner;
+
+/// The extension of the empty file by which `hook retry` asks for another try.
+pub(super) const RETRY: &str = "retry";
+
+/// One hook by state.
+#[derive(Clone, Debug)]
+pub(crate) struct StatePlan {
+    pub(crate) name: String,
+    pub(crate) subject: Subject,
+    pub(super) wait: Wait,
+    pub(super) files: Vec<FilePlan>,
+    /// Its command; without one its `words` are empty. A check runs with the same user, environment and timeout.
+    pub(crate) spec: Arc<CommandSpec>,
+    /// The command that must pass after `spec`.
+    pub(crate) verify: Option<CommandSpec>,
+    /// Whether a failure ends the hook.
+    pub(super) stops: bool,
+    /// Whether a failure restores the last good files.
+    pub(super) rolls_back: bool,
+    /// The number of hosts that may change at a time; none without `rollout`.
+    pub(super) at_once: Option<u32>,
+    /// The directory of its file.
+    pub(super) directory: PathBuf,
+    pub(super) state: PathBuf,
+    /// The variables for `env()`.
+    pub(super) variables: Variables,
+}
+
+/// One file that is rendered.
+#[derive(Clone, Debug)]
+pub(super) struct FilePlan {
+    pub(super) text: TemplateText,
+    pub(super) dest: PathBuf,
+    pub(super) mode: Option<u32>,
+    pub(super) owner: Owner,
+    pub(super) check: Option<Check>,
+    pub(super) check_dir: Option<PathBuf>,
+    creates_dirs: bool,
+}
+
+impl StatePlan {
+    /// The plan of a hook. Relative paths of templates are below `directory`, and `state` is its state file.
+    ///
+    /// # Errors
+    ///
+    /// [`UserError`] if the user of the command, or the owner of a file, does not exist on this host.
+    pub(in crate::agent::hook) fn new(
+        name: &str,
+        hook: &Hook,
+        spec: CommandSpec,
+        directory: &Path,
+        state: PathBuf,
+    ) -> Result<Self, UserError> {
+        let files = hook
+            .templates
+            .iter()
+            .map(|template| FilePlan::new(template, directory));
+        let mut variables: BTreeMap<String, String> = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .collect();
+        variables.extend(hook.environment.iter().cloned());
+        Ok(Self {
+            name: String::from(name),
+            subject: hook.subject(),
+            wait: hook.wait,
+            files: files.collect::<Result<_, _>>()?,
+            verify: hook.verify.as_ref().map(|words| CommandSpec {
+                words: words.iter().map(OsString::from).collect(),
+                ..spec.clone()
+            }),
+            spec: Arc::new(spec),
+            stops: hook.stops,
+            rolls_back: hook.rolls_back,
+            at_once: hook.at_once,
+            directory: directory.to_owned(),
+            state,
+            variables: Arc::new(variables),
+        })
+    }
+
+    /// Whether it renders files.
+    pub(crate) fn has_templates(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// Returns whether it has `verify`, `on-failure: rollback` or `rollout`.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.verify.is_some() || self.rolls_back || self.at_once.is_some()
+    }
+
+    /// Returns the settings that the decisions of a guarded hook depend on.
+    pub(super) fn options(&self) -> Options {
+        Options {
+            at_once: self.at_once,
+            recursive: self.subject.recursive,
+        }
+    }
+
+    /// Returns the signature of the files it writes.
+    pub(super) fn signature_of_files(&self) -> Signature {
+        let mut signature = self.signature();
+        signature.truncate(self.files.len());
+        signature
+    }
+
+    /// Returns the path of the last good files.
+    pub(super) fn good_path(&self) -> PathBuf {
+        self.state.with_extension("good")
+    }
+
+    /// Returns the path of the file by which `hook retry` asks for another try.
+    pub(super) fn retry_path(&self) -> PathBuf {
+        self.state.with_extension(RETRY)
+    }
+
+    /// Returns the digest of a try: of the rendered files, by their digest, and of the settings that decide whether they pass.
+    pub(super) fn digest_try(&self, rendered: &str) -> String {
+        let mut parts = vec![rendered.as_bytes().to_vec()];
+        for spec in [&*self.spec].into_iter().chain(&self.verify) {
+            let words = spec.words.iter();
+            parts.extend(words.map(|word| word.as_encoded_bytes().to_vec()));
+        }
+        let variables = self.spec.environment.iter();
+        let files = self.files.iter().map(|file| {
+            let ids = [file.mode, file.owner.user, file.owner.group];
+            format!(
+                "{} {:?}",
+                file.dest.display(),
+                ids.map(|id| id.unwrap_or(u32::MAX))
+            )
+        });
+        let settings = variables
+            .map(|(name, value)| format!("{name}={value}"))
+            .chain(files)
+            .chain(self.spec.user.iter().map(|user| user.name.clone()))
+            .chain(self.spec.timeout.map(|limit| limit.as_millis().to_string()));
+        parts.extend(settings.map(String::into_bytes));
+        digest(parts.iter().map(Vec::as_slice))
+    }
+
+    /// The command that checks a new file.
+    pub(super) fn check_spec(&self, check: &Check, path: &Path) -> CommandSpec {
+        let words = check.command(&path.to_string_lossy());
+        CommandSpec {
+            words: words.into_iter().map(OsString::from).collect(),
+            ..CommandSpec::clone(&self.spec)
+        }
+    }
+
+    /// Returns the signature of the files it writes, followed by that of its templates and of the operator's requests.
+    pub(super) fn signature(&self) -> Signature {
+        let templates = self.files.iter().filter_map(|file| match &file.text {
+            // Unlike a `dest`, a template is read through symbolic links.
+            TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
+            TemplateText::Inline(_) => None,
+        });
+        let written = self.files.iter().map(|file| file.dest.clone());
+        let retry = self.rolls_back.then(|| self.retry_path());
+        let requests = retry.into_iter().chain([self.state.with_extension(ACCEPT)]);
+        output::signature(&written.chain(templates).chain(requests).collect::<Vec<_>>())
+    }
+
+    /// Returns the files it writes, with symbolic links to their directories resolved.
+    pub(crate) fn resolved_dests(&self) -> Vec<PathBuf> {
+        let resolve =
+            |dest: &Path| Some(dest.parent()?.canonicalize().ok()?.join(dest.file_name()?));
+        self.files
+            .iter()
+            .map(|file| resolve(&file.dest).unwrap_or_else(|| file.dest.components().collect()))
+            .collect()
+    }
+
+    /// Creates the missing directories of the templates with `create-dirs`.
+    pub(super) fn create_directories(&self) -> Result<(), WriteError> {
+        let files = self.files.iter().filter(|file| file.creates_dirs);
+        files
+            .flat_map(FilePlan::list_places)
+            .try_for_each(|place| output::create_directory_of(&place))
+    }
+
+    /// Returns warnings about what is valid, but will probably not work.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for file @ FilePlan { dest, check, .. } in &self.files {
+            for place in file.list_places().filter(|_| !file.creates_dirs) {
+                if place.parent().is_some_and(|directory| !directory.is_dir()) {
+                    warnings.push(output::missing_directory(&place).to_string());
+                }
+            }
+            let names_new =
+                |check: &Check| check.command(output::NEW).concat().contains(output::NEW);
+            if !check.as_ref().is_none_or(names_new) {
+                warnings.push(format!(
+                    "the check of {} has no {{{{path}}}}, so it probably tests the old file and not the new one",
+                    dest.display()
+                ));
+            }
+        }
+        warnings
+    }
+}
+
+impl FilePlan {
+    fn new(template: &Template, directory: &Path) -> Result<Self, UserError> {
+        let owner = template
+            .owner
+            .as_deref()
+            .map(user::find_owner)
+            .transpose()?;
+        Ok(Self {
+            text: match &template.text {
+                TemplateText::File(path) => TemplateText::File(directory.join(path)),
+                inline @ TemplateText::Inline(_) => inline.clone(),
+            },
+            dest: template.dest.clone(),
+            mode: template.mode,
+            owner: owner.unwrap_or_default(),
+            check: template.check.clone(),
+            check_dir: template.check_dir.clone(),
+            creates_dirs: template.creates_dirs,
+        })
+    }
+
+    /// Returns a path in each directory that it needs.
+    fn list_places(&self) -> impl Iterator<Item = PathBuf> {
+        let checked = self
+            .check_dir
+            .iter()
+            .map(|directory| directory.join(output::NEW));
+        checked.chain([self.dest.clone()])
+    }
+}

@@ -1,0 +1,282 @@
+//! The directory of hooks: which files it has, and whether they are safe to run.
+//!
+//! A hook may run commands as root, so write access to a hook is root access. The directory and each file
+//! must belong to root and be writable by no other user, and so must all directories above: who can rename one of them
+//! can replace the hooks. A user other than root may have hooks too.
+
+use std::fmt;
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::geteuid;
+
+use super::file::{self, Hook, Problem};
+use crate::agent::hook::PrintLine;
+use crate::user_file;
+
+/// The extension of a hook's file.
+const EXTENSION: &str = ".yaml";
+
+/// The write permissions of others than the owner.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+
+/// In a directory with this bit, such as `/tmp`, only the owner of an entry can rename it.
+const STICKY: u32 = 0o1000;
+
+/// The hooks in a directory, valid and invalid ones.
+pub(crate) struct HookDirectory {
+    path: PathBuf,
+    names: Vec<String>,
+}
+
+/// An unusable hook file or directory. Displayed as one line per problem: path, line, problem.
+#[derive(Debug)]
+pub(crate) struct HookError {
+    path: PathBuf,
+    cause: Cause,
+}
+
+/// The cause of a [`HookError`].
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error("cannot read it: {0}")]
+    Unreadable(io::Error),
+    #[error("not a regular file")]
+    NotRegular,
+    /// It belongs to this user.
+    #[error("owned by user {0} (must be owned by {allowed})", allowed = if geteuid().is_root() { "root" } else { "root or you" })]
+    Owner(u32),
+    /// It has this mode.
+    #[error("writable by other users, mode {0:04o} (must be writable by its owner only)")]
+    Mode(u32),
+    #[error("not a valid hook")]
+    Content(Vec<Problem>),
+}
+
+impl fmt::Display for HookError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = self.path.display();
+        let Cause::Content(problems) = &self.cause else {
+            return write!(f, "{path}: error: {}", self.cause);
+        };
+        for (index, problem) in problems.iter().enumerate() {
+            let newline = if index == 0 { "" } else { "\n" };
+            let line = problem.line.map(|line| format!("{line}:"));
+            let line = line.unwrap_or_default();
+            write!(f, "{newline}{path}:{line} error: {problem}")?;
+        }
+        Ok(())
+    }
+}
+
+impl HookDirectory {
+    /// Read the names of the hooks. Files without the extension `.yaml` and hidden files are ignored.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be read; it or a directory above belongs to a user other than root and the caller, or is
+    /// writable by other users.
+    pub(crate) fn open(path: &Path) -> Result<Self, HookError> {
+        check_parents(path)?;
+        let names = read_names(path).map_err(|cause| HookError {
+            path: path.to_owned(),
+            cause,
+        })?;
+        let path = path.to_owned();
+        Ok(Self { path, names })
+    }
+
+    /// The path of the directory.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether a directory has a file of a hook of this name, valid or not.
+    pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
+        directory.join(format!("{name}{EXTENSION}")).exists()
+    }
+
+    /// Returns metadata that changes whenever a hook's file in this directory is added, changed, replaced or removed.
+    pub(crate) fn signature(directory: &Path) -> Vec<String> {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        let mut files: Vec<String> = entries
+            .filter_map(|entry| {
+                let name = entry.file_name();
+                let name = name
+                    .to_str()
+                    .filter(|name| name.ends_with(EXTENSION) || is_misnamed(name))?;
+                let found = std::fs::metadata(entry.path()).ok()?;
+                let (id, changed) = (found.ino(), (found.ctime(), found.ctime_nsec()));
+                Some(format!("{name} {id} {changed:?} {}", found.len()))
+            })
+            .collect();
+        files.sort();
+        files
+    }
+
+    /// Names the files that look like hooks, but are not read.
+    pub(crate) fn warn_of_misnamed(directory: &Path, print: PrintLine) {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_name().to_str().is_some_and(is_misnamed) {
+                let path = entry.path();
+                print(
+                    None,
+                    &format!(
+                        "warning: {} is not read as a hook: the name must end in {EXTENSION}",
+                        path.display()
+                    ),
+                );
+            }
+        }
+    }
+
+    /// The names of all hooks, sorted.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// Read and check one hook.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, is not a regular file, is longer than 1 MiB, is not UTF-8, belongs to a user
+    /// other than root and the caller, is writable by other users, or has content with [`Problem`]s.
+    pub(crate) fn read(&self, name: &str) -> Result<Hook, HookError> {
+        let path = self.path.join(format!("{name}{EXTENSION}"));
+        let hook = read_text(&path).and_then(|text| file::parse(&text).map_err(Cause::Content));
+        hook.map_err(|cause| HookError { path, cause })
+    }
+}
+
+fn is_misnamed(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    !name.starts_with('.')
+        && !name.ends_with(EXTENSION)
+        && (lower.ends_with(".yml") || lower.ends_with(EXTENSION))
+}
+
+/// Check all directories above `path`: as it is written, and with its symbolic links resolved.
+fn check_parents(path: &Path) -> Result<(), HookError> {
+    let fail = |path: &Path, cause| HookError {
+        path: path.to_owned(),
+        cause,
+    };
+    let unreadable = |error| fail(path, Cause::Unreadable(error));
+    let written = std::path::absolute(path).map_err(unreadable)?;
+    let resolved = path.canonicalize().map_err(unreadable)?;
+    for above in written
+        .ancestors()
+        .skip(1)
+        .chain(resolved.ancestors().skip(1))
+    {
+        let found =
+            std::fs::metadata(above).map_err(|error| fail(above, Cause::Unreadable(error)))?;
+        if found.mode() & STICKY == 0 || !is_trusted(found.uid()) {
+            check_owner_and_mode(&found).map_err(|cause| fail(above, cause))?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether it is the id of root, or of the user of this process.
+fn is_trusted(user: u32) -> bool {
+    user == 0 || user == geteuid().as_raw()
+}
+
+/// Read a file that hooks trust, such as a template, with the same checks as a hook's file.
+///
+/// # Errors
+///
+/// As for [`HookDirectory::read`], except for the content.
+pub(crate) fn read_safe_text(path: &Path) -> Result<String, HookError> {
+    check_parents(path)?;
+    read_text(path).map_err(|cause| HookError {
+        path: path.to_owned(),
+        cause,
+    })
+}
+
+fn read_names(path: &Path) -> Result<Vec<String>, Cause> {
+    check_owner_and_mode(&std::fs::metadata(path).map_err(Cause::Unreadable)?)?;
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(path).map_err(Cause::Unreadable)? {
+        let name = entry.map_err(Cause::Unreadable)?.file_name();
+        let name = name.to_string_lossy();
+        if let Some(name) = name.strip_suffix(EXTENSION)
+            && !name.is_empty()
+            && !name.starts_with('.')
+        {
+            names.push(name.to_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+fn read_text(path: &Path) -> Result<String, Cause> {
+    // Opening a named pipe would block.
+    let kind = std::fs::metadata(path).map_err(Cause::Unreadable)?;
+    if !kind.is_file() {
+        return Err(Cause::NotRegular);
+    }
+    let file = File::open(path).map_err(Cause::Unreadable)?;
+    check_owner_and_mode(&file.metadata().map_err(Cause::Unreadable)?)?;
+    // Line ends are kept: those of a template are part of the file it renders.
+    let bytes = user_file::read_bytes_from(file, user_file::SIZE_MAX);
+    bytes.and_then(user_file::decode).map_err(Cause::Unreadable)
+}
+
+fn check_owner_and_mode(metadata: &Metadata) -> Result<(), Cause> {
+    let owner = metadata.uid();
+    let mode = metadata.mode();
+    if !is_trusted(owner) {
+        return Err(Cause::Owner(owner));
+    }
+    if mode & WRITABLE_BY_OTHERS != 0 {
+        return Err(Cause::Mode(mode & 0o7777));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn nobody_else_can_replace_the_directory() {
+        let scratch = tempfile::tempdir().expect("a directory");
+        let (above, directory) = (
+            scratch.path().join("etc"),
+            scratch.path().join("etc/hooks.d"),
+        );
+        fs::create_dir_all(&directory).expect("a directory");
+        let allow =
+            |mode| fs::set_permissions(&above, Permissions::from_mode(mode)).expect("changed");
+        let problem = |path: &Path| {
+            HookDirectory::open(path)
+                .err()
+                .map(|error| error.to_string())
+        };
+        allow(0o755);
+        assert_eq!(problem(&directory), None);
+        allow(0o775);
+        let text = problem(&directory).expect("anyone of the group can rename it");
+        assert!(
+            text.starts_with(&format!(
+                "{}: error: writable by other users",
+                above.display()
+            )),
+            "{text}"
+        );
+        // By another path as well.
+        symlink(&directory, scratch.path().join("link")).expect("a link");
+        assert!(problem(&scratch.path().join("link")).is_some());
+        allow(0o1777);
+        assert_eq!(problem(&directory), None);
+    }
+}

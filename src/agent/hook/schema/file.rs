@@ -1,0 +1,370 @@
+//! The schema of a hook's file: YAML in, a checked [`Hook`] or all [`Problem`]s out. Pure.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::field::{self, Expected, OnFailure, Reader};
+use super::keys::HookKind::{self, Any, Events, State};
+use super::keys::{HOOK_KEYS, names};
+use super::template::{self, Template};
+use crate::agent::hook::reconcile::Wait;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::config::nearest::nearest;
+use crate::user_file::BOM;
+use crate::yaml::node::{Node, Value};
+use crate::yaml::read::read_first;
+
+/// The number of unknown keys that are reported.
+const UNKNOWN_KEYS_MAX: usize = 20;
+
+/// A hook as its file describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hook {
+    pub(crate) api: Api,
+    /// The key to watch, without a trailing slash. A v2 key has a leading one.
+    pub(crate) key: String,
+    pub(crate) recursive: bool,
+    /// The command and its arguments; empty only with templates.
+    pub(crate) words: Vec<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) environment: Vec<(String, String)>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) debounce: Duration,
+    pub(crate) initial: bool,
+    pub(crate) json: bool,
+    pub(crate) retries: u32,
+    /// Whether a command that fails for the last time ends the watch.
+    pub(crate) stops: bool,
+    /// Whether a failure restores the last good files; only with templates.
+    pub(crate) rolls_back: bool,
+    /// The command that must pass after `words`.
+    pub(crate) verify: Option<Vec<String>>,
+    /// The number of hosts that may change at a time; none without `rollout`.
+    pub(crate) at_once: Option<u32>,
+    /// At least 1.
+    pub(crate) concurrency: u16,
+    pub(crate) templates: Vec<Template>,
+    /// Whether the command runs once for all changes together.
+    pub(crate) once: bool,
+    pub(crate) wait: Wait,
+    /// What is valid in its file, but probably not meant.
+    pub(crate) warnings: Vec<&'static str>,
+}
+
+impl Hook {
+    /// Whether it acts on the state of the keys, and not on each change.
+    pub(crate) fn is_by_state(&self) -> bool {
+        self.once || !self.templates.is_empty()
+    }
+
+    /// Returns the keys that it watches.
+    pub(crate) fn subject(&self) -> Subject {
+        Subject {
+            api: self.api,
+            key: self.key.clone(),
+            recursive: self.recursive,
+        }
+    }
+
+    /// The files it writes and the command on one line, for a table.
+    pub(crate) fn command_line(&self) -> String {
+        let files = self
+            .templates
+            .iter()
+            .map(|template| template.dest.display());
+        let files: Vec<String> = files.map(|path| format!("{path}:")).collect();
+        let words = files.iter().chain(&self.words);
+        let words: Vec<&str> = words.map(String::as_str).collect();
+        words.join(" ").replace('\n', " ")
+    }
+}
+
+/// Something wrong with a hook's file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The line, from 1; none if it is about the file as a whole.
+    pub line: Option<usize>,
+    /// The cause.
+    pub kind: ProblemKind,
+}
+
+/// The cause of a [`Problem`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// The file has no content.
+    Empty,
+    /// The YAML is not a mapping.
+    NotAMapping,
+    /// The text is not YAML; the parser's message.
+    Yaml(String),
+    /// The schema has no such key.
+    UnknownKey {
+        /// The key.
+        name: String,
+        /// The key of the schema that is nearest to it.
+        nearest: Option<&'static str>,
+    },
+    /// A required key is missing.
+    MissingKey(&'static str),
+    /// A key that this kind of hook does not take.
+    OtherKind(&'static str, HookKind),
+    /// A value that its key does not take.
+    Value {
+        /// The key, with the one inside its value after a dot.
+        key: String,
+        /// The accepted values.
+        expected: &'static str,
+        /// The refused value.
+        found: String,
+    },
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.kind {
+            ProblemKind::Empty => write!(f, "the file is empty"),
+            ProblemKind::NotAMapping => {
+                write!(f, "expected keys and values, as in `key: /services`")
+            }
+            ProblemKind::Yaml(error) => write!(f, "not valid YAML: {error}"),
+            ProblemKind::UnknownKey {
+                name,
+                nearest: Some(nearest),
+            } => write!(f, "unknown key `{name}`; did you mean `{nearest}`?"),
+            ProblemKind::UnknownKey {
+                name,
+                nearest: None,
+            } => {
+                let mut names = names(HOOK_KEYS);
+                names.sort_unstable();
+                write!(
+                    f,
+                    "unknown key `{name}`; expected one of {}",
+                    names.join(", ")
+                )
+            }
+            ProblemKind::MissingKey(name) => write!(f, "required key `{name}` is missing"),
+            ProblemKind::OtherKind(name, State) => {
+                write!(f, "`{name}` needs `templates` or `once: true`")
+            }
+            ProblemKind::OtherKind(name, Any | Events) => write!(
+                f,
+                "`{name}` does not apply to a hook with `templates` or `once`; it has `wait`"
+            ),
+            ProblemKind::Value {
+                key,
+                expected,
+                found,
+            } => write!(f, "`{key}`: expected {expected}, found {found}"),
+        }
+    }
+}
+
+/// Parse and check the text of a hook's file.
+///
+/// # Errors
+///
+/// All problems, in the order of their lines: the text is empty, not YAML, or not a mapping; a key is not
+/// part of the schema; a required key is missing; a value is of the wrong type or out of range.
+pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
+    let whole = |line, kind| Err(vec![Problem { line, kind }]);
+    let node = match read_first(text.trim_start_matches(BOM)) {
+        Ok((node, false)) => node,
+        Ok((_, true)) => {
+            return whole(
+                None,
+                ProblemKind::Yaml("more than one YAML document".to_owned()),
+            );
+        }
+        Err(error) => {
+            let line = Some(error.position.line).filter(|line| *line > 0);
+            return whole(line, ProblemKind::Yaml(error.cause));
+        }
+    };
+    if node.value == Value::Null {
+        return whole(None, ProblemKind::Empty);
+    }
+    if !node.is_map() {
+        return whole(Some(1), ProblemKind::NotAMapping);
+    }
+    if let Some(key) = node.find_duplicate() {
+        let message = format!("duplicate entry with key {:?}", field::name_of(key));
+        return whole(Some(key.position.line), ProblemKind::Yaml(message));
+    }
+    from_node(&node)
+}
+
+/// Checks the mapping of a hook, from a hook file or a cloud-config.
+pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
+    let mut fields = Fields {
+        mapping,
+        problems: Vec::new(),
+    };
+    fields.check_names();
+    let hook = fields.read();
+    if fields.problems.is_empty() {
+        return Ok(hook);
+    }
+    let mut problems = fields.problems;
+    problems.sort_by_key(|problem| (problem.line, problem.to_string()));
+    Err(problems)
+}
+
+/// Warns of a `user` or a `mode` that may be indented too far. It is no error, since a script or a template can end in such a line.
+fn find_warnings(hook: &Node) -> Vec<&'static str> {
+    const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
+    const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
+    let mut templates = hook.get("templates").into_iter().flat_map(Node::children);
+    let mode = templates.find_map(|one| one.find_swallowed_mode("mode"));
+    let user = hook.find_swallowed("user");
+    [user.map(|_| USER), mode.map(|_| MODE)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// The mapping while its values are read.
+struct Fields<'a> {
+    mapping: &'a Node,
+    problems: Vec<Problem>,
+}
+
+impl Fields<'_> {
+    fn read(&mut self) -> Hook {
+        let templates = self.optional("templates", template::templates);
+        let once = self.optional("once", field::boolean).unwrap_or(false);
+        let is_by_state = once || self.mapping.get("templates").is_some();
+        self.check_kind(if is_by_state { State } else { Events });
+        let words = if self.mapping.get("templates").is_some() {
+            self.optional("command", field::command)
+        } else {
+            self.required("command", field::command)
+        };
+        let api = self.optional("api", field::api).unwrap_or_default();
+        let recursive = self.switch("recursive", is_by_state);
+        let key: Reader<String> = match api {
+            Api::V2 => field::key,
+            Api::V3 if recursive || is_by_state => field::v3_key,
+            Api::V3 => field::single_v3_key,
+        };
+        let on_failure = self.optional("on-failure", field::on_failure);
+        if on_failure == Some(OnFailure::Rollback) {
+            self.check_rollback();
+        }
+        Hook {
+            api,
+            key: self.required("key", key).unwrap_or_default(),
+            recursive,
+            words: words.unwrap_or_default(),
+            user: self.optional("user", field::user),
+            environment: self
+                .optional("environment", field::environment)
+                .unwrap_or_default(),
+            timeout: self.optional("timeout", field::seconds),
+            debounce: self
+                .optional("debounce", field::milliseconds)
+                .unwrap_or_default(),
+            initial: self.switch("initial", false),
+            json: self.switch("json", false),
+            retries: self.optional("retry", field::count).unwrap_or(0),
+            stops: on_failure == Some(OnFailure::Stop),
+            rolls_back: on_failure == Some(OnFailure::Rollback),
+            verify: self.optional("verify", field::command),
+            at_once: self.optional("rollout", field::rollout),
+            concurrency: self
+                .optional("concurrency", field::concurrency)
+                .unwrap_or(1),
+            templates: templates.unwrap_or_default(),
+            once,
+            wait: self.optional("wait", field::wait).unwrap_or_default(),
+            warnings: find_warnings(self.mapping),
+        }
+    }
+
+    /// Reports a rollback that has nothing to restore, or no failure to react to.
+    fn check_rollback(&mut self) {
+        let has = |name| self.mapping.get(name).is_some();
+        let expected = if !has("templates") {
+            "stop or continue, since a hook without `templates` has no files to roll back"
+        } else if !has("command") && !has("verify") {
+            "stop or continue, since without `command` or `verify` nothing can fail after the files are replaced"
+        } else {
+            return;
+        };
+        let (key, found) = (String::from("on-failure"), String::from("rollback"));
+        self.problems.push(Problem {
+            line: self.mapping.get(&key).map(|value| value.position.line),
+            kind: ProblemKind::Value {
+                key,
+                expected,
+                found,
+            },
+        });
+    }
+
+    fn switch(&mut self, name: &str, default: bool) -> bool {
+        self.optional(name, field::boolean).unwrap_or(default)
+    }
+
+    /// Report the keys that only the other kind of hook takes.
+    fn check_kind(&mut self, kind: HookKind) {
+        let others = HOOK_KEYS
+            .iter()
+            .filter(|key| ![Any, kind].contains(&key.of));
+        for key in others.filter(|key| !["templates", "once"].contains(&key.name)) {
+            if let Some(value) = self.mapping.get(key.name) {
+                self.problems.push(Problem {
+                    line: Some(value.position.line),
+                    kind: ProblemKind::OtherKind(key.name, key.of),
+                });
+            }
+        }
+    }
+
+    fn check_names(&mut self) {
+        let known = names(HOOK_KEYS);
+        for key in self.mapping.other_keys(&known).take(UNKNOWN_KEYS_MAX) {
+            let name = field::name_of(key);
+            self.problems.push(Problem {
+                line: Some(key.position.line),
+                kind: ProblemKind::UnknownKey {
+                    nearest: nearest(&name.to_ascii_lowercase(), known.iter().copied()),
+                    name,
+                },
+            });
+        }
+    }
+
+    fn required<T>(&mut self, name: &'static str, read: Reader<T>) -> Option<T> {
+        if self.mapping.get(name).is_none() {
+            self.problems.push(Problem {
+                line: None,
+                kind: ProblemKind::MissingKey(name),
+            });
+        }
+        self.optional(name, read)
+    }
+
+    fn optional<T>(&mut self, name: &str, read: Reader<T>) -> Option<T> {
+        match read(self.mapping.get(name)?) {
+            Ok(value) => Some(value),
+            Err(Expected {
+                what,
+                found,
+                line,
+                below,
+            }) => {
+                let names: Vec<&str> = std::iter::once(name).chain(below.as_deref()).collect();
+                self.problems.push(Problem {
+                    line: Some(line),
+                    kind: ProblemKind::Value {
+                        key: names.join("."),
+                        expected: what,
+                        found,
+                    },
+                });
+                None
+            }
+        }
+    }
+}

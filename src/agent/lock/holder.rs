@@ -1,0 +1,221 @@
+//! The process group that runs while the lock is held.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::prctl::set_child_subreaper;
+use nix::sys::signal::Signal::{self, *};
+use nix::sys::signal::killpg;
+use nix::unistd::{Pid, getpgrp};
+use rustix::process::{WaitOptions, wait};
+
+use super::queue::{KILL_AFTER, QueueNode};
+use super::terminal::Terminal;
+use super::{CODE_SIGNALLED, LockError, Signals, clock};
+use crate::agent::drain::DrainWatch;
+use crate::host::stderr;
+
+/// The interval for checking what no signal reports: the end of a grandchild, and `fg` in the shell.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The time that the rest of the group has for cleaning up after SIGINT or SIGQUIT has ended the command.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
+
+/// The time for a command to end after SIGTERM when its host is drained. The lock is renewed meanwhile.
+pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
+
+/// A script that kills the process group `$1` if its stdin is closed without a line, that is, if this process dies.
+const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
+
+/// A running command, with all processes of its group.
+pub(super) struct Holder {
+    group: Pid,
+    terminal: Option<Terminal>,
+    guard: Option<Child>,
+    /// The exit code of the command itself, once it has ended.
+    code: Option<i32>,
+    /// Whether the group is stopped until it gets the foreground.
+    wants_terminal: bool,
+    /// Whether a signal was passed on to the group.
+    is_signalled: bool,
+    /// Whether the command died of a SIGINT that this process did not send.
+    is_interrupted: bool,
+    /// The time for terminating the processes that survive an interrupt: a shell's background jobs ignore it.
+    terminate_at: Option<Duration>,
+}
+
+impl Holder {
+    /// Runs a command until its process group is empty, and returns its exit code.
+    ///
+    /// # Errors
+    ///
+    /// The lock was lost or the host drained, and the group was terminated; the command cannot be started.
+    pub(super) async fn run(
+        words: &[OsString],
+        node: &mut QueueNode<'_>,
+        signals: &mut Signals,
+        drain: &DrainWatch,
+    ) -> Result<i32, LockError> {
+        signals.add_job_control()?;
+        let mut holder = Self::start(words, node.index)?;
+        let (result, is_lost) = tokio::select! {
+            result = holder.supervise_until_drained(signals, drain) => (result, false),
+            lost = node.keep() => (Err(lost), true),
+        };
+        if is_lost {
+            let grace = node.deadline.saturating_sub(clock::now()).min(KILL_AFTER);
+            holder.terminate(grace, signals).await;
+        }
+        holder.finish();
+        result
+    }
+
+    fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
+        // Zombies count as members of the group, and a container may have no init that reaps orphans.
+        let _ = set_child_subreaper(true);
+        let mut words = words.iter();
+        let name = words.next().cloned().unwrap_or_default();
+        let child = Command::new(&name)
+            .args(words)
+            .env("ETCD_LOCK_INDEX", index.to_string())
+            .process_group(0)
+            .spawn()
+            .map_err(|error| LockError::Start(name, error))?;
+        let group = Pid::from_raw(child.id().cast_signed());
+        Ok(Self {
+            group,
+            terminal: Terminal::open(group),
+            guard: start_guard(group),
+            code: None,
+            wants_terminal: false,
+            is_signalled: false,
+            is_interrupted: false,
+            terminate_at: None,
+        })
+    }
+
+    /// Supervises the group, and terminates it if the host is drained.
+    async fn supervise_until_drained(
+        &mut self,
+        signals: &mut Signals,
+        drain: &DrainWatch,
+    ) -> Result<i32, LockError> {
+        let reason = tokio::select! {
+            biased;
+            code = self.supervise(signals) => return Ok(code),
+            reason = drain.drained() => reason,
+        };
+        self.terminate(DRAIN_GRACE, signals).await;
+        Err(LockError::Drained(reason))
+    }
+
+    /// Sends SIGTERM, and SIGKILL if the group is not empty after `grace`.
+    async fn terminate(&mut self, grace: Duration, signals: &mut Signals) {
+        for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
+            self.send(signal);
+            if clock::timeout(limit, self.supervise(signals))
+                .await
+                .is_some()
+            {
+                break;
+            }
+        }
+    }
+
+    /// Passes signals on until the group is empty. Returns the command's exit code.
+    async fn supervise(&mut self, signals: &mut Signals) -> i32 {
+        loop {
+            if let Ok(signal) = tokio::time::timeout(POLL_INTERVAL, signals.next()).await {
+                self.handle(signal);
+            }
+            self.reap();
+            if let Some(code) = self.code
+                && killpg(self.group, None) == Err(Errno::ESRCH)
+            {
+                return code;
+            }
+            if self.wants_terminal && self.terminal.as_ref().is_some_and(Terminal::lend) {
+                self.wants_terminal = false;
+            }
+            if self
+                .terminate_at
+                .take_if(|time| *time <= clock::now())
+                .is_some()
+            {
+                self.send(SIGTERM);
+            }
+        }
+    }
+
+    fn handle(&mut self, signal: Signal) {
+        if signal == SIGTSTP {
+            // A stopped process cannot renew the lock.
+            stderr::line("etcdctl: cannot suspend a command that holds a lock");
+            let _ = killpg(self.group, SIGCONT);
+        } else if matches!(signal, SIGTTIN | SIGTTOU) {
+            self.terminal.iter().for_each(Terminal::reclaim);
+        } else if signal == SIGWINCH {
+            let _ = killpg(self.group, signal);
+        } else if signal != SIGCHLD {
+            self.send(signal);
+        }
+    }
+
+    /// Collects the children that have ended or stopped.
+    fn reap(&mut self) {
+        while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            let to_signal = |number| Signal::try_from(number).ok();
+            if let Some(signal) = status.stopping_signal().and_then(to_signal) {
+                self.wants_terminal |= matches!(signal, SIGTTIN | SIGTTOU);
+                if signal == SIGTSTP {
+                    self.handle(signal);
+                }
+            } else if child.as_raw_nonzero().get() == self.group.as_raw() {
+                let signal = status.terminating_signal();
+                self.code = status
+                    .exit_status()
+                    .or(signal.map(|number| CODE_SIGNALLED + number));
+                self.is_interrupted = signal == Some(SIGINT as i32) && !self.is_signalled;
+                if matches!(signal.and_then(to_signal), Some(SIGINT | SIGQUIT)) {
+                    self.terminate_at = Some(clock::now() + INTERRUPT_GRACE);
+                }
+            }
+        }
+    }
+
+    /// Signals the group, and continues it so that stopped processes act on the signal.
+    fn send(&mut self, signal: Signal) {
+        self.is_signalled = true;
+        let _ = killpg(self.group, signal).and_then(|()| killpg(self.group, SIGCONT));
+    }
+
+    fn finish(self) {
+        if let Some(mut guard) = self.guard {
+            let _ = guard.stdin.take().map(|mut pipe| pipe.write_all(b"\n"));
+            let _ = guard.wait();
+        }
+        let had_terminal = self.terminal.is_some_and(|terminal| terminal.is_lent());
+        if had_terminal && self.is_interrupted {
+            // Ctrl-C went to the command alone. A script that runs this process must be interrupted too.
+            let _ = killpg(getpgrp(), SIGINT);
+        }
+    }
+}
+
+fn start_guard(group: Pid) -> Option<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", GUARD, "etcdctl-lock-guard", &group.to_string()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()
+        .inspect_err(|error| {
+            stderr::line(format_args!("warning: the command will survive a SIGKILL of etcdctl: cannot start /bin/sh: {error}"));
+        })
+        .ok()
+}

@@ -1,0 +1,304 @@
+//! Reading the lock of the same name in the other keyspace.
+
+use std::env;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::tie::{Contender, Turn};
+use crate::agent::hook::Api;
+use crate::backoff::Backoff;
+use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
+use crate::client::v3::{self, is_etcd_3, prefix_end};
+use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};
+use crate::host::stderr;
+use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
+
+/// The delays between reads. Only the first contender of a queue reads, and only while both keyspaces are in use.
+const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+
+/// The timeout for reading the queues: longer than a member waits for a leader.
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The consecutive failed reads after which the failure is reported.
+const FAILURES_MAX: u32 = 5;
+
+/// The reason why the other keyspace was not read.
+#[derive(Debug, thiserror::Error)]
+enum Unread {
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// No endpoint has responded in HTTP/1, as in an outage, or at a port for gRPC alone.
+    #[error("{0}")]
+    Disconnected(String),
+    /// It may have a holder that this client cannot see.
+    #[error("{0}")]
+    Hidden(String),
+    /// The name as it was given is hidden, and its readable forms have no holder.
+    #[error("{0}")]
+    PartlyHidden(String),
+}
+
+/// The contenders for a lock in the other keyspace.
+pub(crate) struct Rivals {
+    client: Arc<Client>,
+    /// The way to a keyspace that the endpoints hide; none once it was tried.
+    daemon: Option<LocalDaemon>,
+    /// The keyspace of the caller.
+    api: Api,
+    name: String,
+    polling: Backoff,
+    failures: u32,
+    /// Whether there was one. From then on, only a successful read ends the wait.
+    has_seen_any: bool,
+    last_line: String,
+}
+
+impl Rivals {
+    /// Creates those of a contender in the keyspace `api`. The client must use HTTP/1.
+    pub(crate) fn new(client: &Arc<Client>, api: Api, name: &str) -> Self {
+        Self {
+            client: Arc::clone(client),
+            daemon: Some(client.local_daemon()),
+            api,
+            name: name.to_owned(),
+            polling: POLLING,
+            failures: 0,
+            has_seen_any: false,
+            last_line: String::new(),
+        }
+    }
+
+    /// Reads them linearizably, and returns the next step of `own`; [`Turn::Wait`] after a delay. Between two calls, a v3
+    /// contender must have had a response from its endpoint.
+    pub(crate) async fn check(&mut self, own: &Contender) -> Turn {
+        let read = self.read_anywhere().await;
+        self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
+        let is_lasting = self.failures >= FAILURES_MAX;
+        let (name, other) = (&self.name, if self.api == Api::V2 { "v3" } else { "v2" });
+        let may_run_blind = match read {
+            Err(Unread::PartlyHidden(_)) => true,
+            _ if self.has_seen_any => false,
+            Err(Unread::Hidden(_)) => true,
+            Err(Unread::Disconnected(_)) => is_lasting && self.api == Api::V3,
+            Ok(_) | Err(Unread::Unavailable(_)) => false,
+        };
+        match read {
+            Ok(rivals) => {
+                self.has_seen_any |= !rivals.is_empty();
+                match own.decide(self.api, &rivals) {
+                    Turn::Wait => {
+                        self.show(format!("waiting for {name}, held in the {other} keyspace"))
+                    }
+                    turn @ (Turn::Run | Turn::Yield(_)) => return turn,
+                }
+            }
+            Err(why) if may_run_blind => {
+                self.print(format!(
+                    "warning: cannot tell whether {name} is held in the {other} keyspace, so a job there may run at the \
+                     same time: {why}"
+                ));
+                return Turn::Run;
+            }
+            Err(why) => {
+                self.client.prefer_next();
+                if self.failures == FAILURES_MAX {
+                    self.show(format!(
+                        "waiting for {name}: cannot read the {other} keyspace: {why}"
+                    ));
+                }
+            }
+        }
+        sleep(self.polling.next_delay()).await;
+        Turn::Wait
+    }
+
+    fn show(&mut self, status: String) {
+        super::report(&status);
+        self.print(format!("etcdctl: {status}"));
+    }
+
+    fn print(&mut self, line: String) {
+        if line != self.last_line {
+            stderr::line(&line);
+            self.last_line = line;
+        }
+    }
+
+    /// Reads at the endpoints, or else at the local socket: after a switch from etcd, only that has the v2 API.
+    async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
+        let read = self.read().await;
+        if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
+            && let Some(daemon) = self.daemon.take()
+            && let Some(socket) = daemon.find_socket_in(&self.client).await
+        {
+            self.client = Arc::new(self.client.at_socket(socket));
+            return self.read().await;
+        }
+        read
+    }
+
+    async fn read(&self) -> Result<Vec<Contender>, Unread> {
+        let reading = async {
+            match self.api {
+                Api::V2 => read_v3(&self.client, &self.name).await,
+                Api::V3 => read_v2(&self.client, &self.name).await,
+            }
+        };
+        let read = timeout(READ_TIMEOUT, Box::pin(reading)).await;
+        read.unwrap_or_else(|_| Err(Unread::Unavailable(String::from("no response"))))
+    }
+}
+
+impl From<Error> for Unread {
+    fn from(error: Error) -> Self {
+        let is_late = |(_, cause): &(_, Cause)| matches!(cause, Cause::Timeout(_));
+        if matches!(&error, Error::NoMember(tried) if !tried.iter().any(is_late)) {
+            Self::Disconnected(error.to_string())
+        } else {
+            Self::Unavailable(error.to_string())
+        }
+    }
+}
+
+/// Returns the first contender of the v2 queue.
+async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
+    let get = Get {
+        quorum: true,
+        ..Get::default()
+    };
+    let response = client.send(&get.request(name)).await?;
+    let nodes = match response.event() {
+        Ok(event) => event.node.nodes,
+        Err(error) if response.is_unavailable() => return Err(error.into()),
+        Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
+            return Ok(Vec::new());
+        }
+        // etcd 3 without the v2 API. A member of ours that hides it still sends the index.
+        Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
+            return Ok(Vec::new());
+        }
+        Err(error) => return Err(Unread::Hidden(error.to_string())),
+    };
+    if nodes.is_empty() && !client.may_read_below(name).await? {
+        return Err(Unread::Hidden(String::from(
+            "this user may not read the keys below it",
+        )));
+    }
+    let first = queued(&nodes).min_by_key(|node| node.created_index);
+    let first = first.filter(|node| {
+        node.ttl.is_some()
+            && !is_inherited("ETCD_LOCK_INDEX", node.created_index.to_string().as_bytes())
+    });
+    Ok(Vec::from_iter(first.map(|node| {
+        let value = node.value.as_deref().unwrap_or_default();
+        Contender::new(node.created_index, value.as_bytes())
+    })))
+}
+
+/// Returns the first contender of each v3 queue.
+async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
+    let (mut found, mut empty) = (Vec::new(), Vec::<String>::new());
+    let (mut denial, mut has_read_any) = (None, false);
+    for (place, prefix) in list_prefixes(name).into_iter().enumerate() {
+        if empty.iter().any(|wider| prefix.starts_with(wider)) {
+            continue;
+        }
+        let request = end_of(&prefix.clone().into(), SortOrder::Ascend);
+        let read = client.call(&request).await;
+        has_read_any |= read.is_ok();
+        match read.map(|mut range| range.kvs.pop()) {
+            Ok(None) => empty.push(prefix),
+            Ok(Some(first)) if is_contender(&first, &prefix) => {
+                found.push(Contender::new(
+                    first.create_revision.unsigned_abs(),
+                    &first.value,
+                ));
+            }
+            Ok(Some(_)) => {}
+            // A role seldom covers the other forms of the name.
+            Err(error) if error.is_permission_denied() && place > 0 => {}
+            Err(error) if error.is_permission_denied() => {
+                denial = Some(format!(
+                    "{error}; allow it with 'etcdctl role grant ROLE --key {prefix} --prefix --read'"
+                ));
+            }
+            Err(error) => return accept_absence(client, error).await.map(|()| found),
+        }
+    }
+    match denial.filter(|_| found.is_empty()) {
+        Some(why) if has_read_any => Err(Unread::PartlyHidden(why)),
+        Some(why) => Err(Unread::Hidden(why)),
+        None => Ok(found),
+    }
+}
+
+/// Succeeds if an error means that the cluster has no v3 keyspace.
+async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
+    let has_keyspace = match error.fault() {
+        Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
+        // The gateway may be off, or a proxy may not pass it.
+        Fault::Unsupported => {
+            let version = client.send(&Request::page("/version")).await?;
+            version.is_oxetcd || is_etcd_3(&version.body)
+        }
+        // That is the code below cluster version 3.
+        Fault::Refused => error.code() != Some(Code::FailedPrecondition),
+    };
+    if has_keyspace {
+        return Err(Unread::Hidden(error.to_string()));
+    }
+    Ok(())
+}
+
+/// Returns the prefixes of the v3 queues of a v2 name: as it was given, and with and without a slash at each end.
+fn list_prefixes(name: &str) -> Vec<String> {
+    let (mut prefixes, clean) = (vec![format!("{name}/")], clean_key(name));
+    for stem in [&clean[..], &clean[1..]] {
+        for prefix in [format!("{stem}/"), format!("{stem}//")] {
+            if !prefixes.contains(&prefix) {
+                prefixes.push(prefix);
+            }
+        }
+    }
+    prefixes
+}
+
+/// Returns whether a key is `NAME/LEASE` of another process, and not data or a part of a lock with a longer name.
+fn is_contender(found: &KeyValue, prefix: &str) -> bool {
+    found.lease != 0
+        && found.key == format!("{prefix}{:x}", found.lease)
+        && !is_inherited("ETCD_LOCK_KEY", &found.key)
+}
+
+/// Returns whether this process is the job of that holder, which would wait for it for ever.
+fn is_inherited(variable: &str, holder: &[u8]) -> bool {
+    env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
+}
+
+/// Returns the request for the oldest or the newest key of a v3 queue.
+pub(crate) fn end_of(prefix: &Bytes, order: SortOrder) -> RangeRequest {
+    RangeRequest {
+        key: prefix.clone(),
+        range_end: prefix_end(prefix),
+        limit: 1,
+        sort_target: SortTarget::Create as i32,
+        sort_order: order as i32,
+        ..RangeRequest::default()
+    }
+}
+
+/// Returns the nodes that hold or wait for the lock: the keys with in-order names.
+pub(super) fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+    let is_in_order = |node: &Node| {
+        let name = node.key.rsplit('/').next().unwrap_or_default();
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    nodes
+        .iter()
+        .filter(move |node| !node.dir && is_in_order(node))
+}

@@ -1,0 +1,10 @@
+//! What runs on each host beside its daemon. Each agent is a process of `etcdctl`, and uses only the API.
+
+pub(crate) mod announce;
+pub(crate) mod backups;
+pub(crate) mod drain;
+#[doc(hidden)]
+pub mod hook;
+pub(crate) mod lock;
+pub(crate) mod reboot;
+mod rollout;

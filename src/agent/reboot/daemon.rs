@@ -1,0 +1,81 @@
+//! The etcd of this host, at its unix socket.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::{RebootError, RebootFailure, RebootSession};
+use crate::client::report::read_own_report;
+use crate::client::{Client, Request};
+use crate::fleet::report::Report;
+use crate::fleet::rollout::{Cause, OwnRecords};
+
+/// The time in which all announcers and locks repeat their statuses to a new daemon, in milliseconds.
+const STATUS_DELAY_MS: i64 = 3000;
+
+/// A client that does not fail over, since another member would act for its own host.
+pub(crate) struct Daemon {
+    client: Client,
+}
+
+impl Daemon {
+    /// Returns the daemon, if its socket exists.
+    pub(crate) fn find(session: &impl RebootSession) -> Option<Self> {
+        let socket = session.client().local_daemon().existing_socket()?;
+        Some(Self {
+            client: session.connect(socket),
+        })
+    }
+
+    pub(super) async fn read_report(&self) -> Result<Report, RebootFailure> {
+        let report = read_own_report(&self.client).await;
+        report.map_err(|error| RebootFailure::Unavailable(RebootError::NoDaemon(error.to_string())))
+    }
+
+    /// Returns the reason why it is not healthy.
+    pub(super) async fn find_failure(&self) -> Result<Option<String>, RebootFailure> {
+        let response = self.client.send(&Request::page("/health")).await?;
+        let health: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let reason = health["reason"].as_str().unwrap_or("it is not healthy");
+        Ok((health["health"] != "true").then(|| reason.to_owned()))
+    }
+
+    /// Reads the drains and turns of this host linearizably; none below cluster version 4.
+    pub(super) async fn fetch_records(&self) -> Result<Option<OwnRecords>, RebootFailure> {
+        match self.client.fetch_own_records().await {
+            Err(error) if error.is_unsupported() => Ok(None),
+            fetched => Ok(Some(fetched?)),
+        }
+    }
+
+    /// Begins or ends the drain of a reboot.
+    pub(crate) async fn set_drain(&self, is_drained: bool) -> Result<(), RebootFailure> {
+        let reason = is_drained.then_some("etcdctl reboot");
+        Ok(self.client.set_drain(None, Cause::Reboot, reason).await?)
+    }
+}
+
+/// Returns whether the daemon is so new that its report may lack running services.
+pub(super) fn is_incomplete(report: &Report, now: Timestamp) -> bool {
+    report.is_starting && now.as_millisecond() < report.started.saturating_add(STATUS_DELAY_MS)
+}
+
+/// Returns whether the host has a drain with this cause.
+pub(super) fn has_drain(records: Option<&OwnRecords>, cause: Cause) -> bool {
+    records.is_some_and(|records| records.drains.iter().any(|drain| drain.cause == cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_complete_after_the_delay_also_if_the_clock_was_set_back() {
+        let json =
+            r#"{"name":"w1","role":"worker","version":"0.2.0","started":9000,"isStarting":true}"#;
+        let mut report: Report = serde_json::from_str(json).expect("a report");
+        let at = |seconds| Timestamp::from_second(seconds).expect("a time");
+        assert!(is_incomplete(&report, at(11)) && !is_incomplete(&report, at(12)));
+        report.is_starting = false;
+        assert!(!is_incomplete(&report, at(1)));
+    }
+}

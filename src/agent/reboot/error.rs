@@ -1,0 +1,53 @@
+//! The failures of a reboot.
+
+use nix::sys::signal::Signal;
+
+use crate::agent::lock::LockError;
+use crate::client::{self, Answer, Fault, RecordError};
+
+/// The reason why a reboot, or a change of its lock, has not taken place.
+pub(crate) enum RebootError {
+    /// A file or a program of this host failed.
+    Local(String),
+    /// The daemon of this host does not respond.
+    NoDaemon(String),
+    Refused(String),
+    Client(client::Error),
+    Records(RecordError),
+    /// A request for the lock got this response instead of a success.
+    LockResponse(Box<Answer>),
+    SignalHandler(LockError),
+    Interrupted(Signal),
+    TimedOut,
+}
+
+/// The failure of a step.
+pub(crate) enum RebootFailure {
+    /// The lock has changed since it was read.
+    Conflict,
+    /// A retry may succeed.
+    Unavailable(RebootError),
+    Fatal(RebootError),
+}
+
+impl From<RebootError> for RebootFailure {
+    fn from(error: RebootError) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+impl From<client::Error> for RebootFailure {
+    fn from(error: client::Error) -> Self {
+        Self::Unavailable(RebootError::Client(error))
+    }
+}
+
+impl From<RecordError> for RebootFailure {
+    fn from(error: RecordError) -> Self {
+        if error.fault() == Fault::Unavailable {
+            Self::Unavailable(RebootError::Records(error))
+        } else {
+            Self::Fatal(RebootError::Records(error))
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Reading and changing the reboot lock.
+//!
+//! locksmith drops the fields that it does not know, so the name and the kind of each holder are in a key of their own.
+//! One transaction changes both.
+
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::plan::{Claim, Holder};
+use super::{RebootError, RebootFailure};
+use crate::client::error_code::NOT_FOUND;
+use crate::client::{Answer, Client, Error, Get, Node, Request};
+use crate::fleet::rollout::REBOOT_LOCK;
+use crate::fleet::rollout::semaphore::{Note, Semaphore};
+
+/// The lock at one moment. A change succeeds only if the lock is still the same.
+pub(crate) struct Lock {
+    pub(crate) semaphore: Semaphore,
+    pub(crate) holders: Vec<Holder>,
+    /// The `modifiedIndex`; none if the key does not exist.
+    index: Option<u64>,
+}
+
+impl Lock {
+    /// Reads the lock linearizably.
+    pub(crate) async fn read(client: &Client) -> Result<Self, RebootFailure> {
+        let node = get(client, REBOOT_LOCK).await?;
+        let semaphore = match &node {
+            None => Semaphore::default(),
+            Some(node) => serde_json::from_str(node.value.as_deref().unwrap_or_default()).map_err(|error| {
+                RebootError::Refused(format!(
+                    "{REBOOT_LOCK} is not a reboot lock: {error}; correct it, or remove it if no host is rebooting"
+                ))
+            })?,
+        };
+        let mut holders = Vec::new();
+        for id in semaphore.holders() {
+            let value = get(client, &Note::key(id))
+                .await?
+                .and_then(|node| node.value);
+            let note = value.and_then(|value| Note::parse(value.as_bytes()));
+            holders.push(Holder {
+                id: id.clone(),
+                is_worker: note.as_ref().is_some_and(|note| note.worker),
+                name: note.map(|note| note.name),
+            });
+        }
+        let index = node.map(|node| node.modified_index);
+        Ok(Self {
+            semaphore,
+            holders,
+            index,
+        })
+    }
+
+    pub(super) fn claim<'a>(&'a self, own: &'a Holder) -> Claim<'a> {
+        Claim {
+            own,
+            holders: &self.holders,
+            available: self.semaphore.available(),
+        }
+    }
+
+    pub(super) async fn take(mut self, client: &Client, own: &Holder) -> Result<(), RebootFailure> {
+        self.semaphore.add(&own.id);
+        let note = json!(Note {
+            name: own.label().to_owned(),
+            worker: own.is_worker,
+        });
+        let set = json!({"action": "set", "key": Note::key(&own.id), "value": note.to_string()});
+        self.write(client, Some(set)).await
+    }
+
+    /// Removes a holder. The lock is written even without it, so that a delayed request to take it fails.
+    pub(crate) async fn release(
+        mut self,
+        client: &Client,
+        holder: &Holder,
+    ) -> Result<(), RebootFailure> {
+        let is_held = self.claim(holder).is_held();
+        if is_held {
+            self.semaphore.remove(&holder.id);
+        }
+        let delete = json!({"action": "delete", "key": Note::key(&holder.id)});
+        self.write(client, (is_held && holder.name.is_some()).then_some(delete))
+            .await
+    }
+
+    pub(crate) async fn set_max(mut self, client: &Client, max: i64) -> Result<(), RebootFailure> {
+        self.semaphore.set_max(max);
+        self.write(client, None).await
+    }
+
+    async fn write(&self, client: &Client, note: Option<Value>) -> Result<(), RebootFailure> {
+        let compare = match self.index {
+            Some(index) => json!({"key": REBOOT_LOCK, "index": index}),
+            None => json!({"key": REBOOT_LOCK, "exists": false}),
+        };
+        let value = self.semaphore.to_json();
+        let set = json!({"action": "set", "key": REBOOT_LOCK, "value": value});
+        let then = Vec::from_iter([set].into_iter().chain(note));
+        let body = json!({"compare": [compare], "then": then});
+        let request = Request::json(Method::POST, "/v2/txn", &body);
+        let response = check(client.send(&request).await?)?;
+        let result: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        if result["succeeded"] == true {
+            Ok(())
+        } else {
+            Err(RebootFailure::Conflict)
+        }
+    }
+}
+
+async fn get(client: &Client, key: &str) -> Result<Option<Node>, RebootFailure> {
+    let get = Get {
+        quorum: true,
+        consistent: true,
+        ..Get::default()
+    };
+    let response = client.send(&get.request(key)).await?;
+    match response.event() {
+        Ok(event) => Ok(Some(event.node)),
+        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(None),
+        Err(error) => check(response).and(Err(RebootError::Client(error).into())),
+    }
+}
+
+fn check(response: Answer) -> Result<Answer, RebootFailure> {
+    let failure = match response.status {
+        200..300 => return Ok(response),
+        _ if response.is_unavailable() => RebootFailure::Unavailable,
+        _ => RebootFailure::Fatal,
+    };
+    Err(failure(RebootError::LockResponse(Box::new(response))))
+}

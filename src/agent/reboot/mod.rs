@@ -1,0 +1,130 @@
+//! A reboot under CoreOS's reboot lock.
+//!
+//! `plan` decides, `before` acts up to the reboot, and `after` from the boot on. `pending` connects the two.
+
+mod after;
+mod before;
+mod daemon;
+mod error;
+mod lock;
+mod pending;
+mod plan;
+mod system;
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::after::finish;
+pub(crate) use self::before::reboot;
+pub(crate) use self::daemon::Daemon;
+pub(crate) use self::error::{RebootError, RebootFailure};
+pub(crate) use self::lock::Lock;
+pub(crate) use self::plan::{Holder, Voter};
+pub(crate) use self::system::read_machine_id;
+use crate::client::Client;
+use crate::cluster::Address;
+use crate::fleet::report::Item;
+use crate::host::stderr::{self, escape_controls};
+use crate::host::systemd;
+
+/// The delay before the facts are read again.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The timeout for reading the facts, or for one change.
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a reboot needs of the command that runs it.
+pub(crate) trait RebootSession {
+    fn client(&self) -> &Client;
+
+    /// Creates a client with the same settings for one address.
+    fn connect(&self, address: Address) -> Client;
+
+    /// Lists the voters. Their health is checked only if `checks`, since that takes requests to all of them.
+    async fn list_voters(&self, checks: bool) -> Result<Vec<Voter>, RebootFailure>;
+
+    /// Returns the text of an error, for the status line.
+    fn describe(&self, error: RebootError) -> String;
+}
+
+/// The status line, on stderr and for systemd.
+#[derive(Default)]
+struct Progress {
+    last: String,
+}
+
+impl Progress {
+    fn show(&mut self, status: &str) {
+        if status != self.last {
+            let line = escape_controls(status).replace('\n', "; ");
+            stderr::line(&line);
+            systemd::ready(&line);
+            status.clone_into(&mut self.last);
+        }
+    }
+
+    async fn wait_for(&mut self, reason: &str) {
+        self.show(&format!("waiting for {reason}"));
+        sleep(POLL_INTERVAL).await;
+    }
+
+    /// Prepares the retry of a step, or returns the error that ends the command.
+    async fn recover(
+        &mut self,
+        session: &impl RebootSession,
+        failure: RebootFailure,
+    ) -> Result<(), RebootError> {
+        match failure {
+            RebootFailure::Conflict => {}
+            RebootFailure::Unavailable(error) => {
+                session.client().prefer_next();
+                // The reason differs from member to member; one line for each outage is enough.
+                if !self.last.starts_with("waiting for the cluster") {
+                    self.show(&format!(
+                        "waiting for the cluster: {}",
+                        session.describe(error)
+                    ));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            RebootFailure::Fatal(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Awaits the requests of one step.
+async fn limit<T>(
+    step: impl Future<Output = Result<T, RebootFailure>>,
+) -> Result<T, RebootFailure> {
+    let silence = || RebootFailure::Unavailable(RebootError::Refused(String::from("no response")));
+    timeout(STEP_TIMEOUT, step)
+        .await
+        .unwrap_or_else(|_| Err(silence()))
+}
+
+/// Repeats a change of the lock until no other change comes between.
+pub(crate) async fn without_conflict<T>(
+    change: impl AsyncFn() -> Result<T, RebootFailure>,
+) -> Result<T, RebootError> {
+    loop {
+        match change().await {
+            Ok(result) => return Ok(result),
+            Err(RebootFailure::Conflict) => {}
+            Err(RebootFailure::Unavailable(error) | RebootFailure::Fatal(error)) => {
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// Returns the keys of the services or locks that are in one of these states.
+fn list_keys(items: &[Item], states: &[&str]) -> Vec<String> {
+    let found = items
+        .iter()
+        .filter(|item| states.contains(&item.state.as_str()));
+    found
+        .map(|item| item.key.as_ref().unwrap_or(&item.name).clone())
+        .collect()
+}

@@ -1,0 +1,137 @@
+//! The record of a reboot on this host, from before the lock is taken until it is released.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::RebootError;
+use crate::host::atomic_file::{self, PRIVATE};
+
+const DIRECTORY: &str = "/var/lib/etcd-reboot";
+
+/// The record. `etcd-reboot-finish.service` runs while it exists.
+const FILE: &str = "/var/lib/etcd-reboot/pending";
+
+const FORMAT: u32 = 1;
+
+/// A reboot for which this host may hold the lock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Pending {
+    format: u32,
+    /// The id of the boot that is to end.
+    pub(super) boot: String,
+    /// Whether systemd may have been told to reboot.
+    pub(super) is_committed: bool,
+    /// The identity under which the lock is taken.
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) has_daemon: bool,
+    /// The keys that the host announced before its drain.
+    pub(super) services: Vec<String>,
+}
+
+impl Pending {
+    pub(super) fn new(boot: &str, id: &str, name: &str, has_daemon: bool) -> Self {
+        Self {
+            format: FORMAT,
+            boot: boot.to_owned(),
+            is_committed: false,
+            id: id.to_owned(),
+            name: name.to_owned(),
+            has_daemon,
+            services: Vec::new(),
+        }
+    }
+
+    /// Returns whether the reboot can still be called off during this boot.
+    pub(super) fn is_revocable(&self, boot: &str) -> bool {
+        self.boot == boot && !self.is_committed
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let pending: Self = serde_json::from_slice(bytes)?;
+        if pending.format != FORMAT {
+            return Err(io::Error::other(format!(
+                "unknown format {}",
+                pending.format
+            )));
+        }
+        Ok(pending)
+    }
+}
+
+/// Exclusive access to the record, which ends with the process.
+pub(super) struct PendingFile {
+    _lock: File,
+}
+
+impl PendingFile {
+    /// Locks the record. Returns none while another process has it.
+    pub(super) fn try_open() -> Result<Option<Self>, RebootError> {
+        let failed = |error| RebootError::Local(format!("cannot lock {DIRECTORY}: {error}"));
+        // Whoever can open the directory can lock it.
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(DIRECTORY)
+            .and_then(|()| atomic_file::sync_directory_of(Path::new(DIRECTORY)))
+            .map_err(failed)?;
+        let lock = File::open(DIRECTORY).map_err(failed)?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(Self { _lock: lock })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(failed(error)),
+        }
+    }
+
+    pub(super) fn read(&self) -> Result<Option<Pending>, RebootError> {
+        match fs::read(FILE).and_then(|bytes| Pending::decode(&bytes)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            result => result.map(Some).map_err(|error| {
+                RebootError::Local(format!(
+                    "cannot read {FILE}: {error}; remove it, and run etcdctl reboot --release"
+                ))
+            }),
+        }
+    }
+
+    pub(super) fn write(&self, pending: &Pending) -> Result<(), RebootError> {
+        serde_json::to_vec(pending)
+            .map_err(io::Error::from)
+            .and_then(|bytes| atomic_file::write(Path::new(FILE), &bytes, PRIVATE))
+            .map(drop)
+            .map_err(|error| RebootError::Local(format!("cannot write {FILE}: {error}")))
+    }
+
+    pub(super) fn remove(&self) -> Result<(), RebootError> {
+        atomic_file::remove_if_exists(Path::new(FILE))
+            .map_err(|error| RebootError::Local(format!("cannot remove {FILE}: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A reboot usually follows an upgrade, so a later release must read this.
+    const FORMAT_1: &str = r#"{"format":1,"boot":"b","isCommitted":false,"id":"i","name":"w1","hasDaemon":true,"services":["/web"]}"#;
+
+    #[test]
+    fn format_1_is_read_and_an_unknown_one_refused() {
+        let pending = Pending::decode(FORMAT_1.as_bytes()).expect("valid");
+        let services = vec![String::from("/web")];
+        assert_eq!(
+            pending,
+            Pending {
+                services,
+                ..Pending::new("b", "i", "w1", true)
+            }
+        );
+        assert!(pending.is_revocable("b") && !pending.is_revocable("c"));
+        assert!(Pending::decode(FORMAT_1.replace(":1,", ":2,").as_bytes()).is_err());
+    }
+}

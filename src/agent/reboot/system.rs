@@ -1,0 +1,105 @@
+//! The operating system's part in a reboot: its ids, its package manager, and systemd.
+
+use std::fs::{self, File};
+use std::process::{Output, Stdio};
+
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+use tokio::process::Command;
+
+use super::RebootError;
+
+/// The files that apt, dpkg and rpm lock while they change packages.
+const PACKAGE_LOCKS: [&str; 3] = [
+    "/var/lib/dpkg/lock-frontend",
+    "/var/lib/dpkg/lock",
+    "/var/lib/rpm/.rpm.lock",
+];
+
+/// Reads the id by which locksmith knows this host.
+pub(crate) fn read_machine_id() -> Result<String, RebootError> {
+    read_id("/etc/machine-id")
+}
+
+/// Reads an id that changes with each boot. A soft reboot keeps the kernel's; systemd counts those from version 256 on.
+pub(super) async fn read_boot_id() -> Result<String, RebootError> {
+    let kernel = read_id("/proc/sys/kernel/random/boot_id")?;
+    let count = require(&["show", "--value", "--property=SoftRebootsCount"]).await?;
+    Ok(match count.trim() {
+        "" | "0" => kernel,
+        count => format!("{kernel}+{count}"),
+    })
+}
+
+fn read_id(path: &str) -> Result<String, RebootError> {
+    let text = fs::read_to_string(path);
+    let text = text.map_err(|error| RebootError::Local(format!("cannot read {path}: {error}")))?;
+    let id = text.trim();
+    if id.is_empty()
+        || !id
+            .chars()
+            .all(|digit| digit.is_ascii_hexdigit() || digit == '-')
+    {
+        return Err(RebootError::Local(format!(
+            "{path} has no valid id; see machine-id(5)"
+        )));
+    }
+    Ok(id.to_owned())
+}
+
+/// Describes a running change of packages. An update asks for a reboot before it is complete.
+pub(super) fn find_package_change() -> Option<String> {
+    let is_locked = |path: &&str| {
+        let probe = Flock::from(FlockType::WriteLock);
+        File::open(path).is_ok_and(|file| matches!(fcntl_getlk(&file, &probe), Ok(Some(_))))
+    };
+    let path = PACKAGE_LOCKS.into_iter().find(is_locked)?;
+    Some(format!("the package manager, which holds {path}"))
+}
+
+/// Starts the unit that releases the lock, now and at each boot.
+pub(super) async fn arrange_finish() -> Result<(), RebootError> {
+    let unit = "etcd-reboot-finish.service";
+    require(&["enable", "--now", "--no-block", unit])
+        .await
+        .map(drop)
+}
+
+pub(super) async fn reboot() -> Result<(), RebootError> {
+    require(&["reboot"]).await.map(drop)
+}
+
+/// Returns whether the host is shutting down.
+pub(super) async fn is_stopping() -> bool {
+    let output = systemctl(&["is-system-running"]).await;
+    output.is_ok_and(|output| output.stdout.trim_ascii() == b"stopping")
+}
+
+/// Runs systemctl, and returns its output if it succeeds.
+async fn require(arguments: &[&str]) -> Result<String, RebootError> {
+    let reason = match systemctl(arguments).await {
+        Ok(output) if output.status.success() => {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
+        Ok(output) => format!(
+            "{}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr).trim()
+        ),
+        Err(error) => error.to_string(),
+    };
+    Err(RebootError::Local(format!(
+        "systemctl {} failed: {reason}",
+        arguments.join(" ")
+    )))
+}
+
+async fn systemctl(arguments: &[&str]) -> std::io::Result<Output> {
+    // In a group of its own, since after a Ctrl-C its outcome would be unknown.
+    Command::new("systemctl")
+        .args(arguments)
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(Stdio::null())
+        .process_group(0)
+        .output()
+        .await
+}

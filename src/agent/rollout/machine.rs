@@ -1,0 +1,581 @@
+//! The decisions of one hook on one host: when to ask for a turn, apply, roll back and report. The time is a parameter.
+//!
+//! Two orders keep a crash harmless. The host records on its disk that it is changing after it has got the turn and before it
+//! touches a file; and it gives the turn back only after its disk says that the change is over.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+use super::timer::Timer;
+use crate::fleet::rollout::{
+    Condition, Obstacle, Phase, REASON_MAX, Request, Response, RolloutStep, Verdict, View,
+};
+
+/// The interval at which a host asks while the turns are taken. Such a request writes nothing.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The delay after any other refusal or an error, and after a host's own turn, so that waiting hosts get theirs.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest wait for a host that goes first. It may be down.
+pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The interval at which a report is repeated, since a restore may have lost it.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The settings of a hook.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    /// None without `rollout`: the host then decides alone.
+    pub(crate) at_once: Option<u32>,
+    pub(crate) recursive: bool,
+}
+
+/// The state that a host should have, and what it finds on its disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) view: View,
+    /// Whether its files are those of `view`, and no command is pending.
+    pub(crate) is_current: bool,
+    /// Whether it has no file yet.
+    pub(crate) is_new: bool,
+    /// Whether the hook rolls back, and has files that passed.
+    pub(crate) can_roll_back: bool,
+}
+
+/// A change that was begun.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    view: View,
+    is_new: bool,
+    can_roll_back: bool,
+}
+
+/// The part of the machine that survives a crash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Progress {
+    #[default]
+    Settled,
+    Changing(Attempt),
+    /// The host is broken.
+    Failed {
+        attempt: Attempt,
+        reason: String,
+    },
+    /// The host is as it was before the failure: `phase` is `RolledBack` or `Rejected`.
+    Undone {
+        view: View,
+        phase: Phase,
+        reason: String,
+        is_reported: bool,
+    },
+}
+
+/// The next thing to do. Each but `Wait` has a method that takes its result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Write this durably; then [`Machine::saved`].
+    Save(Progress),
+    /// Send this; then [`Machine::responded`], also after giving up.
+    Send(Request),
+    /// Replace the files by those of the target, run the command and verify, even if no file differs; then
+    /// [`Machine::applied`].
+    Apply,
+    /// Do the same with the last files that passed; then [`Machine::rolled_back`].
+    RollBack,
+    /// Sleep until then, or until there is another target.
+    Wait(Option<Instant>),
+}
+
+/// The result of [`Action::Apply`].
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Passed,
+    /// It has failed, for this reason, before any file was replaced.
+    Untouched(String),
+    Failed(String),
+}
+
+/// The host's side of a rollout.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    options: Options,
+    target: Option<Target>,
+    progress: Progress,
+    /// The progress on the disk; not known after `save_error`.
+    saved: Option<Progress>,
+    save_error: Option<String>,
+    /// The progress before a change that may begin, and has not yet.
+    before: Option<Progress>,
+    /// The view that has passed, until that is reported. Otherwise keys that keep changing would leave the turn with one host.
+    passed: Option<View>,
+    /// Whether the operator has asked to try a state again.
+    is_retry_ordered: bool,
+    seen: u64,
+    /// The step whose response is due.
+    sent: Option<RolloutStep>,
+    /// The last report that the cluster has taken, and the time to repeat it.
+    reported: Option<(RolloutStep, Instant)>,
+    /// The refusal of the last request for a turn, and since when it has been of this kind.
+    obstacle: Option<(Obstacle, Instant)>,
+    /// The error of the last request.
+    error: Option<String>,
+    saving: Timer,
+    sending: Timer,
+    asking: Timer,
+    applying: Timer,
+    rolling_back: Timer,
+}
+
+impl Attempt {
+    fn to_undo(view: View) -> Self {
+        Self {
+            view,
+            is_new: false,
+            can_roll_back: true,
+        }
+    }
+}
+
+impl Progress {
+    /// Returns the change that has neither passed nor been undone.
+    fn unfinished(&self) -> Option<&Attempt> {
+        match self {
+            Self::Changing(attempt) | Self::Failed { attempt, .. } => Some(attempt),
+            Self::Settled | Self::Undone { .. } => None,
+        }
+    }
+}
+
+impl Machine {
+    /// Creates the machine of a hook that starts with the progress that it has saved last.
+    pub(crate) fn new(options: Options, saved: Progress) -> Self {
+        Self {
+            options,
+            target: None,
+            progress: saved.clone(),
+            saved: Some(saved),
+            save_error: None,
+            before: None,
+            passed: None,
+            is_retry_ordered: false,
+            seen: 0,
+            sent: None,
+            reported: None,
+            obstacle: None,
+            error: None,
+            saving: Timer::default(),
+            sending: Timer::default(),
+            asking: Timer::default(),
+            applying: Timer::default(),
+            rolling_back: Timer::default(),
+        }
+    }
+
+    /// Sets the target. Call it between actions, since it describes the disk.
+    pub(crate) fn observe(&mut self, target: Target) {
+        if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
+            self.cancel();
+            (self.applying, self.is_retry_ordered) = (Timer::default(), false);
+            if !matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _))) {
+                self.obstacle = None;
+            }
+        }
+        self.target = Some(target);
+    }
+
+    /// Drops the target of a hook that is held. In a rollout, a working host then reports that it has no state of this cluster.
+    pub(crate) fn hold(&mut self) {
+        self.cancel();
+        (self.obstacle, self.passed) = (None, None);
+        let reports = self.options.at_once.is_some() && self.progress.unfinished().is_none();
+        self.target = reports.then(|| Target {
+            view: View::none(),
+            is_current: true,
+            is_new: false,
+            can_roll_back: false,
+        });
+    }
+
+    /// Ends the delays after failures. Without `rollout`, a state that was rolled back is tried again.
+    pub(crate) fn retry(&mut self) {
+        (self.applying, self.rolling_back) = Default::default();
+        self.is_retry_ordered = true;
+    }
+
+    /// Rolls back once more, because another program has changed the files since. Only without `rollout`: it has no turn.
+    pub(crate) fn repair_rollback(&mut self) {
+        if let Progress::Undone {
+            view,
+            phase: Phase::RolledBack,
+            reason,
+            ..
+        } = &self.progress
+            && self.options.at_once.is_none()
+        {
+            self.fail(Attempt::to_undo(view.clone()), reason.clone());
+        }
+    }
+
+    /// Undoes a change that a crash has interrupted, when the keys cannot be read: that change may be the cause. Its state
+    /// is tried again later. Only without `rollout`: an operator may have released the turn.
+    pub(crate) fn undo_interrupted(&mut self) {
+        if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
+            && self.options.at_once.is_none()
+            && self.target.is_none()
+        {
+            let reason = String::from("interrupted, and the keys cannot be read");
+            self.fail(Attempt::to_undo(View::default()), reason);
+        }
+    }
+
+    /// Returns the next action.
+    pub(crate) fn next(&mut self, now: Instant) -> Action {
+        let mut wake = None;
+        let action = self.decide(now, &mut wake);
+        action.unwrap_or(Action::Wait(wake))
+    }
+
+    fn decide(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<Action> {
+        let is_saved = self.saved.as_ref() == Some(&self.progress);
+        if !is_saved && self.saving.is_due(now, wake) {
+            return Some(Action::Save(self.progress.clone()));
+        }
+        let is_broken = matches!(self.progress, Progress::Failed { .. });
+        // A broken host reports and rolls back also with a full disk.
+        if !is_saved && !is_broken {
+            return None;
+        }
+        if self.before.is_some() {
+            return Some(Action::Apply);
+        }
+        let report = self.find_due_report(now, wake);
+        let has_report = report.is_some();
+        if let Some(action) = report.and_then(|step| self.send(step, now, wake)) {
+            return Some(action);
+        }
+        let can_roll_back = self
+            .progress
+            .unfinished()
+            .is_some_and(|one| one.can_roll_back);
+        if is_broken && can_roll_back && self.rolling_back.is_due(now, wake) {
+            return Some(Action::RollBack);
+        }
+        if has_report || !is_saved {
+            return None;
+        }
+        let target = self.target.clone()?;
+        if target.is_current && self.progress.unfinished().is_none() {
+            (self.obstacle, self.is_retry_ordered) = (None, false);
+            let was_settled = std::mem::take(&mut self.progress) == Progress::Settled;
+            return (!was_settled).then(|| self.decide(now, wake))?;
+        }
+        if !self.applying.is_due(now, wake) {
+            return None;
+        }
+        if self.options.at_once.is_some() {
+            let step = self.ask(&target, now);
+            return (self.asking.is_due(now, wake)).then(|| self.send(step, now, wake))?;
+        }
+        if self.has_rolled_back(&target.view) && !self.is_retry_ordered {
+            return None;
+        }
+        self.begin();
+        self.decide(now, wake)
+    }
+
+    /// Returns the report of the present state, unless the cluster has it.
+    fn find_due_report(&self, now: Instant, wake: &mut Option<Instant>) -> Option<RolloutStep> {
+        self.options.at_once?;
+        let failure = |view: &View, phase, reason: &str, is_new| RolloutStep::Failed {
+            view: view.clone(),
+            phase,
+            reason: reason.chars().take(REASON_MAX).collect(),
+            is_new,
+        };
+        let step = match &self.progress {
+            Progress::Settled => {
+                let current = self.target.as_ref().filter(|target| target.is_current);
+                let view = current
+                    .map(|target| &target.view)
+                    .or(self.passed.as_ref())?
+                    .clone();
+                RolloutStep::Applied { view }
+            }
+            Progress::Failed { attempt, reason } => {
+                let phase = if attempt.can_roll_back && self.rolling_back.failures == 0 {
+                    Phase::RollingBack
+                } else {
+                    Phase::Failed
+                };
+                failure(&attempt.view, phase, reason, attempt.is_new)
+            }
+            Progress::Undone {
+                view,
+                phase,
+                reason,
+                is_reported: false,
+            } => failure(view, *phase, reason, false),
+            Progress::Changing(_) | Progress::Undone { .. } => return None,
+        };
+        let repeat_at = match (&self.reported, &step) {
+            // A key that is written again with the same value costs no entry in the log at once.
+            (Some((RolloutStep::Applied { view: old }, at)), RolloutStep::Applied { view }) => {
+                (old.state == view.state && old.content == view.content).then_some(*at)
+            }
+            (reported, _) => {
+                (reported.as_ref()).and_then(|(old, at)| (*old == step).then_some(*at))
+            }
+        };
+        let is_due = repeat_at.is_none_or(|at| Timer::until(at).is_due(now, wake));
+        is_due.then_some(step)
+    }
+
+    fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
+        let unfinished = self.progress.unfinished();
+        let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
+            Condition::New
+        } else if unfinished.is_some() {
+            Condition::Unfinished
+        } else {
+            Condition::Working
+        };
+        RolloutStep::Ask {
+            view: target.view.clone(),
+            condition,
+            is_retry: unfinished
+                .is_some_and(|one| !one.can_roll_back && one.view.has_values_of(&target.view)),
+            is_overdue: matches!(self.obstacle,
+                Some((Obstacle::Precedence { .. }, since)) if now >= since + PRECEDENCE_MAX),
+        }
+    }
+
+    fn send(
+        &mut self,
+        step: RolloutStep,
+        now: Instant,
+        wake: &mut Option<Instant>,
+    ) -> Option<Action> {
+        let at_once = self.options.at_once?;
+        self.sending.is_due(now, wake).then(|| {
+            self.sent = Some(step.clone());
+            Action::Send(Request {
+                seen: self.seen,
+                at_once,
+                recursive: self.options.recursive,
+                step,
+            })
+        })
+    }
+
+    /// Returns whether this view has failed, and the host has gone back or tries to.
+    fn has_rolled_back(&self, wanted: &View) -> bool {
+        match &self.progress {
+            Progress::Failed { attempt, .. } => {
+                attempt.can_roll_back && attempt.view.is_like(wanted)
+            }
+            Progress::Undone { view, phase, .. } => {
+                *phase == Phase::RolledBack && view.is_like(wanted)
+            }
+            Progress::Settled | Progress::Changing(_) => false,
+        }
+    }
+
+    /// Begins to apply the target.
+    fn begin(&mut self) {
+        let Some(target) = &self.target else {
+            return;
+        };
+        let attempt = Attempt {
+            view: target.view.clone(),
+            is_new: (self.progress.unfinished()).map_or(target.is_new, |one| one.is_new),
+            can_roll_back: target.can_roll_back,
+        };
+        let changing = Progress::Changing(attempt);
+        self.before = Some(std::mem::replace(&mut self.progress, changing));
+        (self.obstacle, self.is_retry_ordered) = (None, false);
+    }
+
+    /// Undoes [`Machine::begin`], unless the change has run.
+    fn cancel(&mut self) {
+        if let Some(before) = self.before.take() {
+            self.progress = before;
+        }
+    }
+
+    /// Takes the result of [`Action::Save`].
+    pub(crate) fn saved(&mut self, result: Result<(), impl Display>, now: Instant) {
+        self.saved = result.is_ok().then(|| self.progress.clone());
+        self.save_error = result.err().map(|error| error.to_string());
+        if self.saved.is_some() {
+            self.saving = Timer::default();
+        } else {
+            self.saving.back_off(now);
+            self.cancel();
+        }
+    }
+
+    /// Stops relying on the last report, since the cluster refuses this host. That ends the status `UpToDate`; an outage does not.
+    pub(crate) fn doubt_report(&mut self) {
+        self.reported = None;
+    }
+
+    /// Takes the result of [`Action::Send`].
+    pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
+        let Some(step) = self.sent.take() else {
+            return;
+        };
+        let is_ask = matches!(step, RolloutStep::Ask { .. });
+        // It may have changed the record, whatever the response.
+        if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
+            self.reported = None;
+        }
+        let Response { revision, verdict } = match response {
+            Ok(response) => response,
+            Err(error) => {
+                (self.error, self.obstacle) = (Some(error.to_string()), None);
+                self.sending = Timer::until(now + PAUSE);
+                return;
+            }
+        };
+        (self.seen, self.error) = (revision, None);
+        match verdict {
+            // That is normal twice: after a start, and when a host begins to wait.
+            Verdict::Outdated => {
+                self.sending.failures = self.sending.failures.saturating_add(1);
+                self.sending.at = (self.sending.failures > 2).then(|| now + PAUSE);
+                return;
+            }
+            Verdict::Accepted if is_ask => {
+                self.reported = None;
+                self.begin();
+            }
+            Verdict::Accepted => {
+                if let Progress::Undone { is_reported, .. } = &mut self.progress {
+                    *is_reported = true;
+                }
+                if self.passed.take().is_some() {
+                    self.asking = Timer::until(now + PAUSE);
+                }
+                self.reported = Some((step, now + REPORT_INTERVAL));
+            }
+            Verdict::Wait(obstacle) => self.wait_for(obstacle, now),
+        }
+        self.sending = Timer::default();
+    }
+
+    fn wait_for(&mut self, obstacle: Obstacle, now: Instant) {
+        let is_halted = matches!(obstacle, Obstacle::Halted { .. });
+        self.asking = Timer::until(now + if is_halted { PAUSE } else { POLL_INTERVAL });
+        if let Progress::Changing(attempt) = &self.progress
+            && is_halted
+            && attempt.can_roll_back
+        {
+            let reason = format!("interrupted, and then {obstacle}");
+            self.fail(attempt.clone(), reason);
+        }
+        let kind = std::mem::discriminant(&obstacle);
+        let same = (self.obstacle.take()).filter(|(old, _)| std::mem::discriminant(old) == kind);
+        self.obstacle = Some((obstacle, same.map_or(now, |(_, since)| since)));
+    }
+
+    /// Takes the result of [`Action::Apply`].
+    pub(crate) fn applied(&mut self, outcome: Outcome, now: Instant) {
+        let (Some(before), Progress::Changing(attempt)) = (self.before.take(), &self.progress)
+        else {
+            return;
+        };
+        let attempt = attempt.clone();
+        match outcome {
+            Outcome::Passed => {
+                self.progress = Progress::Settled;
+                (self.applying, self.passed) = (Timer::default(), Some(attempt.view));
+                if let Some(target) = &mut self.target {
+                    (target.is_current, target.is_new) = (true, false);
+                }
+                return;
+            }
+            Outcome::Untouched(reason) if before.unfinished().is_none() => {
+                self.undo(attempt.view, Phase::Rejected, reason);
+            }
+            Outcome::Untouched(reason) | Outcome::Failed(reason) => self.fail(attempt, reason),
+        }
+        self.applying.back_off(now);
+    }
+
+    /// Takes the result of [`Action::RollBack`].
+    pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
+        let Progress::Failed { attempt, reason } = &mut self.progress else {
+            return;
+        };
+        if let Some(target) = &mut self.target {
+            target.is_current = false;
+        }
+        const MARK: &str = "; the rollback failed: ";
+        reason.truncate(reason.find(MARK).unwrap_or(reason.len()));
+        if let Err(error) = result {
+            *reason = format!("{reason}{MARK}{error}");
+            self.rolling_back.back_off(now);
+        } else {
+            let (view, reason) = (attempt.view.clone(), reason.clone());
+            self.undo(view, Phase::RolledBack, reason);
+            self.applying = Timer::default();
+        }
+    }
+
+    fn fail(&mut self, attempt: Attempt, reason: String) {
+        self.progress = Progress::Failed { attempt, reason };
+        self.rolling_back = Timer::default();
+    }
+
+    fn undo(&mut self, view: View, phase: Phase, reason: String) {
+        self.progress = Progress::Undone {
+            view,
+            phase,
+            reason,
+            is_reported: false,
+        };
+    }
+
+    /// Returns the situation of the hook.
+    pub(crate) fn status(&self) -> Status {
+        let target = self.target.as_ref();
+        let is_current = target.is_some_and(|target| target.is_current);
+        let is_wanted =
+            |view: &View| !is_current && target.is_none_or(|one| one.view.is_like(view));
+        match (
+            &self.progress,
+            &self.save_error,
+            &self.error,
+            &self.obstacle,
+        ) {
+            (Progress::Failed { reason, .. }, ..) | (_, Some(reason), ..) => {
+                Status::Failed(reason.clone())
+            }
+            (
+                Progress::Undone {
+                    view,
+                    phase,
+                    reason,
+                    ..
+                },
+                ..,
+            ) if is_wanted(view) => {
+                if *phase == Phase::RolledBack {
+                    Status::RolledBack(reason.clone())
+                } else {
+                    Status::Rejected(reason.clone())
+                }
+            }
+            (Progress::Settled, ..) if is_current && self.reported.is_some() => Status::UpToDate,
+            (_, _, Some(error), _) => Status::Unreachable(error.clone()),
+            (Progress::Settled | Progress::Undone { .. }, ..) if is_current => Status::UpToDate,
+            (.., Some((obstacle, _))) => Status::Waiting(obstacle.clone()),
+            (.., None) => Status::Changing,
+        }
+    }
+}

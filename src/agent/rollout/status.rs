@@ -1,0 +1,33 @@
+//! The situation of a hook that verifies its changes.
+
+use std::fmt;
+
+use crate::fleet::rollout::Obstacle;
+
+/// The situation of a hook, for its status line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    UpToDate,
+    Changing,
+    Waiting(Obstacle),
+    /// The cluster did not take a step, with this error.
+    Unreachable(String),
+    Rejected(String),
+    RolledBack(String),
+    Failed(String),
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UpToDate => f.write_str("up to date"),
+            Self::Changing => f.write_str("changing"),
+            Self::Waiting(halt @ Obstacle::Halted { .. }) => write!(f, "halted: {halt}"),
+            Self::Waiting(obstacle) => write!(f, "waiting for its turn: {obstacle}"),
+            Self::Unreachable(error) => write!(f, "cannot take its turn: {error}"),
+            Self::Rejected(reason) => write!(f, "nothing was changed: {reason}"),
+            Self::RolledBack(reason) => write!(f, "rolled back: {reason}"),
+            Self::Failed(reason) => write!(f, "failed: {reason}"),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The report of this host.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::local::Statuses;
+use super::table::SILENCE;
+use super::{Items, Level, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, to_json};
+
+/// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
+const STARTING_FOR: Duration = Duration::from_secs(60);
+
+/// The version of [`Summary`].
+const FORMAT: u32 = 1;
+
+/// The source of this host's report. It outlasts the changes between member and standby.
+pub(crate) struct Reporter {
+    state: Mutex<ReporterState>,
+    /// Returns the first expiry of the certificates in use.
+    find_expiry: Box<dyn Fn() -> Option<i64> + Send + Sync>,
+    created: Instant,
+}
+
+struct ReporterState {
+    /// The report without items.
+    report: Report,
+    statuses: Statuses,
+    /// The items from before the start that were not pushed since.
+    earlier: Items,
+    /// The time and the reason of the last refusal of another host's report.
+    refusal: Option<(Instant, String)>,
+    /// The refused hosts, each with the time of its last attempt.
+    refused: BTreeMap<u64, (Instant, RefusedHost)>,
+    on_push: Box<dyn Fn() + Send>,
+}
+
+/// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    format: u32,
+    #[serde(flatten)]
+    items: Items,
+}
+
+impl Reporter {
+    pub(crate) fn new(
+        report: Report,
+        find_expiry: impl Fn() -> Option<i64> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            state: Mutex::new(ReporterState {
+                report,
+                statuses: Statuses::default(),
+                earlier: Items::default(),
+                refusal: None,
+                refused: BTreeMap::new(),
+                on_push: Box::new(|| {}),
+            }),
+            find_expiry: Box::new(find_expiry),
+            created: Instant::now(),
+        }
+    }
+
+    /// Sets the name and the role that the cluster knows this host by.
+    pub(crate) fn identify(&self, name: &str, role: Role) {
+        let report = &mut self.state().report;
+        (report.name, report.role) = (name.to_owned(), role);
+    }
+
+    /// Replaces the items of one process.
+    pub(crate) fn push(&self, push: Push) {
+        let mut state = self.state();
+        state.statuses.push(push, Instant::now());
+        (state.on_push)();
+    }
+
+    /// Sets the function that is called after each push. It must not use this reporter.
+    pub(crate) fn set_on_push(&self, on_push: impl Fn() + Send + 'static) {
+        self.state().on_push = Box::new(on_push);
+    }
+
+    /// Records that this member has refused the report of another host.
+    pub(crate) fn record_refusal(&self, reason: String) {
+        self.state().refusal = Some((Instant::now(), reason));
+    }
+
+    /// Records that this member has refused the host with this id or, with none, has accepted it.
+    pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
+        let refused = &mut self.state().refused;
+        refused.remove(&id);
+        refused.extend(host.map(|host| (id, (Instant::now(), host))));
+        if refused.len() > REFUSED_MAX {
+            let oldest = refused.values().map(|(time, _)| *time).min();
+            refused.retain(|_, (time, _)| Some(*time) != oldest);
+        }
+    }
+
+    /// Returns the current report.
+    pub(crate) fn report(&self) -> Report {
+        let certificate_expiry = (self.find_expiry)();
+        let state = &mut *self.state();
+        state.refusal.take_if(|(time, _)| time.elapsed() >= SILENCE);
+        state
+            .refused
+            .retain(|_, (time, _)| time.elapsed() < SILENCE);
+        let mut report = Report {
+            refused: state
+                .refused
+                .values()
+                .map(|(_, host)| host.clone())
+                .collect(),
+            certificate_expiry,
+            refusal: state.refusal.clone().map(|(_, reason)| reason),
+            is_starting: self.created.elapsed() < STARTING_FOR,
+            items: state.statuses.collect(Instant::now()),
+            ..state.report.clone()
+        };
+        if report.is_starting {
+            report.items.inherit(&mut state.earlier);
+        }
+        report.bound();
+        report
+    }
+
+    /// Reports the items of an earlier run as unknown while they may still be pushed. Ignores another format.
+    pub(crate) fn restore(&self, json: &[u8]) {
+        if let Ok(Summary {
+            format: FORMAT,
+            items,
+        }) = serde_json::from_slice(json)
+        {
+            self.state().earlier = items;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, ReporterState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Encodes the items for [`Reporter::restore`]. The result changes only when an item or a fault comes or goes.
+pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
+    (items.locks, items.omitted) = (Vec::new(), 0);
+    let known = items.lists_mut().into_iter().flatten();
+    for item in known.filter(|item| item.state != UNKNOWN) {
+        (item.detail, item.index) = (String::new(), None);
+        if item.level == Level::Ok {
+            "ok".clone_into(&mut item.state);
+        }
+    }
+    to_json(&Summary {
+        format: FORMAT,
+        items,
+    })
+}

@@ -1,0 +1,413 @@
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+
+use super::local::Statuses;
+use super::own::{Reporter, summarize};
+use super::table::{Full, HOSTS_MAX, RETENTION, SILENCE, Table};
+use super::view::{self, Check, Drain, Host, Presence};
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn hooks(state: &str, level: Level) -> Items {
+    Items {
+        hooks: vec![Item::new("app", state, level)],
+        ..Items::default()
+    }
+}
+
+fn report(name: &str, items: Items) -> Report {
+    Report {
+        name: name.to_owned(),
+        role: Role::Worker,
+        hostname: None,
+        address: None,
+        version: "1".to_owned(),
+        started: 100,
+        is_starting: false,
+        certificate_expiry: None,
+        refusal: None,
+        instance: None,
+        machine: None,
+        refused: Vec::new(),
+        items,
+    }
+}
+
+fn store(table: &mut Table, report: Report, now: Instant) -> Heartbeat {
+    let (name, digest) = (report.name.clone(), digest(&to_json(&report)));
+    table.store(digest, report, None, now).expect("room");
+    Heartbeat { name, digest }
+}
+
+/// Lets `to` ask `from`, whose responses take a second. Returns the number of reports that were sent.
+fn gather(to: &mut Table, from: &Table, now: Instant) -> usize {
+    let listed = from.list("", now + SECOND);
+    let wanted: Vec<_> = listed.filter_map(|entry| to.merge(entry, now)).collect();
+    for name in &wanted {
+        let entry = from.read(name, now + SECOND).expect("listed");
+        assert_eq!(to.merge(entry, now), None);
+    }
+    wanted.len()
+}
+
+fn list(recorded: &[Host], table: &Table, now: Instant) -> Vec<Host> {
+    let recorded = recorded
+        .iter()
+        .map(|host| (host.name.clone(), host.clone()));
+    view::list_hosts(
+        BTreeMap::from_iter(recorded),
+        table,
+        now,
+        Timestamp::UNIX_EPOCH,
+    )
+}
+
+#[test]
+fn texts_become_short_lines_and_failures_are_omitted_last() {
+    let hostile = format!("a\n\x1b[2J\u{202e}{}", "ä".repeat(1000));
+    let mut items = Items {
+        hooks: vec![Item::new("fine", "up to date", Level::Ok); 2000],
+        locks: vec![Item::new(&hostile, &hostile, Level::Problem).with_detail(&hostile)],
+        ..Items::default()
+    };
+    items.bound();
+    assert!(to_json(&items).len() < ITEMS_BYTES_MAX + 100);
+    assert_eq!(items.hooks.len() + items.omitted, 2000);
+    let lock = &items.locks[0];
+    assert!(lock.name.starts_with("a  [2J ää") && lock.name.ends_with("ä..."));
+    assert!(lock.state.len() <= NAME_BYTES_MAX && lock.detail.len() <= DETAIL_BYTES_MAX);
+    let once = items.clone();
+    items.bound();
+    assert_eq!(items, once);
+}
+
+#[test]
+fn a_restart_hides_no_fault() {
+    let (mut table, now) = (Table::default(), Instant::now());
+    let failing = hooks("failing", Level::Problem);
+    let mut show = |started, is_starting, items| {
+        let report = Report {
+            started,
+            is_starting,
+            ..report("w1", items)
+        };
+        store(&mut table, report, now);
+        let host = list(&[], &table, now).remove(0);
+        let hooks = host.items.hooks.iter().map(Item::describe);
+        (host.level, hooks.collect::<Vec<_>>().join("; "))
+    };
+    let unknown = (
+        Level::Problem,
+        "unknown (last reported: failing)".to_owned(),
+    );
+    let empty = (Level::Ok, String::new());
+    show(1, false, failing.clone());
+    for started in [2, 2, 3] {
+        assert_eq!(show(started, true, Items::default()), unknown);
+    }
+    let pushed = show(3, true, hooks("up to date", Level::Ok));
+    assert_eq!(pushed, (Level::Ok, "up to date".to_owned()));
+    // The hook was removed after its push, and then during a restart.
+    assert_eq!(show(3, true, Items::default()), empty);
+    show(3, false, failing);
+    assert_eq!(show(4, true, Items::default()), unknown);
+    assert_eq!(show(4, false, Items::default()), empty);
+}
+
+#[test]
+fn a_member_restores_its_statuses_until_they_are_pushed() {
+    const SAVED: &str = r#"{"format":1,"hooks":[{"name":"app","state":"ok","level":"ok","detail":""}],"services":[],"locks":[],"backups":[{"name":"daily","state":"overdue","level":"problem","detail":""}],"omitted":0}"#;
+    let start = || Reporter::new(report("n1", Items::default()), || None);
+    let push = |reporter: &Reporter, items| {
+        let source = "one".to_owned();
+        reporter.push(Push {
+            source,
+            ttl: 600,
+            items,
+        });
+    };
+    let first = start();
+    for (state, age) in [("up to date", "27 h"), ("running", "28 h")] {
+        let items = Items {
+            backups: vec![Item::new("daily", "overdue", Level::Problem).with_detail(age)],
+            locks: vec![Item::new("/job", HOLDING, Level::Ok)],
+            ..hooks(state, Level::Ok)
+        };
+        push(&first, items);
+        assert_eq!(summarize(first.report().items), SAVED.as_bytes());
+    }
+
+    let (second, third) = (start(), start());
+    for ignored in ["", &SAVED.replace(":1,", ":2,")] {
+        second.restore(ignored.as_bytes());
+        assert_eq!(second.report().items, Items::default());
+    }
+    second.restore(SAVED.as_bytes());
+    third.restore(&summarize(second.report().items));
+    let overdue = Item::new("daily", UNKNOWN, Level::Problem).with_detail("last reported: overdue");
+    let items = third.report().items;
+    assert_eq!(items.backups, std::slice::from_ref(&overdue));
+    assert_eq!(
+        (&*items.hooks[0].state, items.hooks[0].level),
+        (UNKNOWN, Level::Warning)
+    );
+    for mut items in [hooks("up to date", Level::Ok), Items::default()] {
+        push(&third, items.clone());
+        items.backups.push(overdue.clone());
+        assert_eq!(third.report().items, items);
+    }
+}
+
+#[test]
+fn a_heartbeat_carries_any_name() {
+    let name = "a b=&%ü+".to_owned();
+    let heartbeat = Heartbeat {
+        name,
+        digest: u64::MAX,
+    };
+    let text = heartbeat.to_string();
+    assert!(text.is_ascii());
+    assert_eq!(Heartbeat::parse(text.as_bytes()), Some(heartbeat));
+    for invalid in ["", "w1", "w1=xyz"] {
+        assert_eq!(Heartbeat::parse(invalid.as_bytes()), None);
+    }
+}
+
+#[test]
+fn an_ended_process_is_listed_until_another_replaces_it() {
+    let (mut statuses, start) = (Statuses::default(), Instant::now());
+    let push = |source: &str| Push {
+        source: source.to_owned(),
+        ttl: 10,
+        items: Items {
+            services: vec![Item::new("web", "announced", Level::Ok).with_key("/web")],
+            locks: vec![Item::new("/job", "holding", Level::Ok)],
+            ..hooks("up to date", Level::Ok)
+        },
+    };
+    statuses.push(push("first"), start);
+    assert_eq!(statuses.collect(start + 9 * SECOND), push("").items);
+    let later = start + 10 * SECOND;
+    let ended = statuses.collect(later);
+    assert_eq!(ended.locks, []);
+    let states = [&ended.hooks[0], &ended.services[0]].map(|item| (&*item.state, item.level));
+    assert_eq!(
+        states,
+        [(DEAD, Level::Problem), (NOT_RUNNING, Level::Warning)]
+    );
+    assert_eq!(statuses.collect(later + 3600 * SECOND), Items::default());
+    statuses.push(push("second"), later);
+    assert_eq!(statuses.collect(later), push("").items);
+    statuses.push(push("third"), later);
+    let both = statuses.collect(later);
+    assert_eq!(
+        (both.hooks.len(), both.services.len(), both.locks.len()),
+        (1, 2, 2)
+    );
+}
+
+#[test]
+fn a_silent_host_is_never_healthy() {
+    let (mut table, start) = (Table::default(), Instant::now());
+    let heartbeat = store(
+        &mut table,
+        report("w1", hooks("up to date", Level::Ok)),
+        start,
+    );
+    let fresh = &list(&[], &table, start + SILENCE - SECOND)[0];
+    assert_eq!((fresh.state, fresh.level), (Presence::Reporting, Level::Ok));
+    let silent = &list(&[], &table, start + SILENCE)[0];
+    assert_eq!(
+        (silent.state, silent.level),
+        (Presence::Silent, Level::Problem)
+    );
+    assert_eq!(
+        silent.items.hooks[0].describe(),
+        "unknown (last reported: up to date)"
+    );
+
+    let mut recorded = Host::new("w1", view::Role::Unknown);
+    let unheard = &list(&[recorded.clone()], &Table::default(), start)[0];
+    assert_eq!(
+        (unheard.state, unheard.level, unheard.seen),
+        (Presence::Silent, Level::Warning, None)
+    );
+    recorded.drain = Some(Drain {
+        reason: String::new(),
+    });
+    assert_eq!(
+        list(&[recorded], &table, start + SILENCE)[0].level,
+        Level::Warning
+    );
+
+    let changed = Heartbeat {
+        name: "w1".to_owned(),
+        digest: 0,
+    };
+    assert!(!table.confirm(&changed, start + SILENCE));
+    assert_eq!(
+        list(&[], &table, start + SILENCE)[0].state,
+        Presence::Silent
+    );
+    assert!(table.confirm(&heartbeat, start + SILENCE));
+    assert_eq!(
+        list(&[], &table, start + SILENCE)[0].state,
+        Presence::Reporting
+    );
+    table.expire(start + SILENCE + RETENTION);
+    assert!(list(&[], &table, start).is_empty());
+}
+
+#[test]
+fn members_pass_on_changes_only_and_keep_no_host_alive() {
+    let (mut one, mut other, start) = (Table::default(), Table::default(), Instant::now());
+    store(
+        &mut one,
+        report("w1", hooks("up to date", Level::Ok)),
+        start,
+    );
+    assert_eq!(gather(&mut other, &one, start), 1);
+    for round in 1..20 {
+        let now = start + round * SECOND;
+        assert_eq!(
+            gather(&mut one, &other, now) + gather(&mut other, &one, now),
+            0
+        );
+    }
+    let now = start + 20 * SECOND;
+    assert_eq!(list(&[], &one, now)[0].seen, Some(20));
+
+    store(
+        &mut other,
+        report("w1", hooks("failing", Level::Problem)),
+        now,
+    );
+    assert_eq!(gather(&mut other, &one, now), 0);
+    assert_eq!(gather(&mut one, &other, now), 1);
+    assert_eq!(
+        list(&[], &one, now)[0].problems[0].text,
+        "hook app: failing"
+    );
+
+    let now = now + 5 * SECOND;
+    one.forget("w1", now);
+    gather(&mut one, &other, now);
+    gather(&mut other, &one, now);
+    assert!(list(&[], &one, now).is_empty() && list(&[], &other, now).is_empty());
+}
+
+#[test]
+fn a_second_daemon_is_noticed_and_a_restart_is_not() {
+    let (mut table, now) = (Table::default(), Instant::now());
+    let first = report("w1", Items::default());
+    store(&mut table, first.clone(), now);
+    store(
+        &mut table,
+        Report {
+            started: 200,
+            ..first.clone()
+        },
+        now,
+    );
+    assert_eq!(list(&[], &table, now)[0].level, Level::Ok);
+    store(&mut table, first, now);
+    let mut other = Table::default();
+    gather(&mut other, &table, now);
+    assert_eq!(list(&[], &other, now)[0].problems[0].check, Check::Name);
+}
+
+#[test]
+fn the_membership_outdates_a_report() {
+    let (mut table, now) = (Table::default(), Instant::now());
+    for (name, role) in [("removed", Role::Member), ("joined", Role::Standby)] {
+        store(
+            &mut table,
+            Report {
+                role,
+                ..report(name, Items::default())
+            },
+            now,
+        );
+    }
+    let hosts = list(&[Host::new("joined", view::Role::Learner)], &table, now);
+    let hosts: Vec<_> = hosts
+        .iter()
+        .map(|host| (&*host.name, host.role, host.state))
+        .collect();
+    assert_eq!(hosts, [("joined", view::Role::Learner, Presence::Silent)]);
+}
+
+#[test]
+fn certificates_are_rated_by_the_days_left() {
+    let now = Instant::now();
+    for (days, level) in [
+        (-1, Level::Problem),
+        (6, Level::Problem),
+        (29, Level::Warning),
+        (30, Level::Ok),
+    ] {
+        let (mut table, mut own) = (Table::default(), report("w1", Items::default()));
+        own.certificate_expiry = Some(days * 86_400);
+        store(&mut table, own, now);
+        assert_eq!(list(&[], &table, now)[0].level, level, "{days}");
+    }
+}
+
+#[test]
+fn a_full_table_takes_only_known_hosts_and_members() {
+    let (mut table, now) = (Table::default(), Instant::now());
+    for number in 0..HOSTS_MAX {
+        store(
+            &mut table,
+            report(&format!("w{number}"), Items::default()),
+            now,
+        );
+    }
+    let new = report("new", Items::default());
+    assert_eq!(table.store(1, new.clone(), None, now), Err(Full));
+    store(
+        &mut table,
+        report("w1", hooks("failing", Level::Problem)),
+        now,
+    );
+    table.forget("w2", now);
+    store(&mut table, new, now);
+    let member = Report {
+        role: Role::Member,
+        ..report("n1", Items::default())
+    };
+    store(&mut table, member, now);
+}
+
+#[test]
+fn copies_that_report_to_different_members_are_found_and_a_restart_is_not() {
+    let (mut first, mut second, now) = (Table::default(), Table::default(), Instant::now());
+    let mut daemon = report("w1", Items::default());
+    let earlier = store(&mut first, daemon.clone(), now);
+    daemon.started += 1;
+    let later = store(&mut second, daemon, now + SECOND);
+    gather(&mut second, &first, now + 2 * SECOND);
+    assert!(!second.is_contested("w1", now + 2 * SECOND));
+    assert!(first.confirm(&earlier, now + 3 * SECOND) && second.confirm(&later, now + 4 * SECOND));
+    gather(&mut second, &first, now + 4 * SECOND);
+    assert_eq!(
+        list(&[], &second, now + 5 * SECOND)[0].level,
+        Level::Problem
+    );
+}
+
+#[test]
+fn a_restart_after_the_clock_was_set_back_is_no_copy() {
+    let (mut first, mut second, now) = (Table::default(), Table::default(), Instant::now());
+    let mut daemon = report("w1", Items::default());
+    store(&mut first, daemon.clone(), now);
+    store(&mut second, daemon.clone(), now);
+    daemon.started -= 1;
+    let later = now + 2 * SECOND;
+    assert_eq!(second.store(1, daemon, Some(SECOND), later), Ok(()));
+    gather(&mut first, &second, later);
+    assert!(!first.is_contested("w1", later) && !second.is_contested("w1", later));
+}

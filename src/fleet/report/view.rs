@@ -1,0 +1,473 @@
+//! The view of all hosts: what the cluster has recorded about them, what they report, and what is wrong with them.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::table::{Entry, SILENCE, Table};
+use super::{
+    DETAIL_BYTES_MAX, Item, Items, Level, RefusedHost, Report, UNKNOWN, clean, digest_machine_id,
+};
+use crate::fleet::rollout::{Overview, Phase};
+use crate::plural::counted;
+
+const DAY: i64 = 24 * 3600;
+
+/// The times before the expiry of a certificate from which it is a warning, and a problem, in seconds.
+const EXPIRY_WARNING: i64 = 30 * DAY;
+const EXPIRY_PROBLEM: i64 = 7 * DAY;
+
+/// All hosts, as one member sees them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct View {
+    /// The name of that member.
+    pub(crate) member: String,
+    /// The members whose reports it could not get.
+    pub(crate) unreached: Vec<String>,
+    /// The members, the standbys and the workers, each by name.
+    pub(crate) hosts: Vec<Host>,
+    #[serde(default, rename = "rebootHolders")]
+    pub(crate) reboot_holders: Vec<RebootHolder>,
+}
+
+/// A holder of the reboot lock.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RebootHolder {
+    pub(crate) machine_id: String,
+    /// Its name, if that is known.
+    pub(crate) host: Option<String>,
+    /// None for locksmith's default group.
+    pub(crate) group: Option<String>,
+    #[serde(skip)]
+    pub(crate) is_worker: bool,
+}
+
+/// One host in the view.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) state: Presence,
+    /// The level of its worst problem.
+    pub(crate) level: Level,
+    /// The seconds since its last report.
+    pub(crate) seen: Option<u64>,
+    pub(crate) hostname: Option<String>,
+    pub(crate) address: Option<String>,
+    pub(crate) version: Option<String>,
+    /// The first expiry of its certificates, in seconds since 1970.
+    pub(crate) certificate_expiry: Option<i64>,
+    #[serde(flatten)]
+    pub(crate) items: Items,
+    pub(crate) enrolment: Option<Enrolment>,
+    pub(crate) drain: Option<Drain>,
+    /// Its part in the rollouts that it has registered for.
+    pub(crate) rollouts: Vec<Item>,
+    pub(crate) problems: Vec<Problem>,
+    /// The digest of its machine id.
+    #[serde(skip)]
+    machine: Option<u64>,
+}
+
+/// The role of a host in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    Leader,
+    Follower,
+    Learner,
+    Standby,
+    Worker,
+    /// The host is known only from a record.
+    Unknown,
+}
+
+/// The currency of what is known about a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Presence {
+    Reporting,
+    /// No recent report is known.
+    Silent,
+    /// A member of a release without reports.
+    Unknown,
+    Revoked,
+}
+
+/// The enrolment of a worker with managed TLS.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Enrolment {
+    pub(crate) role: String,
+    /// The id of its join token.
+    pub(crate) token: String,
+}
+
+/// The drains of a host.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Drain {
+    /// The reasons of the operator and of a reboot.
+    pub(crate) reason: String,
+}
+
+/// A warning or a problem of a host.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Problem {
+    pub(crate) level: Level,
+    pub(crate) check: Check,
+    pub(crate) text: String,
+}
+
+/// The subject of a [`Problem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Check {
+    Silent,
+    Hook,
+    Service,
+    Lock,
+    Backup,
+    Certificate,
+    Rollout,
+    /// Several hosts have one name.
+    Name,
+    Enrolment,
+    /// The report itself, or a subject of a later release.
+    #[serde(other)]
+    Report,
+}
+
+impl View {
+    /// Returns the name of a holder: that in the lock, or else that of the only host with its machine id.
+    pub(crate) fn name_holder<'a>(&'a self, holder: &'a RebootHolder) -> Option<&'a str> {
+        holder.host.as_deref().or_else(|| {
+            let machine = Some(digest_machine_id(&holder.machine_id));
+            let mut hosts = self.hosts.iter().filter(|host| host.machine == machine);
+            let only = hosts.next().filter(|_| hosts.next().is_none())?;
+            Some(only.name.as_str())
+        })
+    }
+
+    /// Returns the host with this name.
+    pub(crate) fn host(&self, name: &str) -> Option<&Host> {
+        self.hosts.iter().find(|host| host.name == name)
+    }
+}
+
+impl Role {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Learner => "learner",
+            Self::Standby => "standby",
+            Self::Worker => "worker",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    pub(crate) fn is_member(self) -> bool {
+        self <= Self::Learner
+    }
+}
+
+impl Presence {
+    pub(crate) const ALL: [Self; 4] = [Self::Reporting, Self::Silent, Self::Unknown, Self::Revoked];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Reporting => "reporting",
+            Self::Silent => "silent",
+            Self::Unknown => "unknown",
+            Self::Revoked => "revoked",
+        }
+    }
+}
+
+impl Check {
+    /// The checks in the metrics. A refused enrolment is only a warning.
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Silent,
+        Self::Hook,
+        Self::Service,
+        Self::Lock,
+        Self::Backup,
+        Self::Certificate,
+        Self::Rollout,
+        Self::Name,
+        Self::Report,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Silent => "silent",
+            Self::Hook => "hook",
+            Self::Service => "service",
+            Self::Lock => "lock",
+            Self::Backup => "backup",
+            Self::Certificate => "certificate",
+            Self::Rollout => "rollout",
+            Self::Name => "name",
+            Self::Enrolment => "enrolment",
+            Self::Report => "report",
+        }
+    }
+}
+
+impl Host {
+    /// Creates a host of which no report is known.
+    pub(crate) fn new(name: &str, role: Role) -> Self {
+        Self {
+            name: name.to_owned(),
+            role,
+            state: Presence::Silent,
+            level: Level::Ok,
+            seen: None,
+            hostname: None,
+            address: None,
+            version: None,
+            certificate_expiry: None,
+            items: Items::default(),
+            enrolment: None,
+            drain: None,
+            rollouts: Vec::new(),
+            problems: Vec::new(),
+            machine: None,
+        }
+    }
+
+    /// Returns its items and its rollouts, each with its kind.
+    pub(crate) fn list_items(&self) -> impl Iterator<Item = (Check, &Item)> {
+        let lists = [
+            (Check::Hook, &self.items.hooks),
+            (Check::Rollout, &self.rollouts),
+            (Check::Service, &self.items.services),
+            (Check::Lock, &self.items.locks),
+            (Check::Backup, &self.items.backups),
+        ];
+        let lists = lists.into_iter();
+        lists.flat_map(|(kind, list)| list.iter().map(move |item| (kind, item)))
+    }
+
+    /// Describes its items and rollouts that are not healthy.
+    pub(crate) fn list_faults(&self) -> impl Iterator<Item = Problem> {
+        let bad = self
+            .list_items()
+            .filter(|(_, item)| item.level != Level::Ok);
+        bad.map(|(check, item)| Problem {
+            level: item.level,
+            check,
+            text: format!("{} {}: {}", check.name(), item.name, item.describe()),
+        })
+    }
+
+    /// Adds the problem of a member whose name an enrolled host has too.
+    pub(crate) fn note_enrolled_namesake(&mut self) {
+        let text = format!(
+            "an enrolled host has the name of this member, and gets no turns or drains; etcdctl host forget {} removes that host",
+            self.name
+        );
+        self.add_problem(Level::Problem, Check::Name, text);
+    }
+
+    fn add_refused(&mut self, host: &RefusedHost) {
+        let (level, check, what) = if host.role == super::Role::Standby {
+            (Level::Problem, Check::Name, "the standby")
+        } else {
+            // Anybody who reaches a port can cause that, and so does each reinstallation for a minute.
+            (Level::Warning, Check::Enrolment, "the enrolment of")
+        };
+        let address = host.address.as_deref().unwrap_or("this host");
+        let text = format!(
+            "refuses {what} {} from {address}: {}",
+            host.name, host.reason
+        );
+        self.add_problem(level, check, text);
+    }
+
+    fn add_report(&mut self, entry: &Entry, report: &Report, now: Instant) {
+        let age = now - entry.heard;
+        if self.state == Presence::Silent && age < SILENCE {
+            self.state = Presence::Reporting;
+        }
+        self.seen = Some(age.as_secs());
+        self.hostname.clone_from(&report.hostname);
+        self.address = report.address.clone().or(self.address.take());
+        self.version = Some(report.version.clone());
+        self.certificate_expiry = report.certificate_expiry;
+        self.machine = report.machine;
+        self.items = report.items.clone();
+        if self.state != Presence::Reporting {
+            for item in self.items.lists_mut().into_iter().flatten() {
+                item.outdate(UNKNOWN, Level::Warning);
+            }
+        } else if let Some(reason) = &report.refusal {
+            let text = format!("refuses the report of a host: {reason}");
+            self.add_problem(Level::Warning, Check::Report, text);
+        }
+        for host in report.refused.iter().filter(|_| age < SILENCE) {
+            self.add_refused(host);
+        }
+        if entry.is_contested(now) {
+            let text = "two daemons report under this name";
+            self.add_problem(Level::Problem, Check::Name, text);
+        }
+    }
+
+    fn add_problem(&mut self, level: Level, check: Check, text: impl Into<String>) {
+        let text = text.into();
+        self.problems.push(Problem { level, check, text });
+        self.level = self.level.max(level);
+    }
+
+    fn diagnose(&mut self, clock: Timestamp) {
+        if let Some(drain) = &mut self.drain {
+            clean(&mut drain.reason, DETAIL_BYTES_MAX);
+        }
+        let mut records = Items {
+            hooks: std::mem::take(&mut self.rollouts),
+            ..Items::default()
+        };
+        records.bound();
+        self.rollouts = records.hooks;
+        let omitted = self.items.omitted.saturating_add(records.omitted);
+        self.diagnose_state();
+        let is_current = self.state == Presence::Reporting;
+        let faults = self.list_faults();
+        let faults = faults.filter(|fault| is_current || fault.check == Check::Rollout);
+        for Problem { level, check, text } in faults.collect::<Vec<_>>() {
+            self.add_problem(level, check, text);
+        }
+        if omitted > 0 {
+            let items = counted(omitted, "status does", "statuses do");
+            let text = format!("{items} not fit into its report");
+            self.add_problem(Level::Warning, Check::Report, text);
+        }
+        self.diagnose_certificate(clock);
+    }
+
+    fn diagnose_state(&mut self) {
+        let (level, check, text) = match (self.state, self.seen) {
+            (Presence::Reporting, _) => return,
+            (Presence::Silent, None) => (
+                Level::Warning,
+                Check::Silent,
+                "silent: no report is known".to_owned(),
+            ),
+            (Presence::Silent, Some(seconds)) => {
+                let is_needed = self.drain.is_none() && self.role != Role::Standby;
+                let level = if is_needed {
+                    Level::Problem
+                } else {
+                    Level::Warning
+                };
+                let text = format!("silent for {}", format_age(seconds));
+                (level, Check::Silent, text)
+            }
+            (Presence::Unknown, _) => (
+                Level::Warning,
+                Check::Report,
+                "its release does not report hooks, services or locks".to_owned(),
+            ),
+            (Presence::Revoked, _) => (Level::Warning, Check::Report, "revoked".to_owned()),
+        };
+        self.add_problem(level, check, text);
+    }
+
+    /// Checks the certificate also of a silent host: its expiry may be the cause.
+    fn diagnose_certificate(&mut self, clock: Timestamp) {
+        let Some(expiry) = self.certificate_expiry else {
+            return;
+        };
+        let (level, verb) = match expiry.saturating_sub(clock.as_second()) {
+            ..0 => (Level::Problem, "expired"),
+            0..EXPIRY_PROBLEM => (Level::Problem, "expires"),
+            EXPIRY_PROBLEM..EXPIRY_WARNING => (Level::Warning, "expires"),
+            _ => return,
+        };
+        let date = Timestamp::from_second(expiry).unwrap_or_default();
+        let text = format!("its certificate {verb} on {date}");
+        self.add_problem(level, Check::Certificate, text);
+    }
+}
+
+/// Adds the drains and rollouts to their hosts, which may not be known otherwise.
+pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview) {
+    fn find<'a>(hosts: &'a mut BTreeMap<String, Host>, name: &str) -> &'a mut Host {
+        let host = hosts.entry(name.to_owned());
+        host.or_insert_with(|| Host::new(name, Role::Unknown))
+    }
+    for drain in records.drains {
+        let host = find(hosts, &drain.host);
+        let earlier = host.drain.take().map(|earlier| earlier.reason + "; ");
+        let reason = earlier.unwrap_or_default() + &drain.reason;
+        host.drain = Some(Drain { reason });
+    }
+    for rollout in records.rollouts {
+        for own in rollout.hosts {
+            let halt = (rollout.halt.as_ref()).filter(|_| own.phase == Phase::Waiting);
+            let (state, level) = if own.phase.is_failure() {
+                (own.phase.name(), Level::Problem)
+            } else if own.is_held() {
+                ("held", Level::Warning)
+            } else if halt.is_some() {
+                ("halted", Level::Warning)
+            } else {
+                (own.phase.name(), Level::Ok)
+            };
+            let mut details = Vec::from_iter(own.reason);
+            details.extend(halt.map(|halt| format!("{} has failed", halt.host)));
+            details.extend(own.has_turn.then(|| "has a turn".to_owned()));
+            let item = Item::new(&rollout.group.hook, state, level).with_key(&rollout.group.key);
+            find(hosts, &own.name).rollouts.push(Item {
+                index: own.applied_index,
+                ..item.with_detail(details.join(", "))
+            });
+        }
+    }
+}
+
+/// Adds the reports to the hosts that the cluster has `recorded`, and diagnoses each host.
+pub(crate) fn list_hosts(
+    mut recorded: BTreeMap<String, Host>,
+    table: &Table,
+    now: Instant,
+    clock: Timestamp,
+) -> Vec<Host> {
+    for (name, entry) in table.iter() {
+        let Some((_, report)) = &entry.report else {
+            continue;
+        };
+        let role = match report.role {
+            super::Role::Member => None,
+            super::Role::Standby => Some(Role::Standby),
+            super::Role::Worker => Some(Role::Worker),
+        };
+        // A report is outdated once its host has joined or was removed.
+        let is_member = recorded.get(name).is_some_and(|host| host.role.is_member());
+        if is_member == role.is_none() {
+            let host = recorded.entry(name.clone());
+            let host = host.or_insert_with(|| Host::new(name, Role::Unknown));
+            host.role = role.unwrap_or(host.role);
+            host.add_report(entry, report, now);
+        }
+    }
+    let mut hosts: Vec<Host> = recorded.into_values().collect();
+    for host in &mut hosts {
+        host.diagnose(clock);
+    }
+    hosts.sort_by_key(|host| host.role.max(Role::Learner));
+    hosts
+}
+
+/// Formats an age in its largest unit.
+pub(crate) fn format_age(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3600),
+    }
+}

@@ -1,0 +1,272 @@
+//! The replicated rollouts and drains. They are outside both keyspaces, and have no TTL.
+
+use imbl::OrdMap;
+
+use super::{Cause, Group, Request, Rollout, RolloutStep, Verdict};
+use crate::api::Api;
+
+/// The largest number of registrations, and of drains.
+pub(super) const RECORDS_MAX: usize = 20_000;
+
+/// The largest number of rollouts of one host.
+pub(super) const ROLLOUTS_OF_HOST_MAX: usize = 256;
+
+/// The longest reason, in characters.
+pub(crate) const REASON_MAX: usize = 256;
+
+const NAME_BYTES_MAX: usize = 255;
+const KEY_BYTES_MAX: usize = 1024;
+const DIGEST_BYTES_MAX: usize = 64;
+
+/// All rollouts and drains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Records {
+    /// The number of changes, plus one.
+    pub(crate) revision: u64,
+    /// The revision at which a registration was last removed; it stands for those of absent records.
+    pub(crate) removed: u64,
+    /// The revision at which a drain last changed.
+    pub(crate) drained: u64,
+    pub(crate) rollouts: OrdMap<Group, Rollout>,
+    /// The reason of each drain, by host and cause.
+    pub(crate) drains: OrdMap<(String, Cause), String>,
+}
+
+/// A change of the records, as it is in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Step {
+        group: Group,
+        host: String,
+        /// The run of the host's daemon that sent it. From cluster version 5 on.
+        instance: Option<u64>,
+        request: Request,
+    },
+    Resume {
+        group: Group,
+        seen: u64,
+    },
+    Release {
+        group: Group,
+        host: String,
+        seen: u64,
+    },
+    /// Begins a drain or, without a reason, ends it.
+    Drain {
+        host: String,
+        cause: Cause,
+        reason: Option<String>,
+        seen: u64,
+    },
+    /// Removes a host's registrations and drains. Its halts stay while the rollout has other hosts.
+    Forget(String),
+}
+
+/// The reason for refusing a change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "rollouts and drains need cluster version 4: upgrade all members, then see etcdctl cluster-version"
+    )]
+    Unsupported,
+    #[error("{0} must have 1 to {1} bytes, and no control characters")]
+    InvalidName(&'static str, usize),
+    #[error("a reason must have at most {REASON_MAX} characters")]
+    LongReason,
+    #[error("at-once must be at least 1, and a failure needs the phase of one")]
+    InvalidStep,
+    #[error(
+        "the limit of {RECORDS_MAX} registrations or drains, or of {ROLLOUTS_OF_HOST_MAX} rollouts of one host, is reached; \
+         etcdctl host forget removes those of a host"
+    )]
+    TooMany,
+    #[error(
+        "no single permission of the hook's user covers all keys of {0}, so it could miss a halt: grant it {1}, and restart the hook"
+    )]
+    Unreadable(String, String),
+    #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
+    Unknown,
+    #[error(
+        "several daemons run under the name {0}, and would go down together: give each host its own -name"
+    )]
+    Copied(String),
+}
+
+impl Default for Records {
+    fn default() -> Self {
+        Self {
+            revision: 1,
+            removed: 0,
+            drained: 0,
+            rollouts: OrdMap::new(),
+            drains: OrdMap::new(),
+        }
+    }
+}
+
+impl Records {
+    /// Returns whether any change was applied.
+    pub(crate) fn is_used(&self) -> bool {
+        self.revision > 1
+    }
+
+    /// Carries out a change. The revision rises if, and only if, it has an effect.
+    pub(crate) fn apply(&mut self, change: &Change) -> Result<Verdict, Refusal> {
+        let next = self.revision.saturating_add(1);
+        let has_changed = match change {
+            Change::Step {
+                group,
+                host,
+                instance,
+                request,
+            } => return self.step(group, (host, *instance), request, next),
+            Change::Resume { group, seen } => {
+                let rollout = self.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
+                rollout.resume(*seen)
+            }
+            Change::Release { group, host, seen } => {
+                let rollout = self.rollouts.get_mut(group);
+                let rollout = rollout.filter(|rollout| rollout.hosts.contains_key(host));
+                rollout.ok_or(Refusal::Unknown)?.release(host, *seen, next)
+            }
+            Change::Drain {
+                host,
+                cause,
+                reason,
+                seen,
+            } => {
+                check_name("the name of a host", host, NAME_BYTES_MAX)?;
+                reason.as_deref().map_or(Ok(()), check_reason)?;
+                if !(self.drained..=self.revision).contains(seen) {
+                    return Ok(Verdict::Outdated);
+                }
+                self.drain((host.clone(), *cause), reason.clone())?;
+                // Also without an effect it outdates earlier requests.
+                self.drained = next;
+                true
+            }
+            Change::Forget(host) => self.forget(host, next),
+        };
+        if has_changed {
+            self.revision = next;
+        }
+        Ok(Verdict::Accepted)
+    }
+
+    /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
+    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        for (group, mut rollout) in self.rollouts.clone() {
+            let index = match group.api {
+                Api::V2 => v2_index,
+                Api::V3 => v3_revision,
+            };
+            rollout.recover(index, self.revision);
+            self.rollouts.insert(group, rollout);
+        }
+    }
+
+    /// Returns the rollouts in which a host is registered.
+    pub(super) fn rollouts_of<'a>(
+        &'a self,
+        host: &'a str,
+    ) -> impl Iterator<Item = (&'a Group, &'a Rollout)> {
+        let all = self.rollouts.iter();
+        all.filter(move |(_, rollout)| rollout.hosts.contains_key(host))
+    }
+
+    fn step(
+        &mut self,
+        group: &Group,
+        (host, instance): (&str, Option<u64>),
+        request: &Request,
+        next: u64,
+    ) -> Result<Verdict, Refusal> {
+        check_step(group, host, request)?;
+        let rollout = self.rollouts.get(group);
+        let known = rollout.and_then(|rollout| Some(rollout.hosts.get(host)?.revision));
+        if !(known.unwrap_or(self.removed)..=self.revision).contains(&request.seen) {
+            return Ok(Verdict::Outdated);
+        }
+        if request.step == RolloutStep::Leave {
+            if known.is_some() {
+                self.unregister(group, host, next);
+                self.revision = next;
+            }
+            return Ok(Verdict::Accepted);
+        }
+        if known.is_none() {
+            let total: usize = self.rollouts.values().map(|one| one.hosts.len()).sum();
+            if total >= RECORDS_MAX || self.rollouts_of(host).count() >= ROLLOUTS_OF_HOST_MAX {
+                return Err(Refusal::TooMany);
+            }
+        }
+        let is_rebooting = self.drains.contains_key(&(host.to_owned(), Cause::Reboot));
+        let rollout = self.rollouts.entry(group.clone()).or_default();
+        let obstacle = rollout.step((host, instance), request, is_rebooting, next);
+        if (rollout.hosts.get(host)).is_some_and(|own| own.revision == next) {
+            self.revision = next;
+        }
+        Ok(obstacle.map_or(Verdict::Accepted, Verdict::Wait))
+    }
+
+    fn drain(&mut self, key: (String, Cause), reason: Option<String>) -> Result<(), Refusal> {
+        match reason {
+            Some(_) if self.drains.len() >= RECORDS_MAX && !self.drains.contains_key(&key) => {
+                return Err(Refusal::TooMany);
+            }
+            Some(reason) => self.drains.insert(key, reason),
+            None => self.drains.remove(&key),
+        };
+        Ok(())
+    }
+
+    /// Returns whether the host had any record.
+    fn forget(&mut self, host: &str, next: u64) -> bool {
+        let groups = self.rollouts_of(host).map(|(group, _)| group.clone());
+        for group in groups.collect::<Vec<_>>() {
+            self.unregister(&group, host, next);
+        }
+        for cause in [Cause::Operator, Cause::Reboot] {
+            if self.drains.remove(&(host.to_owned(), cause)).is_some() {
+                self.drained = next;
+            }
+        }
+        self.removed == next || self.drained == next
+    }
+
+    fn unregister(&mut self, group: &Group, host: &str, next: u64) {
+        if let Some(rollout) = self.rollouts.get_mut(group) {
+            rollout.hosts.remove(host);
+            if rollout.hosts.is_empty() {
+                self.rollouts.remove(group);
+            }
+        }
+        self.removed = next;
+    }
+}
+
+fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Refusal> {
+    check_name("the name of a host", host, NAME_BYTES_MAX)?;
+    check_name("the name of a hook", &group.hook, NAME_BYTES_MAX)?;
+    check_name("the key of a rollout", &group.key, KEY_BYTES_MAX)?;
+    if let Some(view) = request.step.view() {
+        check_name("a digest", &view.state, DIGEST_BYTES_MAX)?;
+        check_name("a digest", &view.content, DIGEST_BYTES_MAX)?;
+    }
+    match &request.step {
+        _ if request.at_once == 0 => Err(Refusal::InvalidStep),
+        RolloutStep::Failed { phase, .. } if !phase.is_failure() => Err(Refusal::InvalidStep),
+        RolloutStep::Failed { reason, .. } => check_reason(reason),
+        RolloutStep::Applied { .. } | RolloutStep::Ask { .. } | RolloutStep::Leave => Ok(()),
+    }
+}
+
+fn check_name(what: &'static str, name: &str, bytes_max: usize) -> Result<(), Refusal> {
+    let is_valid = (1..=bytes_max).contains(&name.len()) && !name.contains(char::is_control);
+    (is_valid.then_some(())).ok_or(Refusal::InvalidName(what, bytes_max))
+}
+
+fn check_reason(reason: &str) -> Result<(), Refusal> {
+    let is_valid = reason.chars().nth(REASON_MAX).is_none();
+    is_valid.then_some(()).ok_or(Refusal::LongReason)
+}

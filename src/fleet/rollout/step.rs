@@ -1,0 +1,308 @@
+//! The requests that change records, and their response.
+//!
+//! Each has `seen`, the last revision of the records that its sender knows. It has no effect on a record that has changed
+//! since, so a late duplicate cannot undo a newer step.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::Api;
+
+/// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
+pub(crate) const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
+
+/// The identity of a rollout: hosts whose hooks have the same name and key take turns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Group {
+    pub(crate) api: Api,
+    pub(crate) key: String,
+    pub(crate) hook: String,
+}
+
+impl Group {
+    /// Returns the key as messages and tables show it.
+    pub(crate) fn label(&self) -> String {
+        self.api.label(&self.key)
+    }
+}
+
+/// The keys of a hook, as one host has read and rendered them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct View {
+    /// The index of the listing. Hosts see the same state at different indices.
+    pub(crate) index: u64,
+    /// The digests of the values and of the whole listing; see [`View::to_state`].
+    pub(crate) state: String,
+    /// The digest of the rendered files, which may differ between hosts.
+    pub(crate) content: String,
+    /// The keys that the host may not read. A member checks and removes this, so the log does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) gap: Option<Gap>,
+}
+
+/// The keys that a listing would lack if they existed. Its digest would then differ from that of other hosts, as for a later state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Gap {
+    /// The hook's own v3 key.
+    Key,
+    /// Some or all of the keys below it.
+    Below,
+    /// The listing has keys that the host cannot follow, and would keep them if they were deleted.
+    Stale,
+}
+
+impl View {
+    /// The digest of a host that has no state of this cluster.
+    pub(crate) const NONE: &str = "none";
+
+    /// Returns the view of such a host. At index 0, it neither completes a rollout nor ends a halt.
+    pub(crate) fn none() -> Self {
+        let [state, content] = [Self::NONE; 2].map(String::from);
+        Self {
+            state,
+            content,
+            ..Self::default()
+        }
+    }
+
+    /// Returns a state from the digest of the keys that have values, and that of the listing with its directories.
+    /// Both are shortened, to fit the 64 bytes that a record allows.
+    pub(crate) fn to_state(values: &str, listing: &str) -> String {
+        format!("{values:.32}+{listing:.31}")
+    }
+
+    /// Returns whether the views differ in empty directories at most. A hidden v2 key creates directories without an event, so
+    /// hosts disagree about them.
+    pub(crate) fn has_values_of(&self, other: &Self) -> bool {
+        self.state.split('+').next() == other.state.split('+').next()
+    }
+
+    /// Returns whether applying either view has the same effect.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.has_values_of(other) && self.content == other.content
+    }
+}
+
+/// The position of a host in a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Phase {
+    Applied,
+    Waiting,
+    Changing,
+    /// The change has failed, and the rollback runs.
+    RollingBack,
+    /// The change has failed, and the host is broken.
+    Failed,
+    RolledBack,
+    /// The change has failed before any file was replaced.
+    Rejected,
+}
+
+impl Phase {
+    /// Returns whether the host's last change has failed.
+    pub(crate) fn is_failure(self) -> bool {
+        self.is_undone() || matches!(self, Self::RollingBack | Self::Failed)
+    }
+
+    /// Returns whether the host has failed, and is as it was before.
+    pub(crate) fn is_undone(self) -> bool {
+        matches!(self, Self::RolledBack | Self::Rejected)
+    }
+
+    /// Returns the name that tables show.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Applied => "applied",
+            Self::Waiting => "waiting",
+            Self::Changing => "changing",
+            Self::RollingBack => "rolling back",
+            Self::Failed => "failed",
+            Self::RolledBack => "rolled back",
+            Self::Rejected => "rejected",
+        }
+    }
+}
+
+/// The condition of a host that asks for a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Condition {
+    /// Its files have passed.
+    Working,
+    /// It has never had files that passed, and needs no turn.
+    New,
+    /// It has begun a change, which has neither passed nor been rolled back.
+    Unfinished,
+}
+
+/// A host's report, or its request for a turn.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(
+    tag = "kind",
+    rename_all = "lowercase",
+    rename_all_fields = "camelCase",
+    expecting = "internally tagged enum Step"
+)]
+pub(crate) enum RolloutStep {
+    /// Reports that the host is up to date, which ends its turn.
+    Applied { view: View },
+    /// Asks for permission to apply a view.
+    Ask {
+        view: View,
+        condition: Condition,
+        /// Whether the host is broken by this same state, and cannot roll back.
+        is_retry: bool,
+        /// Whether it has waited long enough for the hosts that go before it.
+        is_overdue: bool,
+    },
+    /// Reports a failure, which halts the state. `phase` tells what it has left.
+    Failed {
+        view: View,
+        phase: Phase,
+        reason: String,
+        is_new: bool,
+    },
+    /// Ends the registration.
+    Leave,
+}
+
+impl RolloutStep {
+    /// Returns the view that the step is about.
+    pub(crate) fn view(&self) -> Option<&View> {
+        match self {
+            Self::Applied { view } | Self::Ask { view, .. } | Self::Failed { view, .. } => {
+                Some(view)
+            }
+            Self::Leave => None,
+        }
+    }
+
+    /// Returns the same as [`RolloutStep::view`], for changing it.
+    pub(crate) fn view_mut(&mut self) -> Option<&mut View> {
+        match self {
+            Self::Applied { view } | Self::Ask { view, .. } | Self::Failed { view, .. } => {
+                Some(view)
+            }
+            Self::Leave => None,
+        }
+    }
+}
+
+/// A step, with the settings of the host's hook. The first one registers the host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Request {
+    pub(crate) seen: u64,
+    pub(crate) at_once: u32,
+    pub(crate) recursive: bool,
+    pub(crate) step: RolloutStep,
+}
+
+impl Request {
+    /// Returns whether a rollback waits for the response.
+    pub(crate) fn is_urgent(&self) -> bool {
+        matches!(self.step, RolloutStep::Failed { phase, .. } if phase == Phase::RollingBack)
+    }
+}
+
+/// The body of a step in the API.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HostStep {
+    #[serde(flatten)]
+    pub(crate) group: Group,
+    #[serde(flatten)]
+    pub(crate) request: Request,
+}
+
+/// An operator's `resume` of a rollout, or `release` of a host's turn.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Order {
+    #[serde(flatten)]
+    pub(crate) group: Group,
+    pub(crate) host: Option<String>,
+    /// The current revision, if it is absent.
+    pub(crate) seen: Option<u64>,
+}
+
+/// The origin of a drain. A host can have one of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Cause {
+    Operator,
+    Reboot,
+}
+
+/// A request to begin a drain or, without a reason, to end it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DrainOrder {
+    pub(crate) cause: Cause,
+    pub(crate) reason: Option<String>,
+    /// The current revision, if it is absent.
+    pub(crate) seen: Option<u64>,
+}
+
+/// The response to a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Response {
+    /// The `seen` of the next request.
+    pub(crate) revision: u64,
+    pub(crate) verdict: Verdict,
+}
+
+/// The result of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    /// It was carried out; a host that asked may begin.
+    Accepted,
+    /// It must be sent again with the new revision, if it is still wanted.
+    Outdated,
+    Wait(Obstacle),
+}
+
+/// The reason why a host may not begin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub(crate) enum Obstacle {
+    /// The state has failed on this host.
+    Halted { host: String, reason: String },
+    /// All turns are taken, one by this host.
+    Busy {
+        host: String,
+        /// Whether that is the name of the host that asks, under which another daemon has the turn.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        namesake: bool,
+    },
+    /// This host goes first.
+    Precedence { host: String },
+    /// The hook is recursive on this host, and not on the one that asks, which sees other keys.
+    Recursive { host: String },
+    /// The host that asks is drained for a reboot.
+    Rebooting,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Halted { host, reason } => write!(f, "the change failed on {host} ({reason})"),
+            Self::Busy {
+                host,
+                namesake: true,
+            } => write!(
+                f,
+                "another daemon named {host} has the turn: a copy of this host, or its etcd before a restart"
+            ),
+            Self::Busy { host, .. } => write!(f, "{host} has the turn"),
+            Self::Precedence { host } => write!(f, "{host} goes first"),
+            Self::Recursive { host } => write!(
+                f,
+                "{host} follows more keys; give all hosts the same `recursive`"
+            ),
+            Self::Rebooting => f.write_str("this host is about to reboot"),
+        }
+    }
+}

@@ -50,6 +50,13 @@ start_jobs_before() {
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
       cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
   fi
+  if [ "$1" = v3 ] && is_selected format; then
+    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+    start_job clippy cargo clippy --quiet --all-targets -- -D warnings
+  fi
+  if [ "$1" = v3 ] && is_selected rustdoc; then
+    start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
+  fi
   # The images of the booted hosts. A suite that needs one sooner waits for its lock.
   if [ "$1" = faults ] && is_selected packages; then
     start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_etcd_base'
@@ -65,25 +72,11 @@ start_jobs_before() {
   fi
 }
 
-define format any '' 'cargo fmt and clippy'
-step_format() {
-  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
-  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-  counted cargo fmt --check
-  counted cargo clippy --quiet --all-targets -- -D warnings
-}
-
 define lint any 'git python3 python3-venv npm shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
 step_lint() { counted .ci/lint; }
 
 define workflows any '' 'actionlint on the workflows of GitHub Actions'
 step_workflows() { counted .ci/lint-workflows; }
-
-define rustdoc any '' 'cargo doc, without warnings'
-step_rustdoc() { counted env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib; }
-
-define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
-step_api() { counted tests/api/run; }
 
 define unit any '' 'unit tests, tidy and recorded cases'
 step_unit() { counted cargo test --quiet --lib --bins --test tidy --test scenarios; }
@@ -116,19 +109,30 @@ define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql 
   'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
   await_release
-  # In two halves side by side, since most of these tests wait. The first call installs their tools.
-  local before job
+  # The folders run side by side, since most of their tests wait. The first call installs their tools.
   tests/v3/run --collect-only >/dev/null
   tests/v3/run --programs "$programs" -m 'not idle' v3 >"$work/v3.log" 2>&1 &
   running[v3]=$!
-  tests/v3/run --programs "$programs" -m idle >"$work/idle.log" 2>&1 &
-  running[idle]=$!
-  counted tests/v3/run --programs "$programs" -m 'not idle' fleet faults
-  for job in v3 idle; do
-    before=$failed
-    await_job "$job" || [ "$failed" != "$before" ] || failed=$((failed + 1))
-  done
+  tests/v3/run --programs "$programs" -m 'not idle' fleet >"$work/fleet.log" 2>&1 &
+  running[fleet]=$!
+  counted tests/v3/run --programs "$programs" -m idle
+  counted tests/v3/run --programs "$programs" -m 'not idle' faults
+  count_job v3
+  count_job fleet
 }
+
+define format any '' 'cargo fmt and clippy'
+step_format() {
+  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+  counted cargo fmt --check
+  count_job clippy
+}
+
+define rustdoc any '' 'cargo doc, without warnings'
+step_rustdoc() { count_job rustdoc; }
+
+define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
+step_api() { counted tests/api/run; }
 
 define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
 step_cloudinit() {
@@ -196,14 +200,11 @@ step_packages() {
   await_job hosts
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   counted env SYSTEM_DEB="$(echo target/package/oxetcd_*.deb)" tests/system/run
-  await_job lintian || { echo "FAILED: lintian" && failed=$((failed + 1)); }
+  count_job lintian
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'
-step_simulation() {
-  local before=$failed
-  await_job simulation || [ "$failed" != "$before" ] || failed=$((failed + 1))
-}
+step_simulation() { count_job simulation; }
 
 define install any git 'cargo install of the last commit'
 step_install() {

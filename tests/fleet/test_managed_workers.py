@@ -39,7 +39,10 @@ def check_a_key_keeps_its_token_and_role(fleet, worker, token):
     fleet.restart_worker(worker, reader).wait_until_served()
     worker.wait_for_log("the new join token is not used: this host is enrolled with the role worker")
     before["w1"]["laterTokens"] = sorted(one.split(".")[1] for one in [other, reader])
-    assert fleet.list_hosts() == before
+    after = fleet.list_hosts()
+    # The restarted worker has used its key again.
+    assert after["w1"].pop("lastUsed") >= before["w1"].pop("lastUsed")
+    assert after == before
     assert "stay enrolled: w1" in fleet.members[0].ctl("token", "revoke", token)
     fleet.members[0].ctl("host", "forget", "w1")
     wait_for(lambda: fleet.list_hosts().get("w1", {}).get("role") == "reader", "it enrols with the new role")

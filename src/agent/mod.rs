@@ -1,4 +1,4 @@
-//! What runs on each host beside its daemon. Each agent is a process of `etcdctl`, and uses only the API.
+//! The agents that run on each host beside its daemon. Each is a process of `etcdctl`, and uses only the API.
 
 pub(crate) mod announce;
 pub(crate) mod backups;

@@ -1,4 +1,4 @@
-//! What members and agents both know about hosts: replicated records, and reports.
+//! The state of hosts that members and agents share: replicated records, and reports.
 
 pub(crate) mod report;
 pub(crate) mod rollout;

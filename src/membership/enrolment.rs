@@ -18,7 +18,7 @@ pub(crate) struct CheckIn {
     pub(crate) token: Option<String>,
     /// The ids of the CAs that the worker trusts.
     pub(crate) cas: Vec<String>,
-    /// Those of the last [`Verdict`] that had any.
+    /// The endorsements of the last [`Verdict`] that had any.
     #[serde(default)]
     pub(crate) endorsements: Vec<String>,
 }
@@ -87,7 +87,7 @@ pub(crate) struct ListedHost {
     pub(crate) expiry: Option<Timestamp>,
     #[serde(default)]
     pub(crate) expired: bool,
-    /// Those of its CAs with which a renewed client has not connected yet.
+    /// The CAs with which a renewed client has not connected yet.
     #[serde(default)]
     pub(crate) undelivered_cas: Vec<String>,
     /// The ids of the other tokens that a worker has shown.

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for reading the facts, or for one change.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a reboot needs of the command that runs it.
+/// The interface of a reboot to the command that runs it.
 pub(crate) trait RebootSession {
     fn client(&self) -> &Client;
 

@@ -1,4 +1,4 @@
-//! What the reports tell about the users of a name: standbys, copies of a daemon, and hosts that are refused.
+//! Name conflicts in the reports: standbys, copies of a daemon, and hosts that are refused.
 
 use std::time::{Duration, Instant};
 

@@ -47,7 +47,7 @@ pub struct Hook {
     /// Whether the command runs once for all changes together.
     pub(crate) once: bool,
     pub(crate) wait: Wait,
-    /// What is valid in its file, but probably not meant.
+    /// Warnings about valid settings that are probably mistakes.
     pub(crate) warnings: Vec<&'static str>,
 }
 

@@ -168,7 +168,7 @@ case_old_script() {
     dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
   within 20 is_active h1 etcd
   is ours host_run h1 etcdctl get /new
-  succeeds "$(print_block docs/install.md "Replacing etcd" 3)"
+  succeeds "$(print_block docs/upgrade.md "From 0.1.0" 1)"
   is value print_old_key
   is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
   succeeds 'apt-get purge oxetcd; systemctl restart etcd'
@@ -254,7 +254,7 @@ case_upstream() {
 
   # The switch of the operator's unit.
   succeeds 'mv etcd.service /etc/systemd/system; systemctl daemon-reload; systemctl start etcd'
-  succeeds "$(print_block docs/install.md "Replacing etcd" 4)"
+  succeeds "$(print_block docs/install.md "Replacing etcd" 3)"
   check_serves /usr/bin/etcdctl
 }
 

@@ -52,9 +52,32 @@ impl Call {
 
     /// Authorizes a call that changes the cluster or reads its users.
     pub(super) async fn admit_administrator(&self) -> Result<Header, Status> {
-        let is_local = self.is_local;
-        self.admit_current(Restriction::Administrator { is_local })
-            .await
+        self.service.barrier().await?;
+        self.check_administrator()?;
+        Ok(self.service.header())
+    }
+
+    /// Authorizes an administrator by the applied rules. The remedy is only logged, since clients compare the error's text.
+    pub(super) fn check_administrator(&self) -> Result<(), mvcc::Error> {
+        static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
+        let restriction = Restriction::Administrator {
+            is_trusted: self.may_administer,
+        };
+        let checked = restriction.check(&self.service.applied().store, &self.caller);
+        let client = self.address.map(|address| address.ip().to_canonical());
+        if matches!(checked, Err(mvcc::Error::PermissionDenied))
+            && let Some(suppressed) = LOG_LIMIT.allow(client.map(network), Instant::now())
+        {
+            let remedy = if self.service.has_access_control() {
+                "use a user with the role root"
+            } else {
+                "call a member without a worker or proxy between, from its host or, with etcd 3's options, with a certificate of \
+                 trusted-ca-file; or enable access control and use the credentials of root"
+            };
+            let client = client.map_or_else(|| "this host".to_owned(), |client| client.to_string());
+            warn!(client, remedy, suppressed, "v3 administration refused");
+        }
+        checked
     }
 
     /// Authorizes an administrator, or a user whose name and roles pass a test.

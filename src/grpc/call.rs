@@ -23,6 +23,9 @@ pub(crate) struct Call {
     pub(crate) member_id: MemberId,
     /// Whether the client is a program on this host, and the call comes from no proxy or foreign web page.
     pub(crate) is_local: bool,
+    /// Whether it may administer while access control is off: it is local, or comes straight from the holder of a certificate
+    /// that etcd's options trust.
+    pub(crate) may_administer: bool,
     /// The client's address; none at the unix socket.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) client: Client,

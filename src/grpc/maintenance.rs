@@ -129,8 +129,8 @@ pub(super) async fn snapshot(
     call: Call,
     _: SnapshotRequest,
 ) -> Result<Messages<SnapshotResponse>, Status> {
-    let (is_current, is_local) = (call.service.try_barrier().await?, call.is_local);
-    Restriction::Administrator { is_local }.check(&call.service.applied().store, &call.caller)?;
+    let is_current = call.service.try_barrier().await?;
+    call.check_administrator()?;
     if !is_current {
         warn!("backup requested without a quorum: it may lack writes that other members have");
     }

@@ -71,7 +71,7 @@ use crate::net::tls::Connector;
 use crate::service::Service;
 use crate::service::authorship::AUTHOR;
 use crate::transport::Stats;
-use auth::caller::Unidentified;
+use auth::caller::{CertifiedAdministrator, Unidentified};
 use auth::denied::Denied;
 use reply::Reply;
 use route::Route;
@@ -382,6 +382,15 @@ impl ApiState {
         }
         let listener = (port, &self.policy.peer_names);
         let headers = request.headers();
+        if !rules.enabled
+            && request
+                .extensions()
+                .get::<CertifiedAdministrator>()
+                .is_some()
+            && auth::caller::is_from_here(headers)
+        {
+            return Ok(Principal::Root);
+        }
         let identify =
             auth::caller::identify(listener, source, headers, &rules, &self.service.passwords);
         let mut caller = Box::pin(identify).await;

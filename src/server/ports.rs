@@ -163,6 +163,8 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
+            // The handshake of managed TLS does not verify who has signed a certificate.
+            certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()
         };

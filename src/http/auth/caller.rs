@@ -46,6 +46,11 @@ const PROXY_SUFFIXES: &[&str] = &[
     "forwarded_for",
 ];
 
+/// The extension of a request whose connection has a certificate that may administer while access control is off. It counts
+/// only if the request [is from there](is_from_here).
+#[derive(Clone)]
+pub(in crate::http) struct CertifiedAdministrator;
+
 /// A failed authentication.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Unidentified {

@@ -96,6 +96,11 @@ impl Connection {
         if self.options.hides_v2 {
             request.extensions_mut().insert(HiddenV2);
         }
+        if self.options.certifies_administrators {
+            request
+                .extensions_mut()
+                .insert(caller::CertifiedAdministrator);
+        }
         let observed = Observed::new(request);
         let policy = endpoint.policy();
         let bytes_max = body::bytes_max(policy.limits.value_bytes);
@@ -157,6 +162,7 @@ impl Connection {
         Session::open(
             &self.endpoint,
             self.options.proxy.as_ref(),
+            self.options.certifies_administrators,
             &self.source,
             activity.client(),
         )

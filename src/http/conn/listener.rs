@@ -27,6 +27,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) hides_gateway: bool,
     /// Whether the certificate of a client only admits its connection, and names no user.
     pub(crate) ignores_common_names: bool,
+    /// Whether a verified certificate may administer while access control is off. A connection without one clears it.
+    pub(crate) certifies_administrators: bool,
     /// The hosts that HTTP/1 requests may be for; none for any.
     pub(crate) hosts: Option<Arc<[String]>>,
     /// The proxy that forwards v3 calls, if the endpoint is its client port.

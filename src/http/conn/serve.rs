@@ -208,8 +208,9 @@ fn serve_http(
     source: Source,
     endpoint: Endpoint,
     client: Client,
-    options: ListenerOptions,
+    mut options: ListenerOptions,
 ) -> BoxFuture<'static, ()> {
+    options.certifies_administrators &= stream.certificate().is_some();
     match stream {
         HttpStream::Plain(stream) => {
             Box::pin(serve_protocols(stream, source, endpoint, client, options))

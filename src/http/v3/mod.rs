@@ -43,6 +43,8 @@ const LEADER_CHECK_MIN: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     backend: Backend,
     source: Source,
+    /// Whether the client's certificate may administer while access control is off.
+    is_certified: bool,
     client: Client,
     unsent: UnsentBytes,
     /// The capacity of its watches. It is their own, so that a stalled one delays no read or write.
@@ -111,6 +113,7 @@ impl Session {
     pub(super) fn open(
         endpoint: &Endpoint,
         proxy: Option<&Arc<ProxyApi>>,
+        is_certified: bool,
         source: &Source,
         client: &Client,
     ) -> Option<Self> {
@@ -126,6 +129,7 @@ impl Session {
         Some(Self {
             backend,
             source: source.clone(),
+            is_certified,
             client: client.clone(),
             unsent: UnsentBytes::default(),
             unsent_events: OnceLock::new(),
@@ -328,13 +332,17 @@ impl Session {
 
     #[inline]
     fn to_call(&self, api: &ApiState, method: Method, head: &Parts, caller: Principal) -> Call {
+        let is_on_host = self.source.is_local();
+        let may_administer =
+            (is_on_host || self.is_certified) && caller::is_from_here(&head.headers);
         Call {
             service: api.service.clone(),
             administration: api.administration.clone(),
             caller,
             cluster_id: api.member.cluster,
             member_id: api.member.id,
-            is_local: self.source.is_local() && caller::is_from_here(&head.headers),
+            is_local: is_on_host && may_administer,
+            may_administer,
             address: match self.source {
                 Source::Tcp { client, .. } => Some(client),
                 Source::Unix { .. } | Source::Internal => None,

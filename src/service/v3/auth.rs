@@ -19,8 +19,8 @@ pub(crate) enum Restriction {
     User,
     /// With access control, the role `root`.
     Root,
-    /// With access control, the role `root`; without it, callers on this host.
-    Administrator { is_local: bool },
+    /// With access control, the role `root`; without it, callers that are trusted for their host or certificate.
+    Administrator { is_trusted: bool },
 }
 
 impl Restriction {
@@ -35,7 +35,7 @@ impl Restriction {
         let is_admitted = match self {
             Self::Anyone | Self::User => true,
             Self::Root => is_root,
-            Self::Administrator { is_local } => is_root && (is_local || store.access().enabled),
+            Self::Administrator { is_trusted } => is_root && (is_trusted || store.access().enabled),
         };
         is_admitted.then_some(()).ok_or(Error::PermissionDenied)
     }

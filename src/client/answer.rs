@@ -140,7 +140,8 @@ impl Answer {
                 reason
             } else if self.is_oxetcd && self.status == 404 {
                 String::from(
-                    "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2",
+                    "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2 (a worker's socket \
+                     needs 0.3.0 there and on the members)",
                 )
             } else {
                 format!("not a response of the v2 keys API ({error})")

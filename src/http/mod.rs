@@ -75,7 +75,7 @@ use auth::caller::{CertifiedAdministrator, Unidentified};
 use auth::denied::Denied;
 use reply::Reply;
 use route::Route;
-use v2::history::HistoryRoute;
+use v2::history::{HiddenV2, HistoryRoute};
 
 /// Timeouts and limits for one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -412,6 +412,12 @@ impl ApiState {
                 | Route::Fleet
         );
         let denied = match caller {
+            Ok(caller)
+                if matches!(route, Route::Keys(_) | Route::Transaction)
+                    && self.hides_v2_keys(&caller, request) =>
+            {
+                Denied::Credentials
+            }
             Ok(caller) if need.is_none_or(|need| rules.allows(&caller, need, "")) => {
                 return Ok(caller);
             }
@@ -427,6 +433,14 @@ impl ApiState {
         } else {
             reply::denied(&denied, self.index())
         })
+    }
+
+    /// Returns whether the v2 keys are off for a request. The socket of a worker has them, but with access control not for
+    /// guests: anybody can pass for a worker, and an operator who has turned v2 off has had no reason to restrict `guest`.
+    fn hides_v2_keys(&self, caller: &Principal, request: &Request<Incoming>) -> bool {
+        request.extensions().get::<HiddenV2>().is_some()
+            && (!auth::caller::is_from_proxy_socket(request.headers())
+                || *caller == Principal::Anonymous && self.service.has_access_control())
     }
 
     /// Returns the current index of the store.

@@ -162,6 +162,11 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
     }
 }
 
+/// Returns whether a clean path reads or writes v2 keys.
+pub(super) fn has_v2_keys(path: &str) -> bool {
+    path.starts_with("/v2/keys") || path == "/v2/txn"
+}
+
 /// Returns the endpoint below `/v2/auth` at a clean path.
 fn auth(path: &str) -> Option<AuthRoute<'_>> {
     let path = path.strip_prefix("/v2/auth/")?;

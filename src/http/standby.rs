@@ -15,6 +15,7 @@ use super::ops::monitoring::{self, MonitoringRoute};
 use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::v2::about::with_target;
+use super::v2::history::HistoryRoute;
 use super::v2::json;
 use super::v2::records::RecordRoute;
 use super::{ConnectionPolicy, Port, Source, route};
@@ -117,12 +118,14 @@ impl StandbyPages {
         }
     }
 
-    /// Returns whether a redirect would fail: the leader would not know the caller's host, or with managed TLS, a caller at
-    /// the socket has no certificate.
+    /// Returns whether a redirect would fail: the leader would not know the caller's host, or a caller at the socket would
+    /// lack a certificate of managed TLS, or find the v2 keys off.
     fn forwards(&self, source: &Source, path: &str) -> bool {
-        let is_managed = (self.proxy.get()).is_some_and(|proxy| proxy.upstream.is_managed());
+        let has_keys = route::has_v2_keys(path) || HistoryRoute::parse(path).is_some();
+        let needs_socket = (self.proxy.get())
+            .is_some_and(|proxy| proxy.upstream.is_managed() || proxy.hides_v2 && has_keys);
         RecordRoute::parse(path).is_some_and(RecordRoute::is_own)
-            || is_managed && matches!(source, Source::Unix { .. })
+            || needs_socket && matches!(source, Source::Unix { .. })
     }
 
     async fn forward(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {

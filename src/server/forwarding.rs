@@ -41,6 +41,7 @@ pub(super) fn start(
             is_read_only: false,
             request_bytes: config.etcd3.limits.request_bytes,
             is_standby: true,
+            hides_v2: !config.etcd3.has_v2,
             peer_host: Some(config.peer.advertised.host.clone()),
             policy: standby.policy().clone(),
             upstream: tracker.upstream.clone(),

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue, ORIGIN, VIA, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN, VIA, WWW_AUTHENTICATE};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::denied::Denied;
@@ -14,6 +14,12 @@ use crate::service::passwords::{Busy, Passwords};
 
 /// The `Via` header of `-proxy`. The certificate of such a connection is the proxy's, and gives its callers no rights.
 pub(crate) const VIA_PROXY: HeaderValue = HeaderValue::from_static("1.1 oxetcd");
+
+/// The header with which a worker or standby marks the requests from its unix socket. It removes it from all that it gets.
+pub(in crate::http) const FROM_SOCKET: (HeaderName, HeaderValue) = (
+    HeaderName::from_static("x-oxetcd-socket"),
+    HeaderValue::from_static("true"),
+);
 
 /// The starts of header names that proxies add: the request comes from another client than the connection.
 const PROXY_PREFIXES: &[&str] = &[
@@ -153,6 +159,11 @@ pub(crate) fn is_via_proxy(headers: &HeaderMap) -> bool {
     headers.get_all(VIA).iter().any(|via| via == VIA_PROXY)
 }
 
+/// Returns whether a request says that it comes from the unix socket of a worker or standby. Any client but a web page can.
+pub(in crate::http) fn is_from_proxy_socket(headers: &HeaderMap) -> bool {
+    headers.contains_key(FROM_SOCKET.0) && is_via_proxy(headers)
+}
+
 /// Returns whether a proxy passed the request on.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     // The usual headers of a client are skipped, since this runs for each local request.
@@ -194,8 +205,6 @@ fn parse_basic(value: &[u8]) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderName;
-
     use super::*;
     use crate::access::{Change, ROOT};
 

@@ -7,6 +7,7 @@ use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
 
 use crate::fleet::report::own::Reporter;
+use crate::http::auth::caller::is_from_proxy_socket;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::proxy::ProxyApi;
@@ -21,7 +22,7 @@ pub(crate) struct ListenerOptions {
     pub(crate) is_plain: bool,
     /// Whether `/version` is that of etcd 3.
     pub(crate) has_v3_version: bool,
-    /// Whether the v2 API is off.
+    /// Whether the v2 API is off, except for the sockets of workers.
     pub(crate) hides_v2: bool,
     /// Whether the v3 API is served only as gRPC.
     pub(crate) hides_gateway: bool,
@@ -53,7 +54,8 @@ impl ListenerOptions {
             && request.method().is_safe()
         {
             Some(v3::version())
-        } else if self.hides_v2 && is_hidden_v2(request) {
+        } else if self.hides_v2 && !is_from_proxy_socket(request.headers()) && is_hidden_v2(request)
+        {
             Some(reply::v2_disabled(endpoint.index()))
         } else {
             None
@@ -89,6 +91,5 @@ fn is_hidden_v2<B>(request: &Request<B>) -> bool {
         .get(USER_AGENT)
         .is_some_and(|agent| agent == OWN_AGENT)
         || headers.contains_key("x-requested-with");
-    let has_keys = path.starts_with("/v2/keys") || path == "/v2/txn";
-    has_keys || !is_own && (path.starts_with("/v2/") || path.starts_with("/v1/"))
+    route::has_v2_keys(&path) || !is_own && (path.starts_with("/v2/") || path.starts_with("/v1/"))
 }

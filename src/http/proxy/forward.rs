@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::upstream::{Connection, SendError, Upstream, describe};
 use crate::cluster::Address;
-use crate::http::auth::caller::VIA_PROXY;
+use crate::http::auth::caller::{FROM_SOCKET, VIA_PROXY};
 use crate::http::auth::enrolled::AS_HOST;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
@@ -51,6 +51,7 @@ pub(super) fn rewrite<B>(
     remove_hop_headers(&mut headers);
     headers.remove(CONTENT_LENGTH);
     headers.remove(AS_HOST.0);
+    headers.remove(FROM_SOCKET.0);
     // After the removal, which the client controls through `Connection`.
     headers.append(VIA, VIA_PROXY);
     let too_long = || Rejection::Form("the query string is too long for a proxy".to_owned());

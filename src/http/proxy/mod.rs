@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{HeaderMap, Request, Uri};
 
-use super::auth::caller::{is_from_here, is_via_proxy};
+use super::auth::caller::{FROM_SOCKET, is_from_here, is_via_proxy};
 use super::auth::enrolled::AS_HOST;
 use super::auth::own_host;
 use super::http1::body;
@@ -40,6 +40,8 @@ pub(crate) struct ProxyApi {
     pub(crate) request_bytes: usize,
     /// Whether it forwards for a standby, whose clients reach the members themselves.
     pub(crate) is_standby: bool,
+    /// Whether a standby's port has the v2 API off. The members are taken to have the same option.
+    pub(crate) hides_v2: bool,
     pub(crate) policy: ConnectionPolicy,
     pub(crate) upstream: Arc<Upstream>,
 }
@@ -111,6 +113,9 @@ impl ProxyApi {
                 let mut rewritten = rewrite(request, content)?;
                 if self.acts_as_host(source, request.headers()) {
                     rewritten.headers_mut().extend([AS_HOST]);
+                }
+                if matches!(source, Source::Unix { .. }) {
+                    rewritten.headers_mut().extend([FROM_SOCKET]);
                 }
                 if is_own {
                     own_host::mark(

@@ -94,7 +94,7 @@ async fn respond(
     key: Option<Bytes>,
 ) -> Result<Bytes, HistoryFailure> {
     let service = &api.service;
-    let hides_v2 = request.extensions().get::<HiddenV2>().is_some();
+    let hides_v2 = api.hides_v2_keys(&caller, request);
     let order = match route {
         HistoryRoute::List => {
             let query = HistoryQuery::parse(request.uri().query().unwrap_or_default())?;

@@ -91,6 +91,7 @@ impl Proxy {
             is_read_only: config.proxy == Some(ProxyMode::ReadOnly),
             request_bytes: config.etcd3.limits.request_bytes,
             is_standby: false,
+            hides_v2: false,
             peer_host: None,
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),

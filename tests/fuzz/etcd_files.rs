@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "the programs read more of its fields")]
 mod etcd3;
 
+use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
@@ -51,16 +52,38 @@ pub fn snapshot(bytes: &[u8]) {
     file.extend_from_slice(sum.as_ref());
     let database = match Database::read_snapshot(Cursor::new(&file)) {
         Ok(database) => database,
-        Err(Error::Damaged { .. } | Error::Unsupported(_)) if bytes.len() >= 3 => return,
+        Err(Error::Damaged { .. } | Error::Unsupported(_) | Error::TooNew(_))
+            if bytes.len() >= 3 =>
+        {
+            return;
+        }
         Err(error) => panic!("{error}"),
     };
-    assert!(has_keys.expect("a database") || database.keys.is_empty());
-    assert!(database.keys.is_sorted_by(|one, next| one.key < next.key));
-    for key in &database.keys {
+    assert!(has_keys.expect("a database") || database.versions.is_empty());
+    let content = Cursor::new(&file[..DATABASE.len()]);
+    let longer = Database::read_with_history(content, salt as u64 % 2048).expect("the same file");
+    assert_eq!(check_versions(&longer), check_versions(&database));
+}
+
+/// Checks that no version is missing after the oldest revision. Returns the revisions of the current keys.
+fn check_versions(database: &Database) -> Vec<i64> {
+    assert!([database.compacted, database.oldest, database.revision].is_sorted());
+    assert!(database.versions.is_sorted_by_key(|key| key.mod_revision));
+    let mut current = BTreeMap::new();
+    for key in &database.versions {
+        let previous = match key.version {
+            0 => current.remove(&key.key[..]),
+            _ => current.insert(&key.key[..], key),
+        };
+        assert!(key.mod_revision >= database.oldest || previous.is_none() && key.version > 0);
+        assert!(key.mod_revision <= database.oldest || previous.is_none() == (key.version == 1));
+    }
+    for key in current.values() {
         assert!(!key.key.is_empty() && key.version > 0);
         assert!([1, key.create_revision, key.mod_revision, database.revision].is_sorted());
         assert!(key.lease == 0 || database.leases.contains_key(&key.lease));
     }
+    current.values().map(|key| key.mod_revision).collect()
 }
 
 /// Reads `bytes` as a snapshot file and as segments, and a real segment with changes that `bytes` choose. No change of that

@@ -355,7 +355,7 @@ fn read_etcd(
         let status = format!("reading the data of etcd in {}", files.data_dir.display());
         info!("{status}");
         systemd::status(&status);
-        let content = directory.read(HistoryLimits::from(config))?;
+        let content = directory.read(HistoryLimits::from(config), config.quota_bytes)?;
         Ok(Some((directory, content, checksum)))
     };
     let path = files.data_dir.display();

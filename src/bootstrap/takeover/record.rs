@@ -85,7 +85,7 @@ mod tests {
         let content = etcd
             .expect("not in use")
             .expect("a log")
-            .read(HistoryLimits::default());
+            .read(HistoryLimits::default(), None);
         assert_eq!(record.state.data, content.expect("intact").summary);
         let directory = tempfile::tempdir().expect("a directory");
         record.save(directory.path()).expect("saved");

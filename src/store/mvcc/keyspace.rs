@@ -342,12 +342,12 @@ impl Keyspace {
             return;
         }
         let mut count = 0;
-        let mut later = self.changes.range(self.swept + 1..);
+        let mut later = self.changes.range(self.swept + 1..=self.compacted);
         let full = later.find(|(_, changes)| {
             count += changes.len();
             count >= SWEEP_CHANGES
         });
-        self.swept = full.map_or(self.compacted, |(at, _)| self.compacted.min(*at));
+        self.swept = full.map_or(self.compacted, |(at, _)| *at);
         self.blocks.remove_before(self.swept);
         let reached = self.changes.range(..=self.swept);
         let reached: Vec<_> = reached.map(|(at, all)| (*at, all.clone())).collect();

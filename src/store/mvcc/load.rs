@@ -9,14 +9,15 @@ use crate::store::codec::access_codec::hash_rules;
 use crate::store::encoding::hash;
 
 impl Store {
-    /// Fills an unused keyspace with leases, which get their full TTL, and with one version of each key. It continues at
-    /// `revision`, compacted there. No version may be later than that, and no tombstone earlier.
+    /// Fills an unused keyspace with leases, which get their full TTL, and with the versions that remain after a compaction at
+    /// `compacted` (-1 for none), in the order in which they were written. It continues at `revision`.
     ///
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`]: a key names a missing lease. Also the errors of granting a lease.
     pub(crate) fn load_keyspace(
         &mut self,
+        compacted: Revision,
         revision: Revision,
         leases: impl IntoIterator<Item = (LeaseId, i64)>,
         versions: impl IntoIterator<Item = KeyValue>,
@@ -25,22 +26,25 @@ impl Store {
         for (id, ttl) in leases {
             state.leases.grant(id, ttl, self.clock)?;
         }
-        let mut last_changes = Vec::new();
+        state.skip_to(revision);
+        let keyspace = &mut state.keyspace;
+        (keyspace.compacted, keyspace.swept) = (compacted, compacted.max(0));
+        let mut changes = Vec::new();
         for version in versions.into_iter().map(Arc::new) {
+            keyspace.insert(&version);
+            if version.mod_revision >= compacted {
+                changes.push(version);
+            }
+        }
+        for together in changes.chunk_by(|one, next| one.mod_revision == next.mod_revision) {
+            keyspace.record(together[0].mod_revision, together.into());
+        }
+        for (key, version) in &keyspace.versions.live {
             if version.lease != 0 && state.leases.get(version.lease).is_none() {
                 return Err(Error::LeaseNotFound);
             }
-            state.leases.move_key(&version.key, 0, version.lease);
-            state.keyspace.insert(&version);
-            if version.mod_revision == revision {
-                last_changes.push(version);
-            }
+            state.leases.move_key(key, 0, version.lease);
         }
-        if !last_changes.is_empty() {
-            state.keyspace.record(revision, last_changes.into());
-        }
-        state.keyspace.swept = revision;
-        state.skip_to(revision);
         Ok(())
     }
 
@@ -62,16 +66,30 @@ impl Store {
         hash::numbers([keys.fold(0, u64::wrapping_add), hash_rules(&rules), grants])
     }
 
-    /// Carries out an operation of etcd's log, unless it fails, and compacts after it. `compacted` is the revision at which etcd is
-    /// compacted, which decides whether a read in a transaction fails.
+    /// Carries out an operation of etcd's log, unless it fails. `compacted` is the revision at which etcd is compacted, which
+    /// decides whether a read in a transaction fails; the store may have less history.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
-        self.v3.keyspace.compacted = *compacted;
+        let own = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Its result has no receiver.
         let _ = self.execute_v3(operation);
+        *compacted = self.v3.keyspace.compacted;
+        self.v3.keyspace.compacted = own.max(*compacted);
+    }
+
+    /// Frees the compacted versions, and compacts further until the old ones take at most `bytes`. The changes of the last revision
+    /// always stay.
+    pub(crate) fn limit_v3_history(&mut self, bytes: u64) {
         let keyspace = &mut self.v3.keyspace;
-        *compacted = std::mem::replace(&mut keyspace.compacted, keyspace.revision);
-        while keyspace.swept < keyspace.compacted {
-            keyspace.sweep();
+        loop {
+            while keyspace.swept < keyspace.compacted {
+                keyspace.sweep();
+            }
+            match keyspace.changes.get_next(&(keyspace.swept + 1)) {
+                Some((&next, _)) if keyspace.past_bytes() as u64 > bytes => {
+                    keyspace.compacted = next
+                }
+                Some(_) | None => return,
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Found;
 use crate::plural::counted;
 use crate::upstream::etcd_data::files::{list_files, open_log, read_newest_snapshot, unreadable};
-use crate::upstream::etcd_data::{CLIENT_KEYS, describe_clash, is_v3_request};
+use crate::upstream::etcd_data::{Admissions, CLIENT_KEYS, describe_clash, is_v3_request};
 use crate::upstream::etcd3::log::Position;
 
 /// Read the directory with the folders `wal` and `snap`.
@@ -53,7 +53,7 @@ pub(super) fn read(directory: &Path) -> Result<Found, String> {
             v2_entries.push(entry);
         }
     }
-    for key in tree.apply_entries(&v2_entries) {
+    for key in tree.apply_entries(&v2_entries, &Admissions::default()) {
         notes.push(format!("{}; one is left out", describe_clash(&key)));
     }
     if skipped > 0 {

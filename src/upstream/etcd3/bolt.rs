@@ -12,6 +12,7 @@
 //! Only the elements of the pages on one path are in memory. No byte is visited twice, so a walk takes time in proportion
 //! to the file, whatever that holds.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom};
 use std::ops::Range;
 
@@ -49,6 +50,9 @@ pub(super) struct Bolt<R> {
     /// The end of the pages that are in use.
     end: u64,
     root: u64,
+    transaction: u64,
+    /// Copies of pages that a writer may reuse, by their offset.
+    pinned: BTreeMap<u64, Vec<u8>>,
 }
 
 /// The place of a bucket's root.
@@ -104,6 +108,8 @@ impl<R: Read + Seek> Bolt<R> {
             page_size: 0,
             end: length,
             root: 0,
+            transaction: 0,
+            pinned: BTreeMap::new(),
         };
         let first = bolt.read_meta(0)?;
         let mut second = None;
@@ -120,6 +126,7 @@ impl<R: Read + Seek> Bolt<R> {
         }
         bolt.end = length.min(meta.pages.saturating_mul(meta.page_size));
         (bolt.page_size, bolt.root) = (meta.page_size, meta.root);
+        bolt.transaction = meta.transaction;
         Ok(bolt)
     }
 
@@ -153,6 +160,36 @@ impl<R: Read + Seek> Bolt<R> {
         self.end
     }
 
+    /// Returns the number of the transaction that is read.
+    pub(super) fn transaction(&self) -> u64 {
+        self.transaction
+    }
+
+    /// Copies the pages of a bucket into memory. Of one that only grows at its end, the path to the last leaf suffices.
+    pub(super) fn pin(&mut self, bucket: &Bucket, is_append_only: bool) -> Result<(), Error> {
+        // An inline bucket is a part of its parent's page.
+        let Bucket::Page(root) = *bucket else {
+            return Ok(());
+        };
+        let (mut cursor, mut pending) = (self.new_cursor(), vec![root]);
+        while let Some(id) = pending.pop() {
+            self.enter(&mut cursor, &Bucket::Page(id))?;
+            let Some(page) = cursor.path.pop() else {
+                break;
+            };
+            let copy = self.read(page.start..page.rest.end)?;
+            self.pinned.insert(page.start, copy);
+            if !page.is_leaf {
+                let children = page
+                    .elements
+                    .rchunks(16)
+                    .map(|element| number(&element[8..]));
+                pending.extend(children.take(if is_append_only { 1 } else { usize::MAX }));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the bucket that is the value of an entry.
     pub(super) fn open_bucket(&mut self, entry: &Entry) -> Result<Bucket, Error> {
         let Range { start, end } = entry.value;
@@ -167,13 +204,17 @@ impl<R: Read + Seek> Bolt<R> {
 
     /// Returns the position before the first entry of a bucket.
     pub(super) fn walk(&mut self, bucket: &Bucket) -> Result<Cursor, Error> {
-        let mut cursor = Cursor {
+        let mut cursor = self.new_cursor();
+        self.enter(&mut cursor, bucket)?;
+        Ok(cursor)
+    }
+
+    fn new_cursor(&self) -> Cursor {
+        Cursor {
             path: Vec::new(),
             budget: self.end,
             last_key: Vec::new(),
-        };
-        self.enter(&mut cursor, bucket)?;
-        Ok(cursor)
+        }
     }
 
     /// Returns the next entry, in the order of keys.
@@ -250,6 +291,12 @@ impl<R: Read + Seek> Bolt<R> {
         let size = usize::try_from(place.end - place.start).ok();
         let size = size.filter(|_| place.end <= self.end);
         let size = size.ok_or(Error::damaged("a page is beyond the end", self.end))?;
+        if let Some((start, page)) = self.pinned.range(..=place.start).next_back()
+            && let Ok(offset) = usize::try_from(place.start - start)
+            && let Some(bytes) = page.get(offset..offset.saturating_add(size))
+        {
+            return Ok(bytes.to_vec());
+        }
         let mut bytes = vec![0; size];
         self.input.seek(SeekFrom::Start(place.start))?;
         self.input.read_exact(&mut bytes)?;

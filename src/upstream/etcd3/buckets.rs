@@ -5,6 +5,7 @@
 //! | `key` | a revision; then `t` for a deletion | the version of a key, `mvccpb.KeyValue` |
 //! | `lease` | the id | `leasepb.Lease` |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
+//! | `members`, `members_removed` | the id, in hexadecimal | not read |
 //! | `meta`, `cluster`, `auth` | the name of a field | its value |
 //! | `authUsers`, `authRoles` | the name | `authpb.User`, `authpb.Role` |
 //!
@@ -14,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek};
 use std::ops::Range;
 
-use bytes::Bytes;
 use prost::Message;
 
 use super::access::Access;
 use super::bolt::{Bolt, Bucket, Entry};
-use super::{Database, Error, KeyValue, Origin};
+use super::history::VersionWindow;
+use super::{Database, Error, KeyValue, Origin, VERSION_MAX, parse_version};
 
 /// All buckets. Another one may hold data that must not be dropped silently.
 const KNOWN: [&str; 10] = [
@@ -34,9 +35,6 @@ const KNOWN: [&str; 10] = [
     "members_removed",
     "meta",
 ];
-
-/// The cluster versions whose databases have this layout.
-const VERSIONS: [&str; 6] = ["3.0", "3.1", "3.2", "3.3", "3.4", "3.5"];
 
 /// The highest revision, and the highest version of a key, from which a store can continue.
 const REVISION_MAX: i64 = 4_000_000_000_000_000_000;
@@ -95,34 +93,60 @@ impl<R: Read + Seek> Buckets<R> {
         Ok(self.bolt.next(&mut cursor)?.is_some())
     }
 
-    pub(super) fn read(mut self) -> Result<Database, Error> {
+    /// Copies the pages into memory that etcd can replace without a compaction.
+    pub(super) fn pin(mut self) -> Result<Self, Error> {
+        self.bolt.pin(&self.bolt.root(), false)?;
+        for (name, bucket) in &self.buckets {
+            self.bolt.pin(bucket, *name == "key")?;
+        }
+        Ok(self)
+    }
+
+    /// Returns the revisions of the last compaction that has begun, and of the last that has ended; -1 for none.
+    pub(super) fn read_compaction(&mut self) -> Result<[i64; 2], Error> {
+        let mut read = |field: &str| match self.find("meta", field)? {
+            Some(place) => decode_revision(&self.bolt.read(place.clone())?, place.start),
+            None => Ok(-1),
+        };
+        Ok([read("scheduledCompactRev")?, read("finishedCompactRev")?])
+    }
+
+    pub(super) fn read(mut self, history_bytes: u64) -> Result<Database, Error> {
         let version = self.read_version("cluster", "clusterVersion")?;
-        // Its writer is 3.6 or later, which may be ahead of its cluster.
+        // During a downgrade, the storage follows the cluster version with a delay.
         self.read_version("meta", "storageVersion")?;
         if let Some(name) = &self.unknown {
             let name = to_excerpt(name);
             return Err(Error::Unsupported(format!("the bucket {name:?}")));
         }
         let leases = self.read_leases()?;
-        let (changed, mut keys, mut deleted) = self.read_keys()?;
-        let mut compacted = -1;
-        for field in ["scheduledCompactRev", "finishedCompactRev"] {
-            if let Some(place) = self.find("meta", field)? {
-                let at = decode_revision(&self.bolt.read(place.clone())?, place.start)?;
-                compacted = compacted.max(at);
-            }
-        }
+        let [scheduled, finished] = self.read_compaction()?;
+        let compacted = scheduled.max(finished);
+        let mut window = VersionWindow::new(compacted, history_bytes);
         // A compaction may have removed the last revisions, if they were deletions.
-        let revision = changed.max(compacted);
-        if revision > changed {
-            deleted.clear();
-        }
-        let mut orphans = Vec::new();
-        for key in &mut keys {
-            if key.lease != 0 && !leases.contains_key(&key.lease) {
+        let revision = self.scan_keys(&mut window)?.max(compacted);
+        let (oldest, chosen) = window.finish(revision);
+        let (mut versions, mut orphans) = (Vec::with_capacity(chosen.len()), Vec::new());
+        for stored in chosen {
+            let mut key = read_key(
+                &mut self.bolt,
+                &stored.place,
+                stored.revision,
+                stored.is_deletion,
+            )?;
+            if stored.is_current && key.lease != 0 && !leases.contains_key(&key.lease) {
                 key.lease = 0;
                 orphans.push(key.key.to_vec());
             }
+            versions.push(key);
+        }
+        orphans.sort_unstable();
+        let mut member_ids = BTreeSet::new();
+        for bucket in ["members", "members_removed"] {
+            self.visit(bucket, |_, entry| {
+                member_ids.extend(u64::from_str_radix(&to_excerpt(&entry.key), 16));
+                Ok(())
+            })?;
         }
         let mut alarms = BTreeSet::new();
         self.visit("alarm", |_, entry| {
@@ -141,8 +165,9 @@ impl<R: Read + Seek> Buckets<R> {
             applied: self.read_number("meta", "consistent_index")?,
             revision,
             compacted,
-            keys,
-            deleted,
+            oldest,
+            versions,
+            member_ids,
             leases,
             origin: Origin {
                 version,
@@ -160,8 +185,9 @@ impl<R: Read + Seek> Buckets<R> {
             return Ok(None);
         };
         let text = to_excerpt(&text);
-        match text.rsplit_once('.') {
-            Some((version, _)) if VERSIONS.contains(&version) => Ok(Some(version.to_owned())),
+        match parse_version(&text) {
+            Some(version) if version > VERSION_MAX => Err(Error::TooNew(text)),
+            Some((3, minor)) => Ok(Some(format!("3.{minor}"))),
             Some(_) | None => Err(Error::Unsupported(format!("the version {text:?}"))),
         }
     }
@@ -180,42 +206,20 @@ impl<R: Read + Seek> Buckets<R> {
         Ok(leases)
     }
 
-    /// Returns the last revision that changed a key, the keys that exist after it, and those that it deleted.
-    fn read_keys(&mut self) -> Result<(i64, Vec<KeyValue>, Vec<Bytes>), Error> {
-        // Values are fetched at the end, so that those of deleted keys do not gather.
-        let mut places = BTreeMap::<Bytes, Range<u64>>::new();
-        let (mut revision, mut deleted) = (1, BTreeSet::new());
+    /// Adds all versions to `window`. Returns the last revision that changed a key.
+    fn scan_keys(&mut self, window: &mut VersionWindow) -> Result<i64, Error> {
+        let mut revision = 1;
         self.visit("key", |bolt, Entry { key, value, .. }| {
             let deletion = key.strip_suffix(b"t").filter(|_| key.len() == 18);
             let at = decode_revision(deletion.unwrap_or(&key), value.start)?;
-            if at > revision {
-                revision = at;
-                deleted.clear();
-            }
+            revision = at.max(revision);
             // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
-            if value.is_empty() {
-                return Ok(());
+            if !value.is_empty() {
+                window.add(read_key(bolt, &value, at, deletion.is_some())?, value);
             }
-            let version = read_key(bolt, &value)?;
-            if deletion.is_some() {
-                places.remove(&version.key);
-                deleted.insert(version.key);
-                return Ok(());
-            }
-            let is_valid = version.mod_revision == at
-                && (1..=at).contains(&version.create_revision)
-                && (1..=REVISION_MAX).contains(&version.version);
-            if !is_valid {
-                return Err(Error::damaged("a key has wrong revisions", value.start));
-            }
-            deleted.remove(&version.key);
-            places.insert(version.key, value);
             Ok(())
         })?;
-        let keys = places.into_values();
-        let keys = keys.map(|place| read_key(&mut self.bolt, &place));
-        let keys = keys.collect::<Result<_, _>>()?;
-        Ok((revision, keys, Vec::from_iter(deleted)))
+        Ok(revision)
     }
 
     /// Returns the users or the roles, by name.
@@ -277,11 +281,27 @@ impl<R: Read + Seek> Buckets<R> {
     }
 }
 
-/// Reads a version of a key. Its name and its value are allocated separately.
-fn read_key(bolt: &mut Bolt<impl Read + Seek>, place: &Range<u64>) -> Result<KeyValue, Error> {
+/// Reads the version of a key that `revision` wrote. Its name and its value are allocated separately.
+fn read_key(
+    bolt: &mut Bolt<impl Read + Seek>,
+    place: &Range<u64>,
+    revision: i64,
+    is_deletion: bool,
+) -> Result<KeyValue, Error> {
     let version = KeyValue::decode(&bolt.read(place.clone())?[..]).ok();
     let version = version.filter(|version| !version.key.is_empty());
-    version.ok_or(Error::damaged("a key is malformed", place.start))
+    let version = version.ok_or(Error::damaged("a key is malformed", place.start))?;
+    if is_deletion {
+        return Ok(KeyValue {
+            key: version.key,
+            mod_revision: revision,
+            ..KeyValue::default()
+        });
+    }
+    let is_valid = version.mod_revision == revision
+        && (1..=revision).contains(&version.create_revision)
+        && (1..=REVISION_MAX).contains(&version.version);
+    (is_valid.then_some(version)).ok_or(Error::damaged("a key has wrong revisions", place.start))
 }
 
 /// Decodes a revision that is stored near `offset`.

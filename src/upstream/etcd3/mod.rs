@@ -1,12 +1,13 @@
-//! The files of etcd 3.4 and 3.5: the database `member/snap/db`, a snapshot, which is that file with its SHA-256, and the
+//! The files of etcd 3.4 to 3.6: the database `member/snap/db`, a snapshot, which is that file with its SHA-256, and the
 //! log. They are only read.
 //!
-//! `bolt` has the format of the database, `buckets` and `access` what etcd keeps in it, and `log` the log. They use no other
-//! module, so that `tests/fuzz` can include them.
+//! `bolt` has the format of the database, `buckets` and `access` what etcd keeps in it, `history` the choice of old versions,
+//! and `log` the log. They use no other module, so that `tests/fuzz` can include them.
 
 pub(crate) mod access;
 mod bolt;
 mod buckets;
+mod history;
 pub(crate) mod log;
 mod totals;
 
@@ -25,7 +26,10 @@ pub(crate) use self::totals::{Totals, read_totals};
 /// A size of which that of every database is a multiple.
 const BLOCK_BYTES: u64 = 512;
 
-/// The current state in a database, without the history.
+/// The latest version of etcd whose data is read.
+pub(crate) const VERSION_MAX: (u32, u32) = (3, 6);
+
+/// The state in a database, with the newest part of its history.
 #[derive(Debug)]
 pub(crate) struct Database {
     /// The index of the last entry of the log that it contains.
@@ -33,16 +37,18 @@ pub(crate) struct Database {
     pub(crate) revision: i64,
     /// The revision of the last compaction; -1 if there was none.
     pub(crate) compacted: i64,
-    /// The keys that exist, in order.
-    pub(crate) keys: Vec<KeyValue>,
-    /// The keys that `revision` deleted.
-    pub(crate) deleted: Vec<Bytes>,
+    /// The first revision that `versions` can serve: `compacted`, or a later one.
+    pub(crate) oldest: i64,
+    /// The versions that were current at `oldest`, and all changes from there on, in the order in which they were written.
+    pub(crate) versions: Vec<KeyValue>,
+    /// The ids of the members, including the removed ones.
+    pub(crate) member_ids: BTreeSet<u64>,
     /// The granted TTL in seconds, by the id of the lease.
     pub(crate) leases: BTreeMap<i64, i64>,
     pub(crate) origin: Origin,
 }
 
-/// A version of a key (`mvccpb.KeyValue`).
+/// A version of a key (`mvccpb.KeyValue`). A tombstone has only `key` and `mod_revision`.
 #[derive(Message)]
 pub(crate) struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
@@ -110,10 +116,17 @@ pub(crate) enum Error {
     },
     /// Another version or another program wrote it.
     #[error(
-        "not a database of etcd 3.4 or 3.5: it has {0}; start the etcd that wrote it, and move its keys with 'etcdctl export' \
+        "not a database of etcd 3.4 to 3.6: it has {0}; start the etcd that wrote it, and move its keys with 'etcdctl export' \
          and 'etcdctl import'"
     )]
     Unsupported(String),
+    /// It has this version, which is after [`VERSION_MAX`].
+    #[error(
+        "the data has the version {0:?}, and etcd 3.6 is the latest that is read; while etcd runs on it, run etcd's own 'etcdctl \
+         downgrade enable 3.6' (from 3.7; downgrade a later one to 3.7 first), wait until 'etcdctl endpoint status' shows the \
+         storage version 3.6 for every member, and then switch or save a new snapshot"
+    )]
+    TooNew(String),
 }
 
 impl Error {
@@ -123,25 +136,77 @@ impl Error {
 }
 
 impl Database {
-    /// Reads a snapshot. Besides the result, it holds one value in memory, and the names of the keys that existed at one time.
+    /// Reads a snapshot, without its history. Besides the result, it holds one value in memory, and the names of the keys that existed at one time.
     ///
     /// # Errors
     ///
     /// [`Error`].
     pub(crate) fn read_snapshot(mut input: impl Read + Seek) -> Result<Self, Error> {
         let length = verify_checksum(&mut input)?;
-        Buckets::open(Bolt::open(input, length)?)?.read()
+        Buckets::open(Bolt::open(input, length)?)?.read(0)
     }
 
     /// Reads the file `member/snap/db` in the same way.
     ///
     /// # Errors
     ///
-    /// [`Error::Unreadable`], [`Error::Damaged`] and [`Error::Unsupported`].
-    pub(crate) fn read(mut input: impl Read + Seek) -> Result<Self, Error> {
-        let length = input.seek(SeekFrom::End(0))?;
-        Buckets::open(Bolt::open(input, length)?)?.read()
+    /// [`Error`], except those of the checksum.
+    pub(crate) fn read(input: impl Read + Seek) -> Result<Self, Error> {
+        Self::read_with_history(input, 0)
     }
+
+    /// Reads that file with up to `history_bytes` of its newest old versions.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::read`].
+    pub(crate) fn read_with_history(
+        mut input: impl Read + Seek,
+        history_bytes: u64,
+    ) -> Result<Self, Error> {
+        let length = input.seek(SeekFrom::End(0))?;
+        Buckets::open(Bolt::open(input, length)?)?.read(history_bytes)
+    }
+
+    /// Reads that file while etcd may write to it, without the history. Returns none if etcd may have overwritten a page before
+    /// it was read.
+    ///
+    /// Between compactions, etcd only appends to the bucket `key`. So all other pages are copied between two transactions, and
+    /// the rest can take any time.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::read`].
+    pub(crate) fn read_live(file: impl Read + Seek + Copy) -> Result<Option<Self>, Error> {
+        let Some((first, mut before)) = pin(file)? else {
+            return Ok(None);
+        };
+        let compaction @ [scheduled, finished] = before.read_compaction()?;
+        let database = before.read(0);
+        let Some((last, mut after)) = pin(file)? else {
+            return Ok(None);
+        };
+        let is_intact =
+            first == last || scheduled <= finished && after.read_compaction()? == compaction;
+        is_intact.then_some(database).transpose()
+    }
+}
+
+/// Returns the last transaction, with a copy of the pages that appending can replace; none if etcd has committed meanwhile.
+fn pin<R: Read + Seek + Copy>(mut file: R) -> Result<Option<(u64, Buckets<R>)>, Error> {
+    let mut open = || Bolt::open(file, file.seek(SeekFrom::End(0))?);
+    let transaction = open()?.transaction();
+    let pinned = open().and_then(Buckets::open).and_then(Buckets::pin);
+    if open()?.transaction() != transaction {
+        return Ok(None);
+    }
+    Ok(Some((transaction, pinned?)))
+}
+
+/// Returns the major and minor number of a version of etcd.
+pub(crate) fn parse_version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 /// Returns whether a file begins like a database. It is rewound afterwards.

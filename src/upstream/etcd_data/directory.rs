@@ -1,7 +1,8 @@
-//! The data directory of a stopped member of etcd 3.4 or 3.5, as etcd would have it after committing its whole log.
+//! The data directory of a member of etcd 3.4 to 3.6, as etcd would have it after committing its whole log.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use prost::Message as _;
@@ -11,22 +12,33 @@ use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unrea
 use super::message::V3Request;
 use super::replay::{Replay, Undecodable, sets_password};
 use super::tree::Tree;
-use super::v2::{CLIENT_KEYS, Member, describe_clash, is_v3_request};
+use super::v2::{Admissions, CLIENT_KEYS, Member, describe_clash, is_v3_request};
 use crate::store::encoding::hash;
 use crate::store::{self, ClusterTime, HistoryLimits, LoadedNode, Store, WallTime};
 use crate::upstream::etcd3::log::{Log, Position};
-use crate::upstream::etcd3::{self, CORRUPT, Database, Origin};
+use crate::upstream::etcd3::{self, CORRUPT, Database, Origin, VERSION_MAX, parse_version};
 
 /// The database, below the data directory.
 const DATABASE: &str = "member/snap/db";
 
-/// The files of a member. No etcd can open them while this exists.
+/// The limit of the old v3 versions that are carried over.
+const HISTORY_BYTES_MAX: u64 = 64 << 20;
+
+/// The attempts to read beside a running etcd while it compacts, and after an error, which a concurrent write can cause.
+const BUSY_ATTEMPTS: usize = 200;
+const FAILED_ATTEMPTS: usize = 5;
+
+/// The delay between these attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The files of a member.
 pub(crate) struct Directory {
     path: PathBuf,
     log_folder: PathBuf,
     segments: Vec<PathBuf>,
-    /// With a shared lock.
     database: Option<File>,
+    /// Whether etcd may be writing. Otherwise `database` has a shared lock, so that no etcd can open it.
+    is_live: bool,
 }
 
 /// The state of a member.
@@ -34,6 +46,9 @@ pub(crate) struct Content {
     pub(crate) summary: Summary,
     /// The keys whose lease does not exist.
     pub(crate) orphans: Vec<Vec<u8>>,
+    /// The reasons why it cannot be taken over, each with its remedy. Only [`Directory::read_live`] returns any.
+    pub(crate) obstacles: Vec<String>,
+    quota: Option<u64>,
     /// Without the v2 keys, whose deadlines depend on the time of the takeover.
     store: Store,
     tree: Tree,
@@ -73,6 +88,11 @@ pub(crate) enum Error {
     /// An etcd has the database open.
     #[error("an etcd still runs on these files; stop it, and start again")]
     InUse,
+    /// No attempt of [`Directory::read_live`] has found the database at rest.
+    #[error(
+        "etcd kept rewriting its database while it was read; try again when its compaction has ended"
+    )]
+    Busy,
     #[error("{0}; the user of oxetcd must be able to read etcd's files")]
     Unreadable(#[from] Unreadable),
     /// There is a database with keys, but no log.
@@ -105,13 +125,43 @@ impl Directory {
     ///
     /// [`Error::InUse`], [`Error::Unreadable`] and [`Error::NoLog`].
     pub(crate) fn open(path: &Path, log_folder: &Path) -> Result<Option<Self>, Error> {
+        Self::open_files(path, log_folder, false)
+    }
+
+    /// Reads the files of an etcd that may be running, without a lock and without the history. The members and the v2 keys can be
+    /// a moment older than the rest. Returns none as [`Self::open`] does.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`], except [`Error::InUse`].
+    pub(crate) fn read_live(
+        path: &Path,
+        log_folder: &Path,
+        limits: HistoryLimits,
+    ) -> Result<Option<Content>, Error> {
+        let read = || {
+            let directory = Self::open_files(path, log_folder, true)?;
+            (directory.map(|directory| directory.read_content(limits, Some(0)))).transpose()
+        };
+        for _ in 1..FAILED_ATTEMPTS {
+            let result = read();
+            if !matches!(result, Err(Error::Unreadable(_) | Error::Damaged(_))) {
+                return result;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+        read()
+    }
+
+    fn open_files(path: &Path, log_folder: &Path, is_live: bool) -> Result<Option<Self>, Error> {
         let file = path.join(DATABASE);
         let failed = |error| Error::Unreadable(unreadable(&file)(error));
         let database = match File::open(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             opened => Some(opened.map_err(failed)?),
         };
-        match database.as_ref().map(File::try_lock_shared) {
+        let to_lock = database.as_ref().filter(|_| !is_live);
+        match to_lock.map(File::try_lock_shared) {
             Some(Err(TryLockError::WouldBlock)) => return Err(Error::InUse),
             Some(Err(TryLockError::Error(error))) => return Err(failed(error)),
             Some(Ok(())) | None => {}
@@ -128,6 +178,7 @@ impl Directory {
             log_folder: log_folder.to_owned(),
             segments,
             database,
+            is_live,
         }))
     }
 
@@ -147,30 +198,45 @@ impl Directory {
         Ok(log.crc)
     }
 
-    /// Reads the database, and applies the entries after it, uncommitted ones included.
+    /// Reads the database, and applies the entries after it, uncommitted ones included. The `quota` in bytes limits the history.
     ///
     /// # Errors
     ///
     /// [`Error::Unreadable`], [`Error::Damaged`] and [`Error::Unsupported`].
-    pub(crate) fn read(&self, limits: HistoryLimits) -> Result<Content, Error> {
+    pub(crate) fn read(&self, limits: HistoryLimits, quota: Option<u64>) -> Result<Content, Error> {
+        let content = self.read_content(limits, quota)?;
+        refuse_any(&content.obstacles)?;
+        Ok(content)
+    }
+
+    fn read_content(&self, limits: HistoryLimits, quota: Option<u64>) -> Result<Content, Error> {
+        let history_bytes = limit_history(quota, 0);
         let mut log = self.read_log()?;
         let is_recorded = |at: Position| log.snapshots.contains(&at) && at.index <= log.committed;
         let mut notes = Vec::new();
         let snapshot =
             read_newest_snapshot(&self.path.join("member/snap"), is_recorded, &mut notes);
         let (start, mut tree) = snapshot?.unwrap_or_default();
-        let database = self.read_database(start)?;
+        let mut database = self.read_database(start, history_bytes)?;
         let (applied, entries) = (database.applied, log.positions_after(start));
         let last = entries.last().copied().unwrap_or(start);
         let damaged =
             |what: String| Error::Damaged(format!("{}: {what}", self.log_folder.display()));
         let count = entries.len() as u64;
-        if last.index - start.index != count || last.index < applied.max(log.committed) {
-            let needed = applied.max(log.committed).max(last.index);
+        // A running etcd has gone on since its log was read.
+        let needed = log.committed.max(if self.is_live { 0 } else { applied });
+        if last.index - start.index != count || last.index < needed {
+            let needed = needed.max(last.index);
             let lack = format!("the log lacks entries between {} and {needed}", start.index);
             notes.push(lack);
             return Err(damaged(notes.join("; ")));
         }
+        let is_v3_only = database.origin.version.as_deref().and_then(parse_version) >= Some((3, 6));
+        let admissions = Admissions {
+            applied,
+            member_ids: std::mem::take(&mut database.member_ids),
+            is_authoritative: is_v3_only,
+        };
         let mut replay =
             Replay::new(database, limits).map_err(|error| damaged(error.to_string()))?;
         let (mut password_term, mut v2_entries) = (0, Vec::new());
@@ -187,17 +253,16 @@ impl Directory {
                 password_term = term;
             }
             if index > applied {
-                let applied = request.and_then(|request| replay.apply(request));
+                let applied = request.and_then(|request| replay.apply(request, history_bytes));
                 applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
             }
         }
-        if let Some(key) = tree.apply_entries(&v2_entries).first() {
-            let clash = describe_clash(key);
-            return Err(Error::Unsupported(format!(
-                "{clash}; {GO_BACK}, and remove one of them"
-            )));
-        }
+        let clashes = tree.apply_entries(&v2_entries, &admissions);
         drop(v2_entries);
+        if is_v3_only {
+            // A snapshot from before the upgrade can have v2 keys and users, which etcd has given up.
+            tree.nodes.retain(|key, _| key.starts_with("/0"));
+        }
         let members = tree.members();
         let (store, origin) = replay.finish();
         let committed = entries.iter().rfind(|entry| entry.index <= log.committed);
@@ -216,16 +281,23 @@ impl Directory {
             password_term,
             members,
         };
-        if let Some(obstacle) = find_obstacle(&tree, &origin, summary.member) {
-            return Err(Error::Unsupported(obstacle));
+        let mut obstacles = list_obstacles(&tree, &origin, summary.member);
+        for key in clashes {
+            obstacles.push(format!(
+                "{}; in etcd, remove one of them",
+                describe_clash(&key)
+            ));
         }
-        let content = Content {
+        let mut content = Content {
             summary,
             orphans: origin.orphans,
+            obstacles,
+            quota,
             store,
             tree,
         };
-        content.to_store(WallTime::default())?;
+        let (_, refused) = content.add_v2_keys(WallTime::default());
+        content.obstacles.extend(refused);
         Ok(content)
     }
 
@@ -246,7 +318,7 @@ impl Directory {
     }
 
     /// Reads the database that includes the snapshot at `start`.
-    fn read_database(&self, start: Position) -> Result<Database, Error> {
+    fn read_database(&self, start: Position, history_bytes: u64) -> Result<Database, Error> {
         let path = self.path.join(DATABASE);
         let Some(file) = &self.database else {
             return Err(Error::Unsupported(format!(
@@ -255,7 +327,7 @@ impl Directory {
                 path.display()
             )));
         };
-        let database = read_database(&path, file)?;
+        let database = self.read_file(&path, file, history_bytes)?;
         if database.applied >= start.index {
             return Ok(database);
         }
@@ -269,11 +341,30 @@ impl Directory {
                 start.index
             ))
         })?;
-        read_database(&received, &file)
+        self.read_file(&received, &file, history_bytes)
+    }
+
+    fn read_file(&self, path: &Path, file: &File, history_bytes: u64) -> Result<Database, Error> {
+        let failed = |error| explain_database(path, error);
+        if !self.is_live {
+            return Database::read_with_history(file, history_bytes).map_err(failed);
+        }
+        for _ in 0..BUSY_ATTEMPTS {
+            if let Some(database) = Database::read_live(file).map_err(failed)? {
+                return Ok(database);
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+        Err(Error::Busy)
     }
 }
 
 impl Content {
+    /// Returns the v3 keys, the leases, the users and the roles.
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Returns whether no client has left a key, a user or a role.
     pub(crate) fn is_unused(&self) -> bool {
         let access = self.store.access();
@@ -289,18 +380,25 @@ impl Content {
     ///
     /// [`Error::Unsupported`]: a v2 key is not valid here.
     pub(crate) fn to_store(&self, now: WallTime) -> Result<Store, Error> {
+        let (mut store, refused) = self.add_v2_keys(now);
+        refuse_any(&refused)?;
+        let used = store.size().bytes - store.keyspace().past_bytes();
+        store.limit_v3_history(limit_history(self.quota, used as u64));
+        Ok(store)
+    }
+
+    /// Returns the store with the v2 keys, and an obstacle for each that is not valid here.
+    fn add_v2_keys(&self, now: WallTime) -> (Store, Vec<String>) {
         let to_deadline = |expires: Timestamp| {
             let expires = u64::try_from(expires.as_nanosecond()).unwrap_or(u64::MAX);
             ClusterTime::from_nanos(expires.saturating_sub(now.as_nanos()))
         };
-        let mut store = self.store.clone();
+        let (mut store, mut obstacles) = (self.store.clone(), Vec::new());
         store.continue_at_index(self.tree.index);
         for key in self.tree.below(CLIENT_KEYS) {
             let (node, key) = (&self.tree.nodes[key], &key[CLIENT_KEYS.len()..]);
             let refused = |error: &dyn std::fmt::Display| {
-                Error::Unsupported(format!(
-                    "the v2 key {key:?} cannot be stored: {error}; {GO_BACK}, and remove it"
-                ))
+                format!("the v2 key {key:?} cannot be stored: {error}; in etcd, remove it")
             };
             let node = LoadedNode {
                 value: node.value.as_deref(),
@@ -308,12 +406,30 @@ impl Content {
                 modified: node.modified,
                 deadline: node.expires.map(to_deadline),
             };
-            let path = store::Path::parse(key).map_err(|error| refused(&error))?;
-            store
-                .load_node(path, &node)
-                .map_err(|error| refused(&error))?;
+            let path = store::Path::parse(key).map_err(|error| refused(&error));
+            let loaded = path.and_then(|path| {
+                store
+                    .load_node(path, &node)
+                    .map_err(|error| refused(&error))
+            });
+            obstacles.extend(loaded.err());
         }
-        Ok(store)
+        (store, obstacles)
+    }
+}
+
+/// Returns the bytes of old versions that are carried over beside `used` bytes of current data. The leader compacts when they take
+/// half of the free quota, so a quarter leaves clients time to resume.
+fn limit_history(quota: Option<u64>, used: u64) -> u64 {
+    (quota.unwrap_or(u64::MAX).saturating_sub(used) / 4).min(HISTORY_BYTES_MAX)
+}
+
+/// Fails with the first obstacles, if there are any. A dry run lists all.
+fn refuse_any(obstacles: &[String]) -> Result<(), Error> {
+    const SHOWN: usize = 10;
+    match &obstacles[..obstacles.len().min(SHOWN)] {
+        [] => Ok(()),
+        shown => Err(Error::Unsupported(shown.join(". Also, "))),
     }
 }
 
@@ -342,53 +458,50 @@ fn hash_members(members: &[Member]) -> u64 {
     hashes.fold(0, u64::wrapping_add)
 }
 
-/// The first step of a remedy that needs etcd.
-const GO_BACK: &str = "install etcd again";
-
-/// Returns the reason and a remedy if the takeover would change the protection of the data, or etcd itself would not serve it.
-fn find_obstacle(tree: &Tree, origin: &Origin, member: u64) -> Option<String> {
-    let has_v2_keys = tree.below(CLIENT_KEYS).next().is_some();
-    if tree
-        .version()
-        .is_some_and(|version| !((3, 4)..=(3, 5)).contains(&version))
-    {
-        let version = tree.version_text().unwrap_or_default();
-        Some(format!(
-            "the cluster version is {version:?}, and only 3.4 and 3.5 are taken over; {GO_BACK} and bring it to one of these, \
+/// Lists the reasons, each with a remedy, why the takeover would change the protection of the data, or etcd itself would not serve it.
+fn list_obstacles(tree: &Tree, origin: &Origin, member: u64) -> Vec<String> {
+    let mut obstacles = Vec::new();
+    let version = tree.version_text().unwrap_or_default();
+    if tree.version() > Some(VERSION_MAX) {
+        obstacles.push(etcd3::Error::TooNew(version.to_owned()).to_string());
+    } else if tree.version().is_some_and(|version| version < (3, 4)) {
+        obstacles.push(format!(
+            "the cluster version is {version:?}, and only 3.4 to 3.6 are taken over; run one of these on every member of etcd, \
              or move its keys with 'etcdctl export' and 'etcdctl import'"
-        ))
-    } else if tree.is_removed(member) {
-        Some(String::from(
-            "this member was removed from its cluster; to start without its data, move the folder 'member' away",
-        ))
-    } else if let Some(id) = origin.list_alarmed(CORRUPT).next() {
-        Some(format!(
-            "etcd has the alarm CORRUPT for its member {id:x}; {GO_BACK}, replace that member, and run 'etcdctl alarm disarm'"
-        ))
-    } else if tree.has_authentication() {
-        Some(format!(
-            "the v2 API has authentication of its own, which is not taken over; {GO_BACK}, run 'ETCDCTL_API=2 etcdctl auth \
-             disable', and create its users after the switch"
-        ))
-    } else if has_v2_keys && origin.access.is_enabled {
-        Some(format!(
-            "there are v2 keys, which everyone may use, beside v3 authentication, which would close them; {GO_BACK}, and remove \
-             the v2 keys or run 'etcdctl auth disable'"
-        ))
-    } else {
-        None
+        ));
     }
+    if tree.is_removed(member) {
+        obstacles.push(String::from(
+            "this member was removed from its cluster; to start without its data, move the folder 'member' away",
+        ));
+    }
+    for id in origin.list_alarmed(CORRUPT) {
+        obstacles.push(format!(
+            "etcd has the alarm CORRUPT for its member {id:x}; in etcd, replace that member, and run 'etcdctl alarm disarm'"
+        ));
+    }
+    if tree.has_authentication() {
+        obstacles.push(String::from(
+            "the v2 API has authentication of its own, which is not taken over; in etcd, run 'ETCDCTL_API=2 etcdctl auth \
+             disable', and create its users after the switch",
+        ));
+    }
+    if origin.access.is_enabled && tree.below(CLIENT_KEYS).next().is_some() {
+        obstacles.push(String::from(
+            "there are v2 keys, which everyone may use, beside v3 authentication, which would close them; in etcd, remove \
+             the v2 keys or run 'etcdctl auth disable'",
+        ));
+    }
+    obstacles
 }
 
-fn read_database(path: &Path, file: &File) -> Result<Database, Error> {
-    Database::read(file).map_err(|error| {
-        let text = format!("{}: {error}", path.display());
-        match error {
-            etcd3::Error::Unreadable(error) => unreadable(path)(error).into(),
-            etcd3::Error::Unsupported(_) => Error::Unsupported(text),
-            etcd3::Error::NoChecksum
-            | etcd3::Error::WrongChecksum
-            | etcd3::Error::Damaged { .. } => Error::Damaged(text),
+fn explain_database(path: &Path, error: etcd3::Error) -> Error {
+    let text = format!("{}: {error}", path.display());
+    match error {
+        etcd3::Error::Unreadable(error) => unreadable(path)(error).into(),
+        etcd3::Error::Unsupported(_) | etcd3::Error::TooNew(_) => Error::Unsupported(text),
+        etcd3::Error::NoChecksum | etcd3::Error::WrongChecksum | etcd3::Error::Damaged { .. } => {
+            Error::Damaged(text)
         }
-    })
+    }
 }

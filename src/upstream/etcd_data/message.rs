@@ -24,11 +24,31 @@ pub(super) struct ConfChange {
     pub(super) context: Vec<u8>,
 }
 
-/// The v2 part of a request in the log of etcd 3 (`etcdserverpb.InternalRaftRequest`).
+/// The parts of a request in the log of etcd 3 that change the v2 store (`etcdserverpb.InternalRaftRequest`).
 #[derive(Message)]
 pub(super) struct WrappedV2 {
     #[prost(message, optional, tag = "2")]
     pub(super) v2: Option<V2Request>,
+    #[prost(message, optional, tag = "1300")]
+    pub(super) cluster_version: Option<FirstString>,
+    #[prost(message, optional, tag = "1301")]
+    pub(super) member_name: Option<PublishedName>,
+}
+
+/// The name that a member of etcd 3.6 publishes at each start (`membershippb.ClusterMemberAttrSetRequest`).
+#[derive(Message)]
+pub(super) struct PublishedName {
+    #[prost(uint64, tag = "1")]
+    pub(super) member: u64,
+    #[prost(message, optional, tag = "2")]
+    pub(super) name: Option<FirstString>,
+}
+
+/// The version in `membershippb.ClusterVersionSetRequest`, or the name in `membershippb.Attributes`.
+#[derive(Message)]
+pub(super) struct FirstString {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) text: Vec<u8>,
 }
 
 /// A request of the v2 API (`etcdserverpb.Request`). Times are in nanoseconds since 1970.

@@ -17,7 +17,7 @@ pub(crate) struct Replay {
     origin: Origin,
     /// The grants of `origin`.
     grants: Grants,
-    /// The revision at which etcd is compacted. The store keeps no history.
+    /// The revision at which etcd is compacted. The store may be compacted at a later one.
     compacted: Revision,
 }
 
@@ -46,12 +46,7 @@ impl Replay {
     /// As for [`Store::load_keyspace`].
     pub(crate) fn new(database: Database, limits: HistoryLimits) -> Result<Self, mvcc::Error> {
         let mut store = Store::new(limits).at_latest_version();
-        let tombstones = database.deleted.into_iter().map(|key| KeyValue {
-            key,
-            mod_revision: database.revision,
-            ..KeyValue::default()
-        });
-        let versions = database.keys.into_iter().map(|version| KeyValue {
+        let versions = database.versions.into_iter().map(|version| KeyValue {
             key: version.key,
             value: version.value,
             create_revision: version.create_revision,
@@ -60,9 +55,10 @@ impl Replay {
             lease: version.lease,
         });
         store.load_keyspace(
+            database.oldest,
             database.revision,
             database.leases,
-            tombstones.chain(versions),
+            versions,
         )?;
         Ok(Self {
             store,
@@ -79,12 +75,17 @@ impl Replay {
         (self.store, self.origin)
     }
 
-    /// Applies a request. The log also has those that etcd refused, which are refused again.
+    /// Applies a request, and keeps up to `history_bytes` of old versions. The log also has the requests that etcd refused, which
+    /// are refused again.
     ///
     /// # Errors
     ///
     /// [`Undecodable`].
-    pub(super) fn apply(&mut self, request: V3Request) -> Result<(), Undecodable> {
+    pub(super) fn apply(
+        &mut self,
+        request: V3Request,
+        history_bytes: u64,
+    ) -> Result<(), Undecodable> {
         let sender = request.sender.unwrap_or_default();
         if let Some(change) = request.access
             && access::is_administrator(&self.origin.access, &sender)
@@ -120,6 +121,7 @@ impl Replay {
         };
         if self.permits(&sender, &operation) {
             self.store.replay_v3(&operation, &mut self.compacted);
+            self.store.limit_v3_history(history_bytes);
         }
         Ok(())
     }

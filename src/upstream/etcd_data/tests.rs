@@ -10,7 +10,7 @@ use super::files::{list_files, open_log};
 use super::message::V3Request;
 use super::tree::Tree;
 use super::v2::is_v3_request;
-use super::{Directory, Replay};
+use super::{Admissions, Directory, Replay};
 use crate::store::{HistoryLimits, WallTime, image};
 use crate::upstream::etcd3::Database;
 use crate::upstream::etcd3::log::Position;
@@ -24,10 +24,12 @@ fn recorded(path: &str) -> PathBuf {
 fn the_log_is_applied_after_the_database() {
     let directory = Directory::open(&recorded(""), &recorded("member/wal"));
     let directory = directory.expect("not in use").expect("a log");
-    let content = directory.read(HistoryLimits::default()).expect("intact");
+    let content = directory
+        .read(HistoryLimits::default(), None)
+        .expect("intact");
     let store = content.to_store(WallTime::default()).expect("valid");
     let (keyspace, access) = (store.keyspace(), store.access());
-    assert_eq!((keyspace.revision(), keyspace.compacted()), (8, 8));
+    assert_eq!((keyspace.revision(), keyspace.compacted()), (8, 4));
     assert_eq!((keyspace.count(), store.leases().count()), (3, 1));
     assert!(access.enabled && access.users.keys().eq(["ann", "root"]));
     assert!(bcrypt::verify("new", &access.users["ann"].password).expect("a hash"));
@@ -43,12 +45,13 @@ proptest! {
     #[test]
     fn any_entries_give_a_store_that_can_be_saved(
         patches in prop::collection::vec((0..40_usize, any::<prop::sample::Index>(), any::<u8>()), 0..30),
+        history_bytes in 0..2000_u64,
     ) {
         let (folder, limits) = (recorded("member/wal"), HistoryLimits::default());
         let segments = list_files(&folder, "wal").expect("a folder");
         let mut log = open_log(&folder, &segments).expect("a log");
         let database = File::open(recorded("member/snap/db")).expect("a file");
-        let database = Database::read(database).expect("a database");
+        let database = Database::read_with_history(database, history_bytes).expect("a database");
         let mut replay = Replay::new(database, limits).expect("loaded");
         let (mut tree, mut v2_entries) = (Tree::default(), Vec::new());
         for (number, position) in log.positions_after(Position::default()).iter().enumerate() {
@@ -62,12 +65,12 @@ proptest! {
             entry.data = data.into();
             if is_v3_request(&entry) {
                 // It may not be a request any more.
-                let _ = V3Request::decode(entry.data).map(|request| replay.apply(request));
+                let _ = V3Request::decode(entry.data).map(|request| replay.apply(request, history_bytes));
             } else {
                 v2_entries.push(entry);
             }
         }
-        let merged = tree.apply_entries(&v2_entries);
+        let merged = tree.apply_entries(&v2_entries, &Admissions::default());
         prop_assert!(merged.iter().all(|key| key.contains(char::REPLACEMENT_CHARACTER)));
         prop_assert!(tree.members().iter().all(|member| !tree.is_removed(member.id)));
         let (store, _) = replay.finish();

@@ -2,6 +2,8 @@
 //!
 //! Clients' keys are below `/1`, the users of the v2 API below `/2`, and the members below `/0`.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -10,6 +12,7 @@ use super::message::{ConfChange, V2Request, WrappedV2};
 use super::tree::{Change, Condition, Tree, Write};
 use crate::client::clean_key;
 use crate::upstream::etcd3::log::Entry;
+use crate::upstream::etcd3::parse_version;
 
 /// The directory of the clients' keys.
 pub(crate) const CLIENT_KEYS: &str = "/1";
@@ -46,6 +49,30 @@ struct Attributes {
     is_promote: bool,
 }
 
+/// The evidence in a database of which learners etcd has accepted. The log also has the refused ones, and not `max-learners`.
+#[derive(Default)]
+pub(crate) struct Admissions {
+    /// The last entry that the database contains.
+    pub(super) applied: u64,
+    pub(super) member_ids: BTreeSet<u64>,
+    /// Whether etcd takes its members from the database, as from 3.6 on.
+    pub(super) is_authoritative: bool,
+}
+
+impl Admissions {
+    /// Returns whether etcd had room for the learner `id` at the entry `index`.
+    fn has_room(&self, id: u64, index: u64, others: &[Member]) -> bool {
+        if self.member_ids.contains(&id) {
+            true
+        } else if self.is_authoritative {
+            // The outcome of a later entry is unknown, and may have been acknowledged.
+            index > self.applied
+        } else {
+            !others.iter().any(|other| other.is_learner)
+        }
+    }
+}
+
 impl Tree {
     /// Applies the entries since the snapshot, all by the rules of the last cluster version: an upgraded etcd has replayed the
     /// earlier ones by its own rules too, and has checked later conditions against that result.
@@ -53,7 +80,11 @@ impl Tree {
     /// etcd compares names and values as bytes, so they are widened meanwhile, and become text only at the end. Returns the
     /// keys that are then the text of two different names.
     #[must_use]
-    pub(crate) fn apply_entries(&mut self, entries: &[Entry]) -> Vec<String> {
+    pub(crate) fn apply_entries(
+        &mut self,
+        entries: &[Entry],
+        admissions: &Admissions,
+    ) -> Vec<String> {
         let mut requests = entries.iter().rev().filter_map(find_request);
         let last = requests.find(|it| it.method == b"PUT" && it.path == VERSION_KEY.as_bytes());
         let version = last.map_or_else(|| self.version(), |it| parse_version(&widen(&it.value)));
@@ -62,7 +93,7 @@ impl Tree {
         self.recode(|text| widen(text.as_bytes()));
         for entry in entries {
             if entry.kind != 0 {
-                self.change_members(&entry.data);
+                self.change_members(entry, admissions);
             } else if let Some(request) = find_request(entry)
                 && !self.is_ignored(&request)
                 && let Some(change) = to_change(&request)
@@ -121,8 +152,8 @@ impl Tree {
     }
 
     /// Applies a change of the members, unless etcd refuses it.
-    fn change_members(&mut self, data: &[u8]) {
-        let Ok(change) = ConfChange::decode(data) else {
+    fn change_members(&mut self, entry: &Entry, admissions: &Admissions) {
+        let Ok(change) = ConfChange::decode(&entry.data[..]) else {
             return;
         };
         let (id, members) = (change.node_id, self.members());
@@ -131,7 +162,7 @@ impl Tree {
         let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|one| one.id == id);
         let mut taken = others.iter().flat_map(|other| &other.peer_urls);
         let is_free = !taken.any(|url| urls.contains(url));
-        let has_room = !asked.is_learner || !others.iter().any(|other| other.is_learner);
+        let has_room = !asked.is_learner || admissions.has_room(id, entry.index, &others);
         let directory = format!("/0/members/{id:x}");
         let write = |peer_urls, is_learner| {
             let attributes = Attributes {
@@ -184,11 +215,6 @@ pub(crate) fn describe_clash(key: &str) -> String {
     format!("two v2 keys have names that are not UTF-8, and both become {key:?}")
 }
 
-fn parse_version(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
 /// Returns one character for each byte, which loses nothing.
 fn widen(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
@@ -219,7 +245,29 @@ fn find_request(entry: &Entry) -> Option<V2Request> {
     };
     let data = &entry.data[..];
     let whole = V2Request::decode(data).ok().filter(is_known);
-    whole.or_else(|| WrappedV2::decode(data).ok()?.v2.filter(is_known))
+    whole.or_else(|| to_v2_request(WrappedV2::decode(data).ok()?).filter(is_known))
+}
+
+/// Unwraps a request. etcd 3.6 has requests of their own for the cluster version and for names, which earlier ones put as v2 keys.
+fn to_v2_request(wrapped: WrappedV2) -> Option<V2Request> {
+    let (path, value) = if let Some(version) = wrapped.cluster_version {
+        (VERSION_KEY.to_owned(), version.text)
+    } else if let Some(published) = wrapped.member_name {
+        let attributes = Attributes {
+            name: to_text(&widen(&published.name?.text)),
+            ..Attributes::default()
+        };
+        let path = format!("/0/members/{:x}/attributes", published.member);
+        (path, serde_json::to_vec(&attributes).ok()?)
+    } else {
+        return wrapped.v2;
+    };
+    Some(V2Request {
+        method: b"PUT".to_vec(),
+        path: path.into_bytes(),
+        value,
+        ..V2Request::default()
+    })
 }
 
 /// Returns the change that a request makes; none if it only reads.

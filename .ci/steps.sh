@@ -64,7 +64,7 @@ start_jobs_before() {
   if [ "$1" = faults ] && is_selected packages; then
     await_release
     await_job tools
-    niceness=0 start_job packages packaging/build --programs "$programs"
+    niceness=0 start_job packages packaging/build --fast --programs "$programs"
     start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
     # shellcheck disable=SC2016 # Expanded once the package exists.
     niceness=0 start_job_after packages system sh -c 'SYSTEM_DEB=$(ls target/package/oxetcd_*.deb) && export SYSTEM_DEB && exec tests/system/run'

@@ -25,6 +25,8 @@ hosts='debootstrap iproute2 systemd-container curl openssl python3'
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned. With unwinding, which tests need, so that the simulation and the programs share one build.
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_PROFILE_RELEASE_PANIC=unwind
+# Huge pages for the allocator of rustc, whose heap has gigabytes.
+export MALLOC_CONF=thp:always,metadata_thp:always
 
 # start_release: start one release build of what the selected steps use, if they use any.
 start_release() {
@@ -71,7 +73,8 @@ start_jobs_before() {
   fi
   # After the last use of the debug programs, which this moves away.
   if [ "$1" = dependencies ] && is_selected install; then
-    start_job install cargo install --quiet --locked --git "file://$PWD" --debug --root "$work/installed" --target-dir "$target"
+    # With an example, the dependencies have the features of `cargo test`, whose build is then reused.
+    start_job install cargo install --quiet --locked --path . --bins --example bare-server --debug --root "$work/installed"
   fi
 }
 
@@ -199,9 +202,11 @@ step_packages() {
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'
 step_simulation() { count_job simulation; }
 
-define install any git 'cargo install of the last commit'
+define install any git 'cargo install'
 step_install() {
   local program
+  # `cargo install --git` must find only one package, and skips hidden folders.
+  counted test "$(git ls-files '*Cargo.toml' ':!*/.*')" = Cargo.toml
   await_job install
   for program in etcd etcdctl etcd-cloudinit etcd-discovery; do
     counted "$work/installed/bin/$program" --version

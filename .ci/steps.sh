@@ -208,7 +208,7 @@ step_install() {
   # `cargo install --git` must find only one package, and skips hidden folders.
   counted test "$(git ls-files '*Cargo.toml' ':!*/.*')" = Cargo.toml
   await_job install
-  for program in etcd etcdctl etcd-cloudinit etcd-discovery; do
+  for program in etcd etcdctl etcdutl etcd-cloudinit etcd-discovery; do
     counted "$work/installed/bin/$program" --version
   done
 }

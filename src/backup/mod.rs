@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::access::hosts::Hosts;
-use crate::bootstrap;
+use crate::bootstrap::{self, RestoreInputs};
 use crate::client::Node;
 use crate::cluster::{ClusterId, MemberSpec};
 use crate::host::Failure;
@@ -19,7 +19,7 @@ use crate::store::lossy;
 use crate::store::{Listing, Path as Key, Store};
 use crate::upstream::etcd3::Origin;
 use crate::wal::{InvalidSnapshot, SNAPSHOT_VERSION, SnapshotMeta};
-pub(crate) use file::open;
+pub(crate) use file::{Input, open};
 pub(crate) use v3::V3Summary;
 
 /// A backup that was read and checked as a whole.
@@ -190,13 +190,26 @@ impl Backup {
     ///
     /// [`Failure`]: the directory is not empty, or cannot be written.
     pub fn restore(self, data_dir: &Path, name: &str) -> Result<ClusterId, Failure> {
+        self.restore_among(data_dir, name, None)
+    }
+
+    /// Does the same, or with `joint` makes the directory of one of several members.
+    pub(crate) fn restore_among(
+        self,
+        data_dir: &Path,
+        name: &str,
+        joint: Option<&RestoreInputs>,
+    ) -> Result<ClusterId, Failure> {
+        let listed = joint.and_then(|joint| joint.members.get(name));
         let spec = MemberSpec {
             name: name.to_owned(),
             client_url: "http://127.0.0.1:4001".to_owned(),
-            peer_url: "http://127.0.0.1:7001".to_owned(),
+            peer_url: listed
+                .map_or("http://127.0.0.1:7001", String::as_str)
+                .to_owned(),
         };
         let is_of_etcd = self.origin.is_some();
-        bootstrap::restore_from(data_dir, spec, self.store, &self.meta, is_of_etcd)
+        bootstrap::restore_from(data_dir, spec, self.store, &self.meta, is_of_etcd, joint)
     }
 }
 

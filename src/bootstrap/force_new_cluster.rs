@@ -6,6 +6,7 @@ use std::path::Path;
 use tracing::{info, warn};
 
 use super::found::draw_cluster;
+use super::joint_restore::RestoreInputs;
 use super::local::{PreparedMember, RecoveredState, identify, load_store, open_log, single_voter};
 use crate::cluster::{ClusterId, Member, MemberId, MemberSpec};
 use crate::config::OWN_FOLDER;
@@ -176,7 +177,7 @@ fn continue_with_store(
         ..SnapshotMeta::default()
     };
     warn!("-force-new-cluster: what was written after entry {last} is lost");
-    let (directory, state, cluster) = found_with_store(directory, &spec, store, &before)?;
+    let (directory, state, cluster) = found_with_store(directory, &spec, store, &before, None)?;
     warn!(
         "-force-new-cluster: {} is the only member of the new cluster {cluster}",
         spec.name
@@ -220,7 +221,7 @@ pub fn restore(
     store: Store,
     snapshot: &SnapshotMeta,
 ) -> Result<ClusterId, Failure> {
-    restore_from(path, spec, store, snapshot, false)
+    restore_from(path, spec, store, snapshot, false, None)
 }
 
 /// Does the same as [`restore`]. The variables of etcd 3 apply to the directory only if the store `is_of_etcd` or of a
@@ -231,6 +232,7 @@ pub(crate) fn restore_from(
     store: Store,
     snapshot: &SnapshotMeta,
     is_of_etcd: bool,
+    joint: Option<&RestoreInputs>,
 ) -> Result<ClusterId, Failure> {
     let mut directory = DataDir::open(path)?;
     let is_standby = Note::Standby.load(&directory.disk())?.is_some();
@@ -247,7 +249,7 @@ pub(crate) fn restore_from(
     } else {
         directory.set_restored(true)?;
     }
-    let restored = found_with_store(directory, &spec, store, snapshot);
+    let restored = found_with_store(directory, &spec, store, snapshot, joint);
     let restored = restored.map(|(_, _, cluster)| cluster);
     if restored.is_err() {
         let mut directory = DataDir::open(path)?;
@@ -262,6 +264,7 @@ fn found_with_store(
     spec: &MemberSpec,
     mut store: Store,
     snapshot: &SnapshotMeta,
+    joint: Option<&RestoreInputs>,
 ) -> Result<(DataDir, RecoveredState, ClusterId), Failure> {
     let id = directory.found(&spec.name, Founding::Forced)?;
     let cluster = draw_cluster()?;
@@ -269,6 +272,9 @@ fn found_with_store(
     let member = identify(&directory, spec.clone())?;
     replace_members(&mut store, &member)?;
     store.record_recovery("restore", &member.name, wall_clock());
+    if let Some(joint) = joint {
+        store.mark_as_etcd3(joint.draw_permits(&member.name)?);
+    }
     let snapshot = SnapshotMeta {
         index: snapshot.index + 1,
         term: snapshot.term + 1,
@@ -277,6 +283,9 @@ fn found_with_store(
     let (wal, _) = open_log(&directory)?;
     write_snapshot(&directory.disk(), &snapshot, image::encode(&store))?;
     let state = RecoveredState::restart_log(wal, store, snapshot)?;
+    if let Some(joint) = joint {
+        joint.record(&directory, &member.name, cluster)?;
+    }
     Ok((directory, state, cluster))
 }
 
@@ -320,7 +329,7 @@ impl PreparedMember {
 }
 
 /// Applies all entries after the snapshot. It takes their payloads, so that the log and the store do not both hold the data.
-fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
+pub(super) fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
     let mut events = Vec::new();
     for entry in entries {
         let data = std::mem::take(&mut entry.data);

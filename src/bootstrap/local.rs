@@ -138,6 +138,7 @@ impl PreparedMember {
         state: RecoveredState,
         spec: MemberSpec,
     ) -> Result<Self, Failure> {
+        directory.rename(&spec.name)?;
         let boot = count_start(&mut directory)?;
         let cluster = directory.identity().and_then(|identity| identity.cluster);
         let cluster = cluster.ok_or_else(|| {
@@ -341,7 +342,7 @@ pub(crate) fn load_store(
     decoder.finish().map_err(damaged)
 }
 
-fn read_data(
+pub(super) fn read_data(
     directory: &DataDir,
     limits: HistoryLimits,
 ) -> Result<Option<RecoveredState>, StorageError> {

@@ -8,17 +8,23 @@
 //! - `migration`: converts a data directory of the first release.
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
+//! - `joint_restore`: the first start after a restore on each host.
+//! - `name`: the name of a member with data.
+//! - `defragment`: a new snapshot in the directory of a stopped member.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
 //!   service.
 
+mod defragment;
 mod force_new_cluster;
 mod found;
 mod heal;
 mod join;
+mod joint_restore;
 pub mod local;
 mod migration;
+mod name;
 mod peer_url;
 pub mod plan;
 mod survey;
@@ -32,7 +38,7 @@ mod discovery {
 use std::path::Path;
 
 use futures_util::future::join_all;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::cluster::{Address, ClusterId, MemberSpec, peer_address};
 use crate::config::{MemberConfig, is_of_earlier_release};
@@ -50,14 +56,17 @@ use found::{InitialCluster, found_cluster};
 use heal::START_TIMEOUT;
 use join::join_or_stand_by;
 use local::{Contents, LogCondition, RecoveredState, describe, read_standby_file, recover};
+use name::{choose_damaged_name, choose_name};
 use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
 pub use crate::compat::server::{history_limits, start};
+pub(crate) use defragment::defragment;
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
 pub(crate) use force_new_cluster::restore_from;
 pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
+pub(crate) use joint_restore::{JointRestore, RestoreInputs};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
 pub(crate) use survey::{can_authenticate, listen_time};
 pub(crate) use takeover::Takeover;
@@ -110,7 +119,7 @@ pub(crate) async fn start_host(
         }
     };
     let contents = describe(&directory, state.as_ref(), config.force)?;
-    let name = choose_name(config, &directory, contents.is_untouched())?;
+    let name = choose_name(config, &directory, state.as_ref(), contents.is_untouched())?;
     let mut spec = spec_of(name);
     if force_new_cluster || !config.force && is_unfinished(&directory, state.as_ref()) {
         peer_url::follow_record(config, &directory, &mut spec, None).await?;
@@ -310,9 +319,10 @@ impl Executor<'_> {
             has_token: self.tokens.is_some(),
             peers: &peers,
             force: config.force,
-            is_renamed: directory
-                .identity()
-                .is_some_and(|identity| identity.name != spec.name),
+            is_renamed: contents.is_untouched()
+                && directory
+                    .identity()
+                    .is_some_and(|identity| identity.name != spec.name),
         };
         let others = spec.list_others([], &peers);
         let planned = plan_start(local_state, &inputs);
@@ -482,51 +492,6 @@ fn prepare(
         }
     }
     Ok((DataDir::open(path)?, None))
-}
-
-/// The member's name: the configured one, or the one in its data directory.
-fn choose_name(
-    config: &MemberConfig,
-    directory: &DataDir,
-    is_untouched: bool,
-) -> Result<String, Failure> {
-    match directory.identity() {
-        Some(identity) if identity.name == config.name || config.force => Ok(config.name.clone()),
-        // It never belonged to a cluster.
-        Some(identity) if identity.cluster.is_none() => Ok(config.name.clone()),
-        // It was started before it was configured.
-        Some(_) if config.name_chosen && is_untouched => Ok(config.name.clone()),
-        Some(identity) if config.can_keep_name() => Ok(identity.name.clone()),
-        // Many guides restore a snapshot without `--name`, and etcd then starts under any.
-        Some(identity)
-            if config.is_etcd3
-                && identity.name == "default"
-                && identity.founding == Founding::Forced =>
-        {
-            warn!(
-                "the data was restored without --name: this member is named default, not {}",
-                config.name
-            );
-            Ok(identity.name.clone())
-        }
-        Some(identity) => Err(Failure::Directory(format!(
-            "{} belongs to the member {}, not to {}: start with -name {}, or choose another -data-dir",
-            directory.path().display(),
-            identity.name,
-            config.name,
-            identity.name
-        ))),
-        None => Ok(config.name.clone()),
-    }
-}
-
-/// The same for a directory whose data is damaged.
-fn choose_damaged_name(config: &MemberConfig, directory: &DataDir) -> Result<String, Failure> {
-    let successor = directory.successor().map(|successor| &successor.name);
-    match successor.filter(|_| directory.identity().is_none()) {
-        Some(name) => Ok(name.clone()),
-        None => choose_name(config, directory, false),
-    }
 }
 
 /// Whether the identity of a directory without data is left over from a start that failed, and does not fit this

@@ -114,7 +114,7 @@ pub(super) fn has_listener(config: &MemberConfig, with_tls: bool) -> bool {
 }
 
 /// Returns whether connections to `address` may arrive where the member listens.
-fn is_served(listen: &Listen, address: &Address) -> bool {
+pub(super) fn is_served(listen: &Listen, address: &Address) -> bool {
     // A name may stand for any of its addresses.
     let is_name = address.host.parse::<IpAddr>().is_err();
     match listen {

@@ -44,6 +44,7 @@ pub(crate) use input::{DriverInput, InputSender};
 pub use input::{Input, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::command_of;
+pub(crate) use pending::member_changes::follow_membership;
 #[doc(hidden)]
 pub use response::V3Written;
 pub use response::{Position, Refused};

@@ -6,6 +6,7 @@
 
 mod aliases;
 mod announce;
+mod api_fallback;
 mod args;
 mod backup;
 pub mod bench;
@@ -178,7 +179,15 @@ const GROUPS: &[Group] = &[
 /// Runs `etcdctl` with these arguments, the program's name first.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let Err(exit) = Mode::read().and_then(|mode| execute(mode, &arguments)) else {
+    let program = arguments.first().map(std::path::Path::new);
+    let result = if program.is_some_and(|path| path.ends_with(v3::etcdutl::NAME)) {
+        v3::etcdutl::run(&arguments)
+    } else {
+        Mode::read().and_then(|mode| {
+            execute(mode, &arguments).or_else(|own| api_fallback::retry(mode, &arguments, own))
+        })
+    };
+    let Err(exit) = result else {
         return ExitCode::SUCCESS;
     };
     if !exit.message.is_empty() {
@@ -226,14 +235,21 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         )));
     }
     let global = GlobalOptions::read(mode, &matches)?;
-    v3::hints::explain_api_variable(name, &global);
+    let has_fallback = api_fallback::VERBS.contains(&name);
+    if !has_fallback {
+        v3::hints::explain_api_variable(name, &global);
+    }
     if mode == Mode::Etcd {
         crate::agent::hook::export_variables(global::translate_variables());
     }
     match verbs().find(|verb| (verb.command)().get_name() == name) {
-        Some(verb) => (verb.run)(&global, inner),
-        None => Err(Exit::usage(format!("unknown command {name}"))),
+        Some(verb) => (verb.run)(&global, inner)?,
+        None => return Err(Exit::usage(format!("unknown command {name}"))),
     }
+    if has_fallback {
+        v3::hints::explain_api_variable(name, &global);
+    }
+    Ok(())
 }
 
 /// A parser of command lines.
@@ -380,7 +396,8 @@ fn command(mode: Mode) -> Command {
          ETCDCTL_API=2 gives them their meaning for v2 keys."
     } else {
         "With ETCDCTL_DEFAULT_API=3, or 3 in /etc/etcd/default-api, the commands of etcdctl v3 need no v3, and take the \
-         variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that."
+         variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that. With ETCDCTL_API=3 alone, \
+         etcd's forms of snapshot and member run where ours fail."
     };
     let mut command = root(mode)
         .about(

@@ -22,7 +22,7 @@ const SETTINGS: &str = "/v2/admin/config";
 const MEMBERS: &str = "/v2/admin/machines";
 const STATUS: &str = "/v2/admin/status";
 
-/// The endpoint with the state of a host in the takeover from etcd.
+/// The endpoint with the state of a host in the takeover from etcd, or in a restore on several hosts.
 pub(crate) const TAKEOVER_PATH: &str = "/oxetcd/takeover";
 
 /// An endpoint of the peer port.

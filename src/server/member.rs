@@ -24,6 +24,7 @@ use crate::consensus::{End, Handle, Running, Settings, Start};
 use crate::fleet::report::own::Reporter;
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
+use crate::membership::members_file::read_own_record;
 use crate::membership::presence::PresenceHandler;
 use crate::membership::reports::Reports;
 use crate::membership::{
@@ -131,6 +132,9 @@ impl Member {
         peers.set_members(&members);
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
         let reports = Reports::new(handle.clone(), local.clone(), reporter.clone());
+        if let Some(former) = read_own_record(&directory)?.filter(|own| own.name != member.name) {
+            reports.forget(&former.name);
+        }
         let administration = Administration::new(handle.clone(), local.clone())
             .with_reports(reports.clone())
             .with_etcd3(config.is_etcd3)
@@ -201,7 +205,7 @@ impl Member {
         })
     }
 
-    /// Shows this state of the takeover from etcd at its peer port, for the hosts that switch later.
+    /// Shows this state of the takeover or the restore at its peer port, for the hosts that start later.
     pub(super) fn follow_takeover(&mut self, state: watch::Receiver<Bytes>) {
         self.membership.takeover = Some(state);
     }
@@ -266,6 +270,7 @@ impl Member {
                     Some(index) => wait_until_applied(&self.handle, index).await,
                     None => std::future::pending().await,
                 }
+                wait_for_name(&self.handle, &self.identity).await;
                 match &self.managed {
                     Some((managed, service)) => managed.secure(service).await,
                     None => Ok(()),
@@ -545,6 +550,18 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
             ));
             reported = missing;
         }
+        tokio::time::sleep(FORMING_INTERVAL).await;
+    }
+}
+
+/// Waits until the cluster has the new name of a renamed member: before that, its agents would not find their drain.
+async fn wait_for_name(handle: &Handle, own: &Identity) {
+    let is_pending =
+        || (handle.applied().store.member(own.id)).is_some_and(|it| it.name != own.name);
+    if is_pending() {
+        systemd::status("waiting for a leader, to record the new name");
+    }
+    while is_pending() {
         tokio::time::sleep(FORMING_INTERVAL).await;
     }
 }

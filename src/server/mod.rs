@@ -33,7 +33,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::bootstrap::{self, Contacts, PreparedMember, PreparedStandby, Started, Takeover};
+use crate::bootstrap::{
+    self, Contacts, JointRestore, PreparedMember, PreparedStandby, Started, Takeover,
+};
 use crate::cluster::Member as Identity;
 use crate::config::hostname;
 use crate::config::{Console, MemberConfig};
@@ -117,6 +119,7 @@ impl Server {
             ));
         }
         let mut takeover = Takeover::open(&mut config).await?;
+        let mut restore = JointRestore::open(&mut config)?;
         let tls = Tls::open(&config)?;
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
@@ -143,6 +146,10 @@ impl Server {
             let policy = connection_policy(&config, &metrics, stopped.clone());
             peer.show(http::taking_over(policy, takeover.subscribe()))?;
             taken_over = takeover.run(&config, urls.clone(), &tls.access).await?;
+        } else if let Some(restore) = &mut restore {
+            let policy = connection_policy(&config, &metrics, stopped.clone());
+            peer.show(http::taking_over(policy, restore.subscribe()))?;
+            taken_over = restore.run(&config, urls.clone(), &tls.access).await?;
         }
         let started = if let Some(started) = taken_over {
             started
@@ -182,6 +189,8 @@ impl Server {
                 let mut member = server.start_member(*prepared)?;
                 if let Some(takeover) = &server.takeover {
                     member.follow_takeover(takeover.subscribe());
+                } else if let Some(restore) = &restore {
+                    member.follow_takeover(restore.subscribe());
                 }
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));

@@ -331,6 +331,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 /// Where serde may derive: the edges, never the domain.
 const SERDE_EDGES: &[&str] = &[
     "src/api.rs",
+    "src/bootstrap/joint_restore/ballot.rs",
     "src/bootstrap/takeover/",
     "src/upstream/etcd3/log.rs",
     "src/upstream/etcd_data/",

@@ -335,6 +335,27 @@ pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
     steps.is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
 }
 
+/// Applies the data of a membership entry to a configuration, without a Raft node. Returns none if Raft would refuse it.
+pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes) -> Option<()> {
+    let Configuration {
+        voters, learners, ..
+    } = configuration;
+    for step in decode(entry)?.0 {
+        let (Step::AddVoter(id) | Step::AddLearner(id) | Step::Remove(id)) = step;
+        voters.retain(|other| *other != id);
+        learners.retain(|other| *other != id);
+        match step {
+            Step::AddVoter(_) => voters.push(id),
+            Step::AddLearner(_) => learners.push(id),
+            Step::Remove(_) => {}
+        }
+        voters.first()?;
+    }
+    voters.sort_unstable();
+    learners.sort_unstable();
+    Some(())
+}
+
 /// Returns the stamped command in the data of a membership entry; none if that is not valid.
 pub fn command_of(entry: Bytes) -> Option<Bytes> {
     decode(entry).map(|(_, stamped)| stamped)

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::etcd_snapshot;
 use crate::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
+use crate::bootstrap::RestoreInputs;
 use crate::client::{Answer, Request};
 use crate::config::hostname;
 use crate::ctl::security::host_print;
@@ -118,8 +119,8 @@ fn check<T>(read: impl FnOnce() -> T) -> T {
     result
 }
 
-pub(in crate::ctl) fn open(file: &Path) -> Result<Backup, Exit> {
-    let mut input = backup::open(file).map_err(invalid)?;
+/// Decodes the content of `file`: a backup, or a snapshot of etcd.
+pub(in crate::ctl) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Backup, Exit> {
     match check(|| etcd_snapshot::read(file, &mut input))? {
         Some(backup) => Ok(backup),
         None => check(|| Backup::read_from(file, input)).map_err(invalid),
@@ -285,8 +286,14 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .or_else(hostname)
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
-    let (text, json) = restore_as(file, data_dir, &name, matches, open)?;
+    let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
+        Ok((read(path, backup::open(path).map_err(invalid)?)?, None))
+    })?;
     Ok(format.print_result(&text, &json)?)
+}
+
+pub(in crate::ctl) fn is_valid_name(name: &str) -> bool {
+    !name.is_empty() && !name.contains('/') && !name.contains(char::is_control)
 }
 
 /// Restores a backup for the member `name`, with `--bump-revision`. Returns the result as text and as JSON.
@@ -295,12 +302,12 @@ pub(in crate::ctl) fn restore_as(
     data_dir: &Path,
     name: &str,
     matches: &ArgMatches,
-    open: impl FnOnce(&Path) -> Result<Backup, Exit>,
+    open: impl FnOnce(&Path) -> Result<(Backup, Option<RestoreInputs>), Exit>,
 ) -> Result<(String, Value), Exit> {
-    if name.is_empty() || name.contains('/') || name.contains(char::is_control) {
+    if !is_valid_name(name) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
     }
-    let mut backup = open(file)?;
+    let (mut backup, joint) = open(file)?;
     let index = backup.summary().index;
     let restored = match backup.origin() {
         Some(origin) => {
@@ -326,7 +333,7 @@ pub(in crate::ctl) fn restore_as(
     }
     let mut progress = Progress::new();
     progress.show("writing the data directory");
-    let cluster = backup.restore(data_dir, name);
+    let cluster = backup.restore_among(data_dir, name, joint.as_ref());
     progress.clear();
     let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
     let json = json!({
@@ -335,8 +342,13 @@ pub(in crate::ctl) fn restore_as(
         "name": name,
         "clusterId": cluster.to_short(),
     });
+    // Several hosts agree on the id when they start.
+    let cluster = joint.map_or_else(
+        || format!("the new cluster {cluster}"),
+        |_| String::from("a new cluster"),
+    );
     let text = format!(
-        "restored {restored} to {}, as member {name} of the new cluster {cluster}{v3_text}\n",
+        "restored {restored} to {}, as member {name} of {cluster}{v3_text}\n",
         data_dir.display()
     );
     Ok((text, with_v3(json, v3)))

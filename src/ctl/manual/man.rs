@@ -20,8 +20,7 @@ use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, hook};
 
 /// The pages that every page of a program refers to.
-const SEE_ALSO: &str =
-    "etcd(1), etcdctl(1), etcd.conf(5), etcd-hooks(5), etcd-cloudinit(1), etcd-discovery(1)";
+const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-hooks(5), etcd-cloudinit(1), etcd-discovery(1)";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -57,6 +56,7 @@ fn write_all(directory: &Path) -> io::Result<usize> {
     let mut count = 0;
     for program in [
         crate::ctl::command(Mode::Own),
+        crate::ctl::v3::etcdutl::command(),
         daemon(),
         discovery(),
         cloud_config::command::command(),
@@ -265,6 +265,7 @@ mod tests {
             "etcd-discovery.1",
             "etcd-cloudinit.1",
             "etcdctl.1",
+            "etcdutl-snapshot-restore.1",
             "etcdctl-exec-watch.1",
             "etcdctl-hook-run.1",
         ] {

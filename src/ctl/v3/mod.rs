@@ -4,6 +4,7 @@ mod alarm;
 mod context;
 mod endpoint;
 pub(super) mod etcd;
+pub(super) mod etcdutl;
 mod failure;
 pub(super) mod hints;
 mod json;
@@ -13,6 +14,7 @@ mod lock;
 mod member;
 mod print;
 mod report;
+mod restore;
 mod role;
 mod snapshot;
 mod txn;
@@ -147,10 +149,14 @@ fn version_command() -> Command {
 }
 
 fn print_version(_: &Context, _: &ArgMatches) -> Outcome {
+    print_version_of("etcdctl")
+}
+
+fn print_version_of(program: &str) -> Outcome {
     let version = crate::grpc::VERSION;
     let (api, _) = version.rsplit_once('.').unwrap_or_default();
     Ok(output::print(&format!(
-        "etcdctl version: {version}\nAPI version: {api}\n"
+        "{program} version: {version}\nAPI version: {api}\n"
     ))?)
 }
 

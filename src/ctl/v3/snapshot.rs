@@ -1,7 +1,6 @@
 //! `etcdctl v3 snapshot`.
 
-use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -11,24 +10,13 @@ use super::failure::{Failure, Status};
 use super::json::Object;
 use super::print::field;
 use super::report::{Report, format_size};
+use super::restore::{invalid, restore};
 use super::{Context, Outcome, describe, subcommand};
-use crate::backup::Backup;
-use crate::config::{OWN_FOLDER, is_same_place};
 use crate::ctl::backup::snapshot;
-use crate::ctl::client_config::{parse_endpoint, split};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
-use crate::host::{stderr, systemd};
 use crate::upstream::etcd3;
-
-/// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
-const DEFAULT_NAME: &str = "default";
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-
-/// The way to add a host to a restored cluster.
-const ADD_HOST: &str = "run 'etcdctl member add NAME --peer-urls URL', and start etcd there with an empty data directory \
-                        and ETCD_INITIAL_CLUSTER_STATE=existing";
 
 pub(super) fn command() -> Command {
     let path = |arg: Arg| {
@@ -52,22 +40,22 @@ pub(super) fn command() -> Command {
                 .arg(file("Backup, or snapshot of etcd 3.4 or 3.5.")),
             describe(
                 "snapshot restore etcd.snap --data-dir /var/lib/etcd",
-                "Create the data directory of a new cluster of one member. Others are added to it afterwards.",
+                "Create the data directory of a member of a new cluster. Restore the same file on each host of --initial-cluster.",
                 1,
             )
             .args([
                 file("Backup, or snapshot of etcd 3.4 or 3.5."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
                 args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
-                args::option("initial-cluster", "NAME=URL", "This member with its peer URL; needed with --name. Other members are refused."),
+                args::option("initial-cluster", "NAME=URL,...", "All members with their peer URLs; needed with --name."),
                 args::option("initial-advertise-peer-urls", "URL,...", "Peer URLs of this member, as in --initial-cluster."),
                 args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
                     .value_parser(value_parser!(u64)),
                 args::switch("mark-compacted", "Has no effect: the history is always compacted."),
                 args::switch("skip-hash-check", "Accept a copy of etcd's member/snap/db, which has no checksum and can lack the last writes."),
-                unused("initial-cluster-token"),
+                args::option("initial-cluster-token", "TEXT", "Text that must be equal on all hosts (default: etcd-cluster)."),
                 unused("initial-memory-map-size"),
-                unused("wal-dir"),
+                args::option("wal-dir", "DIR", "Directory to create for scripts that expect it; the log is in the data directory."),
             ]),
         ])
 }
@@ -126,10 +114,6 @@ fn suggest_local(context: &Context, mut failure: Failure) -> Failure {
     failure
 }
 
-fn invalid<E: Display>(path: &Path) -> impl Fn(E) -> Exit {
-    move |error| Exit::usage(format!("{}: {error}", path.display()))
-}
-
 /// Opens a database of etcd. Returns none for another kind of file.
 fn open_database(path: &Path) -> Result<Option<File>, Exit> {
     if !path.is_file() {
@@ -183,92 +167,6 @@ fn checksum(path: &Path) -> io::Result<u32> {
     let mut writer = crc32c::Crc32cWriter::new(io::sink());
     io::copy(&mut File::open(path)?, &mut writer)?;
     Ok(writer.crc32c())
-}
-
-fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
-    let given = matches.get_one::<PathBuf>("data-dir");
-    let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
-    let name = args::text(matches, "name").map(String::from);
-    let name = name.or_else(|| systemd::member_name(given.as_ref()?));
-    let name = name.as_deref().unwrap_or(DEFAULT_NAME);
-    check_alone(matches)?;
-    let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
-    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
-        let shown = data_dir.display();
-        return Err(Exit::usage(format!(
-            "data-dir \"{shown}\" not empty: move it away, or choose another"
-        )));
-    }
-    // A member that starts there reads etcd's variables, as after a takeover.
-    let own = data_dir.join(OWN_FOLDER);
-    let (text, _) = snapshot::restore_as(file, &own, name, matches, |path| {
-        let mut backup = match open_database(path)? {
-            Some(copy) if matches.get_flag("skip-hash-check") => {
-                Backup::read_etcd_copy(copy).map_err(invalid(path))?
-            }
-            Some(_) | None => snapshot::open(path)?,
-        };
-        backup.keep_etcd_membership();
-        Ok(backup)
-    })?;
-    stderr::line(format_args!(
-        "{text}This is a cluster of one member. Do not restore on the other hosts: for each in turn, {ADD_HOST}."
-    ));
-    Ok(())
-}
-
-/// Fails unless `--initial-cluster` has only this member, with its peer URLs: each restore founds a cluster of its own.
-fn check_alone(matches: &ArgMatches) -> Result<(), Exit> {
-    let name = args::text(matches, "name").unwrap_or(DEFAULT_NAME);
-    let urls = args::text(matches, "initial-advertise-peer-urls").unwrap_or(DEFAULT_PEER_URL);
-    let default = format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}");
-    let cluster = args::text(matches, "initial-cluster").unwrap_or(&default);
-    let entries = split(cluster).map(|entry| entry.split_once('=').unwrap_or((entry, "")));
-    let (own, others): (Vec<_>, Vec<_>) = entries.partition(|(member, _)| *member == name);
-    let is_listed = |url| own.iter().any(|(_, listed)| is_same_url(listed, url));
-    let mismatch = |problem: String, remedy: String| {
-        let remedy = if args::text(matches, "initial-cluster").is_some() {
-            remedy
-        } else {
-            let entries = Vec::from_iter(split(urls).map(|url| format!("{name}={url}")));
-            format!("Add --initial-cluster {}", entries.join(","))
-        };
-        Err(Exit::usage(format!("{problem}\n{remedy}")))
-    };
-    if own.is_empty() {
-        return mismatch(
-            format!("couldn't find local name {name:?} in the initial cluster configuration"),
-            String::from("Give --name the name that this member has in --initial-cluster"),
-        );
-    }
-    if others.is_empty() {
-        if split(urls).count() == own.len() && split(urls).all(is_listed) {
-            return Ok(());
-        }
-        let listed = Vec::from_iter(own.iter().map(|(_, url)| *url)).join(",");
-        return mismatch(
-            format!(
-                "--initial-advertise-peer-urls={urls} does not match --initial-cluster={cluster}"
-            ),
-            format!("Use --initial-advertise-peer-urls {listed}"),
-        );
-    }
-    Err(Exit::usage(format!(
-        "not restored: --initial-cluster has other members\n\
-         A restore on each host would make separate clusters. Do this instead:\n\
-         1. On every host, stop etcd and move its data directory away.\n\
-         2. On ONE host, restore with that member alone: --name NAME --initial-cluster NAME=URL \
-         --initial-advertise-peer-urls URL. Give the directory to the user of etcd, and start etcd.\n\
-         3. For each other host in turn, {ADD_HOST}."
-    )))
-}
-
-/// Returns whether two URLs are equal, or resolve to a common address.
-fn is_same_url(first: &str, second: &str) -> bool {
-    let parse = |url| parse_endpoint(url, 0).ok();
-    let both = parse(first).zip(parse(second));
-    first == second
-        || both.is_some_and(|(one, other)| one.tls == other.tls && is_same_place(&one, &other))
 }
 
 #[cfg(test)]

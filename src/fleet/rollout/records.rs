@@ -239,6 +239,44 @@ impl Records {
         }
     }
 
+    /// Returns whether a host has any record.
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        self.rollouts_of(host).next().is_some()
+            || self.drains.keys().any(|(drained, _)| drained == host)
+            || self.absences.contains_key(host)
+            || self.reboots.contains_key(host)
+    }
+
+    /// Moves the records of a renamed member, with its turns and halts. From cluster version 5 on.
+    pub(crate) fn rename(&mut self, old: &str, new: &str) {
+        if old == new || !self.has_host(old) {
+            return;
+        }
+        let next = self.revision.saturating_add(1);
+        for (group, mut rollout) in self.rollouts.clone() {
+            if let Some(mut own) = rollout.hosts.remove(old) {
+                own.revision = next;
+                rollout.hosts.insert(new.to_owned(), own);
+            }
+            if let Some(halt) = rollout.halt.as_mut().filter(|halt| halt.host == old) {
+                halt.host = new.to_owned();
+            }
+            self.rollouts.insert(group, rollout);
+        }
+        for cause in [Cause::Operator, Cause::Reboot] {
+            if let Some(reason) = self.drains.remove(&(old.to_owned(), cause)) {
+                self.drains.insert((new.to_owned(), cause), reason);
+            }
+        }
+        if let Some(absence) = self.absences.remove(old) {
+            self.absences.insert(new.to_owned(), absence);
+        }
+        if let Some(reboot) = self.reboots.remove(old) {
+            self.reboots.insert(new.to_owned(), reboot);
+        }
+        (self.revision, self.removed, self.drained) = (next, next, next);
+    }
+
     /// Returns the rollouts in which a host is registered.
     pub(super) fn rollouts_of<'a>(
         &'a self,

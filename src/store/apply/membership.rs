@@ -29,6 +29,11 @@ impl Store {
     ) -> Result<Event, Error> {
         let path = self.member_key(&member.name)?;
         let before = self.members.get(member.id).cloned();
+        if let Some(before) = &before
+            && self.has_rule()
+        {
+            self.records.rename(&before.member.name, &member.name);
+        }
         if let Some(before) = before
             && before.member.name != member.name
             && let Some(event) = self.remove_member_key(&before)?

@@ -304,6 +304,13 @@ impl DataDir {
         self.save(Identity { id, ..identity })
     }
 
+    /// Gives the member this name, if it has another.
+    pub(crate) fn rename(&mut self, name: &str) -> Result<(), StorageError> {
+        let name = name.to_owned();
+        let renamed = self.identity.clone().filter(|own| own.name != name);
+        renamed.map_or(Ok(()), |own| self.save(Identity { name, ..own }))
+    }
+
     /// Count this start durably. Returns its number, from 1. Call it once, before anything that must differ
     /// from an earlier start.
     ///

@@ -19,7 +19,7 @@ pub enum Note {
 }
 
 /// All files, and the names under which they are written.
-pub(crate) const NOTE_FILES: [&str; 10] = [
+pub(crate) const NOTE_FILES: [&str; 12] = [
     "standby",
     "standby.tmp",
     "members",
@@ -30,7 +30,19 @@ pub(crate) const NOTE_FILES: [&str; 10] = [
     ENROLMENT_FILE_NEXT,
     STATUSES_FILE,
     STATUSES_FILE_NEXT,
+    INITIAL_CLUSTER_FILE,
+    INITIAL_CLUSTER_FILE_NEXT,
 ];
+
+/// The state of a host in a restore on several hosts, and the name under which it is written.
+pub(crate) const INITIAL_CLUSTER_FILE: &str = "initial-cluster";
+const INITIAL_CLUSTER_FILE_NEXT: &str = "initial-cluster.tmp";
+
+/// Replaces that state durably.
+pub(crate) fn save_initial_cluster<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
+    let replaced = replace(disk, INITIAL_CLUSTER_FILE, INITIAL_CLUSTER_FILE_NEXT, bytes);
+    replaced.map_err(StorageError::io(disk, "write", INITIAL_CLUSTER_FILE))
+}
 
 /// The key and the CAs of an enrolled worker, and the name under which they are written.
 pub(crate) const ENROLMENT_FILE: &str = "enrolment";

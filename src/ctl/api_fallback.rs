@@ -1,0 +1,46 @@
+//! `ETCDCTL_API=3` without the setting: etcd's form of `snapshot` or `member` runs where ours fails.
+
+use std::ffi::OsString;
+
+use super::mode::Mode;
+use super::{Exit, Parser, args, execute, global, wants_json};
+
+/// The commands that have a fallback. They concern no keys, so both forms act on the same data.
+pub(super) const VERBS: [&str; 2] = ["snapshot", "member"];
+
+/// Returns the result of a command line after our form of it has ended with `own`.
+pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(), Exit> {
+    let is_wanted = mode == Mode::Own
+        && args::variable("ETCDCTL_API").is_some_and(|api| api == "3")
+        // 5 reports the state of the cluster, after the output.
+        && !matches!(own.code, 0 | 5)
+        && VERBS.iter().any(|verb| arguments.iter().any(|word| word == *verb))
+        && !wants_json(arguments.to_vec());
+    if !is_wanted {
+        return Err(own);
+    }
+    let Ok((matches, true)) = Parser::new(Mode::Etcd).parse(arguments) else {
+        return Err(own);
+    };
+    if !matches
+        .subcommand_name()
+        .is_some_and(|name| VERBS.contains(&name))
+    {
+        return Err(own);
+    }
+    let has_format = ["write-out", "hex"]
+        .iter()
+        .any(|id| global::is_given(&matches, id));
+    let has_run = !has_format && Parser::new(mode).try_parse(arguments).is_some();
+    execute(Mode::Etcd, arguments).map_err(|theirs| {
+        if !has_run {
+            return theirs;
+        }
+        // A command line that we accept keeps our exit statuses.
+        let mut own = own;
+        if !own.message.contains(theirs.reason()) {
+            own.message += &format!("\nas a command of etcd 3: {}", theirs.reason());
+        }
+        own
+    })
+}

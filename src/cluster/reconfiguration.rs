@@ -2,8 +2,8 @@
 
 use super::{Address, Liveness, MemberId, Permit, QuorumLoss, Refusal, RefusalKind, peer_address};
 
-/// The most learners that operators may have added at a time, as in etcd.
-const LEARNERS_MAX: usize = 1;
+/// The default of `max-learners`, as in etcd.
+pub(crate) const LEARNERS_DEFAULT: u64 = 1;
 
 /// The most peer URLs of one member.
 const PEER_URLS_MAX: usize = 16;
@@ -11,7 +11,10 @@ const PEER_URLS_MAX: usize = 16;
 /// A change of the members that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberChange {
-    Add(Permit),
+    Add {
+        permit: Permit,
+        learners_max: u64,
+    },
     /// Sets the peer URLs of a member.
     Update(MemberId, Vec<String>),
     Promote(MemberId),
@@ -115,6 +118,7 @@ pub(crate) fn parse_peer_urls(urls: &[String]) -> Result<Vec<String>, ChangeErro
 /// - [`ChangeError::PeerUrlExists`], [`ChangeError::TooManyLearners`].
 pub(crate) fn check_addition(
     permit: &Permit,
+    learners_max: u64,
     members: &[ListedMember],
     liveness: &Liveness,
 ) -> Result<Vec<MemberId>, ChangeError> {
@@ -134,7 +138,7 @@ pub(crate) fn check_addition(
         return Err(ChangeError::Unhealthy);
     }
     check_peer_urls(permit.id, &permit.peer_urls, members)?;
-    if permit.is_learner && members.len() - voters.len() >= LEARNERS_MAX {
+    if permit.is_learner && (members.len() - voters.len()) as u64 >= learners_max {
         return Err(ChangeError::TooManyLearners);
     }
     Ok(voters)

@@ -110,9 +110,10 @@ pub(super) fn plan(
             decide_admission(request, cluster, store, liveness).map(|_| Plan::Nothing)
         }
         ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration)),
-        ClusterChange::Requested(MemberChange::Add(permit)) => {
-            plan_addition(permit, store, liveness)
-        }
+        ClusterChange::Requested(MemberChange::Add {
+            permit,
+            learners_max,
+        }) => plan_addition(permit, *learners_max, store, liveness),
         ClusterChange::Requested(MemberChange::Update(id, urls)) => plan_update(*id, urls, store),
         ClusterChange::Requested(MemberChange::Promote(id)) => plan_promotion(*id, store, liveness),
         ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id))
@@ -214,12 +215,17 @@ fn plan_join(member: &Member, admission: Admission, configuration: &Configuratio
 }
 
 /// Plans the addition of a member. Repeating it changes nothing.
-fn plan_addition(permit: &Permit, store: &Store, liveness: &Liveness) -> Result<Plan, Refusal> {
+fn plan_addition(
+    permit: &Permit,
+    learners_max: u64,
+    store: &Store,
+    liveness: &Liveness,
+) -> Result<Plan, Refusal> {
     let members = store.listed_members();
     if store.is_removed(permit.id) || members.iter().any(|member| member.id == permit.id) {
         return Ok(Plan::Nothing);
     }
-    let voters = check_addition(permit, &members, liveness)?;
+    let voters = check_addition(permit, learners_max, &members, liveness)?;
     if store.missing_voters().next().is_some() {
         // It has joined, and has not caught up.
         return Err(ChangeError::Unhealthy.into());

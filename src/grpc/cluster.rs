@@ -46,9 +46,11 @@ pub(super) async fn add_member(
     request: MemberAddRequest,
 ) -> Result<MemberAddResponse, Status> {
     call.admit_administrator().await?;
-    let added = call
-        .administration
-        .add_member(&request.peer_urls, request.is_learner);
+    let added = call.administration.add_member(
+        &request.peer_urls,
+        request.is_learner,
+        call.service.limits.learners,
+    );
     let permit = added.await.map_err(|refusal| to_status(&refusal))?;
     let member = Member {
         id: permit.id.get(),

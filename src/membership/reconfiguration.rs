@@ -6,7 +6,9 @@ use tracing::info;
 
 use super::Administration;
 use super::admin::Leader;
-use crate::cluster::reconfiguration::{ChangeError, MemberChange, parse_peer_urls};
+use crate::cluster::reconfiguration::{
+    ChangeError, LEARNERS_DEFAULT, MemberChange, parse_peer_urls,
+};
 use crate::cluster::{ClusterVersion, MemberId, Permit, Refusal};
 use crate::consensus::ClusterChange;
 use crate::wal::draw_member;
@@ -21,6 +23,8 @@ enum ChangeJson {
         id: u64,
         peer_urls: Vec<String>,
         is_learner: bool,
+        /// Missing in the requests of 0.2.0.
+        learners_max: Option<u64>,
     },
     Update {
         id: u64,
@@ -44,6 +48,7 @@ impl Administration {
         &self,
         peer_urls: &[String],
         is_learner: bool,
+        learners_max: u64,
     ) -> Result<Permit, Refusal> {
         let permit = Permit {
             id: draw_member().map_err(|error| Refusal::Unavailable(error.to_string()))?,
@@ -51,8 +56,11 @@ impl Administration {
             peer_urls: parse_peer_urls(peer_urls)?,
             is_learner,
         };
-        self.change_member(&MemberChange::Add(permit.clone()))
-            .await?;
+        self.change_member(&MemberChange::Add {
+            permit: permit.clone(),
+            learners_max,
+        })
+        .await?;
         // A single member may have been started by the package, or restored, before it got its options.
         if self.is_etcd3 && self.handle.applied().store.members().count() == 1 {
             self.handle
@@ -136,10 +144,14 @@ impl Administration {
 
 fn encode(change: &MemberChange) -> Vec<u8> {
     let json = match change.clone() {
-        MemberChange::Add(permit) => ChangeJson::Add {
+        MemberChange::Add {
+            permit,
+            learners_max,
+        } => ChangeJson::Add {
             id: permit.id.get(),
             peer_urls: permit.peer_urls,
             is_learner: permit.is_learner,
+            learners_max: Some(learners_max),
         },
         MemberChange::Update(id, peer_urls) => ChangeJson::Update {
             id: id.get(),
@@ -164,12 +176,16 @@ fn decode(json: &[u8]) -> Result<MemberChange, Refusal> {
             id,
             peer_urls,
             is_learner,
-        } => MemberChange::Add(Permit {
-            id: to_id(id)?,
-            name: String::new(),
-            peer_urls: parse_peer_urls(&peer_urls)?,
-            is_learner,
-        }),
+            learners_max,
+        } => MemberChange::Add {
+            permit: Permit {
+                id: to_id(id)?,
+                name: String::new(),
+                peer_urls: parse_peer_urls(&peer_urls)?,
+                is_learner,
+            },
+            learners_max: learners_max.unwrap_or(LEARNERS_DEFAULT),
+        },
         ChangeJson::Update { id, peer_urls } => {
             MemberChange::Update(to_id(id)?, parse_peer_urls(&peer_urls)?)
         }

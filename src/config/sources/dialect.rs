@@ -40,7 +40,10 @@ pub(super) fn find_similar(name: &str) -> Option<(&'static Etcd3Option, bool)> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     let similar = etcd3::find(nearest(&name, etcd3::OPTIONS.iter().map(|one| one.name))?)?;
     let is_decisive = etcd3::DEFINING.contains(&similar.name)
-        || similar.name.starts_with("discovery")
+        || matches!(
+            similar.name.strip_prefix("discovery"),
+            Some("" | "-endpoints" | "-fallback" | "-proxy" | "-srv" | "-srv-name" | "-token")
+        )
         || similar.name == "initial-cluster-state"
         || matches!(
             similar.shared(),

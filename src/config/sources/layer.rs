@@ -43,6 +43,12 @@ impl Layer {
     /// Sets an option of etcd, unless the value is blank.
     pub(crate) fn set_etcd(&mut self, name: &'static str, source: Source, text: &str) {
         if !text.trim().is_empty() {
+            // Nothing uses the password, and values are printed and logged.
+            let text = if name == "discovery-password" {
+                "..."
+            } else {
+                text
+            };
             self.etcd.insert(name, (source, text.trim().to_owned()));
         }
     }

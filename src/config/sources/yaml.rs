@@ -189,7 +189,31 @@ impl Parser<'_> {
             match (inner, &value.value) {
                 (Some(_), Value::Null | Value::Map(_)) => self.read_mapping(value, inner)?,
                 (Some(_), _) => return Err(self.error(key, &format!("{name} is not a mapping"))),
+                (None, Value::Null | Value::Map(_)) if name == "discovery-config" && section.is_none() => {
+                    self.read_discovery(value)?
+                }
                 (None, _) => self.set(key, &name, section, value)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the section of v3 discovery, whose keys at any depth are the flags without `discovery-`.
+    fn read_discovery(&mut self, mapping: &Node) -> Result<(), ConfigError> {
+        for (key, value) in mapping.pairs() {
+            let name = match excerpt(key.scalar().unwrap_or_default())
+                .to_ascii_lowercase()
+                .as_str()
+            {
+                "username" => String::from("discovery-user"),
+                // These settings of its client have no flags.
+                "server-name" | "max-request-bytes" | "max-recv-bytes" => continue,
+                name => format!("discovery-{name}"),
+            };
+            if value.is_map() || value.value == Value::Null {
+                self.read_discovery(value)?;
+            } else {
+                self.set(key, &name, None, value)?;
             }
         }
         Ok(())
@@ -217,6 +241,9 @@ impl Parser<'_> {
                 Some((_, options)) => (etcd3::find(options[index]), false),
                 // The name before etcd 3.4, which many guides still have.
                 None if name == "ca-file" => (etcd3::find(TRUSTED_CA_FILES[index]), true),
+                None if name == "skip-client-san-verification" => {
+                    (etcd3::find("peer-skip-client-san-verification"), false)
+                }
                 None => (etcd3::find(name), true),
             },
             None => (

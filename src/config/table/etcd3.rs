@@ -1,4 +1,4 @@
-//! The options of etcd 3.4 and 3.5, each with its outcome. The table in the documentation is checked against this one.
+//! The options of etcd 3.4 to 3.6, each with its outcome. The table in the documentation is checked against this one.
 
 use Outcome::{Honoured, NoEffect, Refused, Same};
 
@@ -87,6 +87,10 @@ const LEASES: Outcome = NoEffect("Renewals of leases are in the log.");
 const DIAGNOSTICS: Outcome = NoEffect("There are no profiles or traces, and always all metrics.");
 const WORKER: Outcome = NoEffect("A worker derives its timeouts from the election timeout.");
 const LOOPBACK_CLIENT: Outcome = NoEffect("The gateway does not connect to its own member.");
+const PEER_ADDRESSES: Outcome = NoEffect(
+    "A member is known by its key, and the address of a caller is not compared with its certificate.",
+);
+const PROGRESS: Outcome = Honoured("At least 100 ms.");
 const PART_OF_DISCOVERY: Outcome = NoEffect("By itself it names no cluster.");
 const OTHER_DISCOVERY: Outcome = Refused("initial-cluster or discovery instead");
 
@@ -143,9 +147,11 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     switch("enable-v2", Honoured("Serves the v2 API at the client URLs.")),
     switch("enable-grpc-gateway", Honoured("On by default.")),
     value("max-txn-ops", Honoured("Checked by the member that receives the request.")),
+    value("max-learners", Honoured("Checked by the member that receives the request.")),
     value("auto-compaction-mode", Honoured("`periodic` or `revision`.")),
     value("auto-compaction-retention", Honoured("Applied by the leader, in place of the default compaction.")),
-    value("experimental-watch-progress-notify-interval", Honoured("At least 100 ms.")),
+    value("experimental-watch-progress-notify-interval", PROGRESS),
+    value("watch-progress-notify-interval", PROGRESS),
     value("log-level", Honoured("`debug`, `info`, `warn` or `error`; `panic` and `fatal` are `error`.")),
 
     value("discovery-srv", OTHER_DISCOVERY),
@@ -155,12 +161,25 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("initial-cluster-token", NoEffect("Each cluster has a random id.")),
     value("discovery-srv-name", PART_OF_DISCOVERY),
     value("discovery-token", PART_OF_DISCOVERY),
+    value("discovery-dial-timeout", PART_OF_DISCOVERY),
+    value("discovery-request-timeout", PART_OF_DISCOVERY),
+    value("discovery-keepalive-time", PART_OF_DISCOVERY),
+    value("discovery-keepalive-timeout", PART_OF_DISCOVERY),
+    value("discovery-cert", PART_OF_DISCOVERY),
+    value("discovery-key", PART_OF_DISCOVERY),
+    value("discovery-cacert", PART_OF_DISCOVERY),
+    value("discovery-user", PART_OF_DISCOVERY),
+    value("discovery-password", PART_OF_DISCOVERY),
+    switch("discovery-insecure-transport", PART_OF_DISCOVERY),
+    switch("discovery-insecure-skip-tls-verify", PART_OF_DISCOVERY),
     value("discovery-fallback", NoEffect("A host beyond the size of the cluster becomes a standby.")),
     switch("strict-reconfig-check", NoEffect("No change of members may cost the quorum.")),
+    value("feature-gates", NoEffect("Hashes are always compared, and leases logged. `SetMemberLocalAddr` and unknown gates get a warning.")),
     value("v2-deprecation", NoEffect("v2 keys are always kept.")),
     value("bcrypt-cost", NoEffect("New passwords are hashed with Argon2.")),
     value("self-signed-cert-validity", NoEffect("Generated certificates do not expire.")),
-    switch("experimental-peer-skip-client-san-verification", NoEffect("A member is known by its key, and the address of a caller is not compared with its certificate.")),
+    switch("experimental-peer-skip-client-san-verification", PEER_ADDRESSES),
+    switch("peer-skip-client-san-verification", PEER_ADDRESSES),
     value("client-cert-file", LOOPBACK_CLIENT),
     value("client-key-file", LOOPBACK_CLIENT),
     switch("pre-vote", ELECTIONS),
@@ -172,19 +191,27 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("backend-bbolt-freelist-type", STORAGE),
     value("experimental-backend-bbolt-freelist-type", STORAGE),
     value("experimental-bootstrap-defrag-threshold-megabytes", STORAGE),
+    value("bootstrap-defrag-threshold-megabytes", STORAGE),
     value("experimental-compaction-batch-limit", STORAGE),
+    value("compaction-batch-limit", STORAGE),
     value("experimental-compaction-sleep-interval", STORAGE),
+    value("compaction-sleep-interval", STORAGE),
     value("experimental-downgrade-check-time", STORAGE),
+    value("downgrade-check-time", STORAGE),
     switch("experimental-memory-mlock", STORAGE),
+    switch("memory-mlock", STORAGE),
     value("experimental-snapshot-catchup-entries", STORAGE),
+    value("snapshot-catchup-entries", STORAGE),
     value("experimental-snapshot-catch-up-entries", STORAGE),
     switch("experimental-stop-grpc-service-on-defrag", STORAGE),
     switch("experimental-txn-mode-write-with-shared-buffer", STORAGE),
     switch("unsafe-no-fsync", NoEffect("Writes are always synced.")),
     switch("experimental-initial-corrupt-check", HASHES),
     value("experimental-corrupt-check-time", HASHES),
+    value("corrupt-check-time", HASHES),
     switch("experimental-compact-hash-check-enabled", HASHES),
     value("experimental-compact-hash-check-time", HASHES),
+    value("compact-hash-check-time", HASHES),
     switch("experimental-enable-lease-checkpoint", LEASES),
     switch("experimental-enable-lease-checkpoint-persist", LEASES),
     value("max-concurrent-streams", CONNECTIONS),
@@ -204,13 +231,21 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     switch("enable-log-rotation", LOGGER),
     value("log-rotation-config-json", LOGGER),
     value("experimental-warning-apply-duration", LOGGER),
+    value("warning-apply-duration", LOGGER),
+    value("experimental-warning-unary-request-duration", LOGGER),
+    value("warning-unary-request-duration", LOGGER),
     value("metrics", DIAGNOSTICS),
     switch("enable-pprof", DIAGNOSTICS),
     switch("experimental-enable-distributed-tracing", DIAGNOSTICS),
+    switch("enable-distributed-tracing", DIAGNOSTICS),
     value("experimental-distributed-tracing-address", DIAGNOSTICS),
+    value("distributed-tracing-address", DIAGNOSTICS),
     value("experimental-distributed-tracing-instance-id", DIAGNOSTICS),
+    value("distributed-tracing-instance-id", DIAGNOSTICS),
     value("experimental-distributed-tracing-sampling-rate", DIAGNOSTICS),
+    value("distributed-tracing-sampling-rate", DIAGNOSTICS),
     value("experimental-distributed-tracing-service-name", DIAGNOSTICS),
+    value("distributed-tracing-service-name", DIAGNOSTICS),
     value("proxy-dial-timeout", WORKER),
     value("proxy-failure-wait", WORKER),
     value("proxy-read-timeout", WORKER),

@@ -8,6 +8,7 @@ use tracing::Level;
 use super::tls_policy::TlsPolicy;
 use super::{DURATION_MAX, InvalidValue, invalid, parse_count};
 use crate::cluster::Address;
+use crate::cluster::reconfiguration::LEARNERS_DEFAULT;
 
 /// The settings that only etcd 3 has options for. The default is that of a member without those options.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +64,10 @@ pub(crate) struct V3Limits {
     pub(crate) request_bytes: usize,
     /// Maximum number of comparisons in a transaction, and of operations in a branch.
     pub(crate) txn_ops: usize,
+    /// Maximum number of learners that operators may have added at a time.
+    pub(crate) learners: u64,
+    /// The quota that `Status` reports, in bytes; none for no limit.
+    pub(crate) quota_bytes: Option<u64>,
     /// The interval of `progress_notify`.
     pub(crate) progress_interval: Duration,
     /// The time for which an unused token lasts; none for the default.
@@ -74,6 +79,8 @@ impl Default for V3Limits {
         Self {
             request_bytes: 3 << 19,
             txn_ops: 128,
+            learners: LEARNERS_DEFAULT,
+            quota_bytes: None,
             progress_interval: Duration::from_secs(600),
             token_ttl: None,
         }

@@ -1,6 +1,7 @@
 //! The options of etcd 3. Those that we have too are set before the validation; the others complete its result.
 
 mod addresses;
+mod feature_gates;
 mod settings;
 mod tls;
 
@@ -67,6 +68,7 @@ impl Translation {
             has_certificate_users: true,
         };
         translation.apply_outcomes()?;
+        translation.check_discovery_ca()?;
         translation.check_force_new_cluster()?;
         translation.translate_addresses()?;
         if translation.is_etcd3 {
@@ -98,6 +100,11 @@ impl Translation {
             config.misspelled.clear();
         }
         let mut notes = Vec::new();
+        notes.extend(
+            self.layer
+                .get_etcd("feature-gates", feature_gates::check)?
+                .unwrap_or_default(),
+        );
         self.complete_settings(config, &mut notes)?;
         self.complete_tls(config, &mut notes)?;
         self.complete_addresses(config, &mut notes)?;
@@ -138,6 +145,22 @@ impl Translation {
             ));
         }
         Ok(())
+    }
+
+    /// Refuses the CA of v3 discovery beside a discovery URL, whose server it would not verify.
+    fn check_discovery_ca(&mut self) -> Result<(), ConfigError> {
+        if !self.layer.has_value(OptionId::Discovery) {
+            return Ok(());
+        }
+        let checked = self.layer.get_etcd::<()>("discovery-cacert", |_| {
+            values::invalid(
+                "does not apply to a discovery URL",
+                "that CA among those of the system",
+            )
+        });
+        checked
+            .map(drop)
+            .or_else(|error| self.refuse_first_start(error))
     }
 
     /// Sets one of our options for one of etcd.

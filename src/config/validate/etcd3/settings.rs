@@ -33,7 +33,10 @@ impl Translation {
             "experimental-watch-progress-notify-interval",
             parse_duration,
         )?;
-        let progress = progress.filter(|interval| !interval.is_zero());
+        let progress = layer
+            .get_etcd("watch-progress-notify-interval", parse_duration)?
+            .or(progress)
+            .filter(|interval| !interval.is_zero());
         let ttl = layer
             .get_etcd("auth-token-ttl", values::parse_timeout)?
             .flatten();
@@ -44,6 +47,10 @@ impl Translation {
                 .map_or(default.txn_ops, |count| {
                     usize::try_from(count).unwrap_or(usize::MAX)
                 }),
+            learners: layer
+                .get_etcd("max-learners", values::parse_count)?
+                .unwrap_or(default.learners),
+            quota_bytes: config.quota_bytes,
             progress_interval: progress.map_or(default.progress_interval, |interval| {
                 interval.max(PROGRESS_INTERVAL_MIN)
             }),

@@ -11,7 +11,7 @@ use super::{Call, Messages};
 use crate::cluster::MemberId;
 use crate::proto::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest,
-    DefragmentResponse, HashKVRequest, HashKVResponse, HashRequest, HashResponse,
+    DefragmentResponse, DowngradeInfo, HashKVRequest, HashKVResponse, HashRequest, HashResponse,
     MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse,
 };
@@ -21,12 +21,15 @@ use crate::store::Alarm;
 /// The release of etcd whose API is served. Clients parse its numbers, so it has no suffix.
 pub(crate) const VERSION: &str = "3.5.30";
 
+/// The storage version of that release. Tools take any other for an unfinished upgrade.
+const STORAGE_VERSION: &str = "3.5.0";
+
 /// The most bytes of a snapshot in one message, and the number of messages that are made ahead of the client.
 const BLOB_BYTES_MAX: usize = 64 << 10;
 const BLOBS_MAX: usize = 4;
 
 pub(super) async fn status(call: &Call, _: StatusRequest) -> Result<StatusResponse, Status> {
-    let header = call.admit(Restriction::Root).await?;
+    let header = call.admit(Restriction::User).await?;
     let applied = call.service.applied();
     let leader = applied.raft_status.leader;
     let alarms = applied.store.alarms();
@@ -44,6 +47,14 @@ pub(super) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
         raft_applied_index: applied.raft_index,
         errors: no_leader.into_iter().chain(alarms).collect(),
         is_learner: !applied.is_voter(call.member_id),
+        storage_version: STORAGE_VERSION.to_owned(),
+        // As in etcd, a negative quota is none.
+        db_size_quota: call
+            .service
+            .limits
+            .quota_bytes
+            .map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
+        downgrade_info: Some(DowngradeInfo::default()),
     })
 }
 
@@ -117,6 +128,11 @@ pub(super) async fn hash_keys(
         header: call.respond(header),
         hash: shorten(hash),
         compact_revision,
+        hash_revision: if request.revision > 0 {
+            request.revision
+        } else {
+            header.revision
+        },
     })
 }
 
@@ -150,6 +166,7 @@ pub(super) async fn snapshot(
                     header: header.take(),
                     remaining_bytes: remaining as u64,
                     blob,
+                    version: STORAGE_VERSION.to_owned(),
                 };
                 if sender.blocking_send(Ok(response)).is_err() {
                     return;

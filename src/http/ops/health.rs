@@ -17,16 +17,18 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A member whose log has not been synced for this time is not ready.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A check of etcd 3.5.
+/// A check of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EtcdCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
+    /// A check of etcd 3.6, which is only at its own URL.
+    NonLearner,
 }
 
 impl EtcdCheck {
-    /// The checks of etcd's `/readyz`.
+    /// The checks of etcd 3.5's `/readyz`.
     pub(crate) const ALL: [Self; 3] = [
         Self::DataCorruption,
         Self::SerializableRead,
@@ -38,6 +40,7 @@ impl EtcdCheck {
             Self::DataCorruption => "data_corruption",
             Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
+            Self::NonLearner => "non_learner",
         }
     }
 
@@ -47,6 +50,7 @@ impl EtcdCheck {
             Self::DataCorruption => &["store", "CORRUPT"],
             Self::SerializableRead => &["driver"],
             Self::LinearizableRead => &["leader"],
+            Self::NonLearner => &[],
         }
     }
 
@@ -59,6 +63,10 @@ impl EtcdCheck {
                     .store
                     .write_stop_ignoring(|alarm| alarm != Alarm::Corrupt);
                 (view.raft_status.diverged || stop.is_some()).then_some("alarm activated: CORRUPT")
+            }
+            Self::NonLearner => {
+                let is_voter = api.service.applied().is_voter(api.member.id);
+                (!is_voter).then_some("not supported for learner")
             }
             Self::SerializableRead => api.service.find_stall().await,
             Self::LinearizableRead => {

@@ -34,6 +34,7 @@ impl MonitoringRoute {
             "/readyz" => Some(Self::Ready),
             "/health" => Some(Self::Health),
             "/livez/serializable_read" => Some(Self::LiveCheck),
+            "/readyz/non_learner" => Some(Self::ReadyCheck(EtcdCheck::NonLearner)),
             _ => {
                 let name = path.strip_prefix("/readyz/")?;
                 let mut checks = EtcdCheck::ALL.into_iter();

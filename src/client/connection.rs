@@ -21,6 +21,13 @@ use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
 
+/// The longest request and response of a v3 call, in bytes of protobuf; none for no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MessageLimits {
+    pub(crate) request: Option<usize>,
+    pub(crate) response: Option<usize>,
+}
+
 /// How a connection to a member is opened; after the timeout the next member is tried.
 const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(2),
@@ -64,6 +71,7 @@ pub(super) struct Transport {
     pub(super) options: ConnectOptions,
     /// The connections for v3 calls; none if those use the gateway.
     pub(super) channels: Option<Channels>,
+    pub(super) message_limits: MessageLimits,
     /// The longest body that is read.
     pub(super) body_bytes_max: usize,
     /// The header with the credentials of a user.
@@ -86,6 +94,7 @@ impl Transport {
             proxy: ProxyRule::Direct,
             options: OPTIONS,
             channels: None,
+            message_limits: MessageLimits::default(),
             claim: None,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),

@@ -13,6 +13,7 @@ use super::client_config::{ClientConfig, CredentialFiles};
 use super::mode::{ETCD_VARIABLES, Mode};
 use super::terminal::password;
 use super::{Exit, Output, args, flag_name};
+use crate::client::v3::MessageLimits;
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 
@@ -45,6 +46,7 @@ pub(crate) struct GlobalOptions {
     pub(crate) total_timeout: Option<Duration>,
     /// The timeout for opening a connection; none for the default.
     pub(crate) dial_timeout: Option<Duration>,
+    pub(crate) message_limits: MessageLimits,
     /// TLS for members whose URL is `https`.
     pub(crate) tls: Connector,
     /// The name and the password of a user.
@@ -55,6 +57,11 @@ pub(crate) struct GlobalOptions {
 
 /// Returns the flags that every command takes.
 pub(super) fn flags(mode: Mode) -> Vec<Arg> {
+    let size = |name, help| {
+        args::option(name, "BYTES", help)
+            .value_parser(clap::value_parser!(usize))
+            .hide(mode != Mode::Etcd)
+    };
     let flags = [
         peers(),
         file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
@@ -88,13 +95,16 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
         )
         .value_parser(parse_seconds),
         args::option("dial-timeout", "SECONDS", "Timeout for opening a connection (default: 2).").value_parser(parse_seconds),
+        size("max-request-bytes", "Longest v3 request, in bytes (default: no limit)."),
+        size("max-recv-bytes", "Longest v3 response, in bytes (default: no limit). Does not apply to watches and snapshots."),
         // Flags of etcdctl 3. Connections have a keepalive of their own.
         args::option("keepalive-time", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::option("keepalive-timeout", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::boolean("insecure-transport", "").hide(true),
         args::switch("insecure-skip-tls-verify", "Accept any certificate of a server; for tests only.").hide(mode != Mode::Etcd),
-        // Flags of etcdctl 2. The first is refused with advice; the second only modifies it.
+        // Flags of etcdctl 2. The first is refused with advice; the others only modify it.
         args::option("discovery-srv", "DOMAIN", "").short('D').hide(true),
+        args::option("discovery-srv-name", "NAME", "").hide(true),
         args::switch("insecure-discovery", "").hide(true),
         file(
             "ca-file",
@@ -233,6 +243,7 @@ impl GlobalOptions {
             mode: Mode::Own,
             is_etcd_command: false,
             dial_timeout: None,
+            message_limits: MessageLimits::default(),
             output: Output::Simple,
             debug: false,
             sync: true,
@@ -302,6 +313,12 @@ impl GlobalOptions {
             !is_etcd_command || !name.is_empty() && !password.is_empty()
         };
         // etcd's program takes 0 for no limit.
+        let read_size = |name| {
+            matches
+                .get_one::<usize>(name)
+                .copied()
+                .filter(|bytes| *bytes > 0)
+        };
         let has_dial_timeout = matches.get_one::<f64>("dial-timeout") != Some(&0.0);
         Ok(Self {
             members,
@@ -312,6 +329,10 @@ impl GlobalOptions {
                 timeout("dial-timeout")?
             } else {
                 None
+            },
+            message_limits: MessageLimits {
+                request: read_size("max-request-bytes"),
+                response: read_size("max-recv-bytes"),
             },
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),

@@ -12,7 +12,7 @@ use crate::user_file;
 const FILE: &str = "/etc/etcd/default-api";
 
 /// The flags that have a variable in etcd's program.
-pub(super) const ETCD_VARIABLES: [(&str, &str); 13] = [
+pub(super) const ETCD_VARIABLES: [(&str, &str); 15] = [
     ("peers", "ETCDCTL_ENDPOINTS"),
     ("ca-file", "ETCDCTL_CACERT"),
     ("cert-file", "ETCDCTL_CERT"),
@@ -24,6 +24,8 @@ pub(super) const ETCD_VARIABLES: [(&str, &str); 13] = [
     ("debug", "ETCDCTL_DEBUG"),
     ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),
     ("total-timeout", "ETCDCTL_COMMAND_TIMEOUT"),
+    ("max-request-bytes", "ETCDCTL_MAX_REQUEST_BYTES"),
+    ("max-recv-bytes", "ETCDCTL_MAX_RECV_BYTES"),
     ("insecure-transport", "ETCDCTL_INSECURE_TRANSPORT"),
     (
         "insecure-skip-tls-verify",

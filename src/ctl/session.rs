@@ -321,6 +321,7 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     if let Some(limit) = global.dial_timeout {
         client = client.with_connect_timeout(limit);
     }
+    client = client.with_message_limits(global.message_limits);
     if global.is_etcd_command {
         client = client.with_grpc();
     }

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use prost::Message;
+use tonic::Code;
 
 use super::error::{Error, parse, parse_line};
 use super::table::{Call, Failed, to_request, within};
+use crate::client::connection::MessageLimits;
 use crate::client::fault::is_proxy_outage;
 use crate::client::request::RESPONSE_TIMEOUT;
 use crate::client::{self, Client, Step};
@@ -49,9 +52,23 @@ impl<C: Call> AnyCall for C {
     ) -> BoxFuture<'a, Result<(Responder, AnyResponse), Failed>> {
         client.observe_call(member, self);
         Box::pin(async move {
+            let sizes = client.transport.message_limits;
+            check_size("trying to send", self, sizes.request)?;
             let (responder, response) = client.exchange(member, self, limit).await?;
+            check_size("grpc: received", &response, sizes.response)?;
             Ok((responder, Box::new(response) as AnyResponse))
         })
+    }
+}
+
+/// Refuses a message above the limit, in the words of gRPC.
+fn check_size(action: &str, message: &dyn Message, limit: Option<usize>) -> Result<(), Error> {
+    match limit.map(|limit| (message.encoded_len(), limit)) {
+        Some((bytes, limit)) if bytes > limit => Err(Error::Status {
+            code: Code::ResourceExhausted,
+            message: format!("{action} message larger than max ({bytes} vs. {limit})"),
+        }),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -62,6 +79,12 @@ fn downcast<C: Call>(response: AnyResponse) -> C::Response {
 }
 
 impl Client {
+    /// Limits the sizes of the calls that have one response.
+    pub(crate) fn with_message_limits(mut self, limits: MessageLimits) -> Self {
+        self.transport.message_limits = limits;
+        self
+    }
+
     /// Makes a call at the first member that responds. The next member is tried if one certainly has not executed the
     /// call, or if the call is repeatable.
     ///

@@ -12,6 +12,7 @@ mod responses;
 mod table;
 mod watch;
 
+pub(crate) use super::connection::MessageLimits;
 pub(crate) use error::Error;
 pub(super) use login::Login;
 pub(crate) use range::prefix_end;

@@ -60,6 +60,7 @@ calls! {
     AlarmRequest -> AlarmResponse, "maintenance/alarm", "Maintenance/Alarm", true, false;
     StatusRequest -> StatusResponse, "maintenance/status", "Maintenance/Status", true, false;
     DefragmentRequest -> DefragmentResponse, "maintenance/defragment", "Maintenance/Defragment", true, false;
+    DowngradeRequest -> DowngradeResponse, "maintenance/downgrade", "Maintenance/Downgrade", false, false;
     HashKVRequest -> HashKVResponse, "maintenance/hashkv", "Maintenance/HashKV", true, false;
     SnapshotRequest -> SnapshotResponse, "maintenance/snapshot", "Maintenance/Snapshot", true, true;
     MoveLeaderRequest -> MoveLeaderResponse, "maintenance/transfer-leadership", "Maintenance/MoveLeader", false, false;

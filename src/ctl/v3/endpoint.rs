@@ -299,6 +299,12 @@ fn report_status(all: &[(&str, StatusResponse)]) -> Report {
             field("Errors", format_args!("[{}]", status.errors.join(" "))),
             field("Endpoint", quote(name.as_bytes())) + "\n",
         ]);
+        let downgrade = status.downgrade_info.as_ref().map(|info| {
+            Object::default()
+                .optional("enabled", info.enabled)
+                .optional("targetVersion", json::text(&info.target_version))
+                .to_string()
+        });
         let object = Object::with_header(header)
             .optional("version", json::text(&status.version))
             .optional("dbSize", status.db_size)
@@ -308,7 +314,10 @@ fn report_status(all: &[(&str, StatusResponse)]) -> Report {
             .optional("raftAppliedIndex", status.raft_applied_index)
             .optional("errors", json::texts(&status.errors))
             .optional("dbSizeInUse", status.db_size_in_use)
-            .optional("isLearner", status.is_learner);
+            .optional("isLearner", status.is_learner)
+            .optional("storageVersion", json::text(&status.storage_version))
+            .optional("dbSizeQuota", status.db_size_quota)
+            .optional("downgradeInfo", downgrade.unwrap_or_default());
         objects.push(
             Object::default()
                 .field("Endpoint", json::text(name))
@@ -344,7 +353,8 @@ fn report_hashes(all: &[(&str, HashKVResponse)]) -> Report {
         ]);
         let object = Object::with_header(header)
             .optional("hash", response.hash)
-            .optional("compact_revision", response.compact_revision);
+            .optional("compact_revision", response.compact_revision)
+            .optional("hash_revision", response.hash_revision);
         objects.push(
             Object::default()
                 .field("Endpoint", json::text(name))

@@ -94,21 +94,61 @@ pub(super) fn get_command() -> Command {
         .after_help("Example: etcdctl v3 get --prefix /service/")
         .args(range_args())
         .args([
-            number_arg("rev", "REVISION", "Revision to read (default: the current one)."),
+            number_arg(
+                "rev",
+                "REVISION",
+                "Revision to read (default: the current one).",
+            ),
             number_arg("limit", "COUNT", "Maximum number of keys (default: all)."),
-            choice(args::option("order", "ORDER", "Order of the keys (default: ASCEND)."), &ORDERS),
-            choice(args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."), &SORT_TARGETS),
-            args::option(
-                "consistency",
-                "MODE",
-                "l is linearizable (default); s is serializable, which needs no quorum and may be stale.",
-            )
-            .value_parser(PossibleValuesParser::new(["l", "s"])),
+            number_arg(
+                "min-mod-rev",
+                "REVISION",
+                "Omit the keys that were last changed before this revision.",
+            ),
+            number_arg(
+                "max-mod-rev",
+                "REVISION",
+                "Omit the keys that were last changed after this revision.",
+            ),
+            number_arg(
+                "min-create-rev",
+                "REVISION",
+                "Omit the keys that were created before this revision.",
+            ),
+            number_arg(
+                "max-create-rev",
+                "REVISION",
+                "Omit the keys that were created after this revision.",
+            ),
+            choice(
+                args::option("order", "ORDER", "Order of the keys (default: ASCEND)."),
+                &ORDERS,
+            ),
+            choice(
+                args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."),
+                &SORT_TARGETS,
+            ),
+            consistency_flag(),
             args::switch("keys-only", "Read only the keys, without their values."),
-            args::switch("count-only", "Read only the number of keys; needs --write-out=fields.")
-                .conflicts_with("keys-only"),
-            args::switch("print-value-only", "Print only the values; needs the simple format."),
+            args::switch(
+                "count-only",
+                "Read only the number of keys; needs --write-out=fields.",
+            )
+            .conflicts_with("keys-only"),
+            args::switch(
+                "print-value-only",
+                "Print only the values; needs the simple format.",
+            ),
         ])
+}
+
+pub(super) fn consistency_flag() -> Arg {
+    args::option(
+        "consistency",
+        "MODE",
+        "l is linearizable (default); s is serializable, which needs no quorum and may be stale.",
+    )
+    .value_parser(PossibleValuesParser::new(["l", "s"]))
 }
 
 pub(super) fn to_range(matches: &ArgMatches) -> RangeRequest {
@@ -130,7 +170,10 @@ pub(super) fn to_range(matches: &ArgMatches) -> RangeRequest {
         serializable: args::text(matches, "consistency") == Some("s"),
         keys_only: matches.get_flag("keys-only"),
         count_only: matches.get_flag("count-only"),
-        ..RangeRequest::default()
+        min_mod_revision: read_number(matches, "min-mod-rev"),
+        max_mod_revision: read_number(matches, "max-mod-rev"),
+        min_create_revision: read_number(matches, "min-create-rev"),
+        max_create_revision: read_number(matches, "max-create-rev"),
     }
 }
 

@@ -25,7 +25,8 @@ pub(super) fn command() -> Command {
     describe("member list", "List, add and remove members.", 0)
         .subcommand_required(true)
         .subcommands([
-            describe("member list", "List the members: ID, status, name, peer and client URLs, and whether it is a learner.", 1),
+            describe("member list", "List the members: ID, status, name, peer and client URLs, and whether it is a learner.", 1)
+                .arg(super::kv::consistency_flag()),
             describe(
                 "member add n4 --peer-urls https://10.0.0.4:2380",
                 "Permit a host to join, and print the variables with which to start it.",
@@ -97,7 +98,9 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             }
             _ => {
                 let list = client
-                    .call(&MemberListRequest { linearizable: true })
+                    .call(&MemberListRequest {
+                        linearizable: args::text(matches, "consistency") != Some("s"),
+                    })
                     .await?;
                 let report = report_list(&list);
                 if printer.is_hex && printer.format == Format::Json {

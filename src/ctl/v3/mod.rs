@@ -2,6 +2,7 @@
 
 mod alarm;
 mod context;
+mod downgrade;
 mod endpoint;
 pub(super) mod etcd;
 pub(super) mod etcdutl;
@@ -73,6 +74,7 @@ const VERBS: &[Verb] = &[
     verb("endpoint", endpoint::command, endpoint::run, Span::Short),
     verb("defrag", endpoint::defrag_command, endpoint::defrag, Span::Short),
     verb("move-leader", endpoint::move_leader_command, endpoint::move_leader, Span::Short),
+    verb("downgrade", downgrade::command, downgrade::run, Span::Short),
     verb("alarm", alarm::command, alarm::run, Span::Short),
     verb("member", member::command, member::run, Span::Short),
     verb("auth", user::auth_command, user::auth, Span::Short),

@@ -9,7 +9,7 @@ use clap::builder::{
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 
-use super::client_config::{ClientConfig, CredentialFiles};
+use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint};
 use super::mode::{ETCD_VARIABLES, Mode};
 use super::terminal::password;
 use super::{Exit, Output, args, flag_name};
@@ -154,13 +154,14 @@ pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
         None => Some(name),
     });
     let (ca, cert) = (read("ETCDCTL_CACERT"), read("ETCDCTL_CERT"));
-    let add_scheme = |url: &str| match url.trim() {
-        url if url.is_empty() || url.contains("://") => url.to_owned(),
+    // Without the setting, certificates do not decide on TLS.
+    let is_tls = ca.is_some() || cert.is_some();
+    let translate = |url: &str| match normalize_endpoint(url.trim()) {
+        url if !is_tls || url.is_empty() || url.contains("://") => url,
         url => format!("https://{url}"),
     };
-    // Without the setting, certificates do not decide on TLS.
-    let urls = read("ETCDCTL_ENDPOINTS").filter(|_| ca.is_some() || cert.is_some());
-    let urls = urls.map(|urls| Vec::from_iter(urls.split(',').map(add_scheme)).join(","));
+    let urls = read("ETCDCTL_ENDPOINTS")
+        .map(|urls| Vec::from_iter(urls.split(',').map(translate)).join(","));
     let own = [
         ("ETCDCTL_CA_FILE", ca),
         ("ETCDCTL_CERT_FILE", cert),

@@ -122,13 +122,18 @@ impl ClientConfig {
         let has_password =
             is_flag("password-file") || uses_cluster && !is_flag("username") && !has_ignored_user;
         let peers = peers.unwrap_or_default();
+        let urls = if is_etcd || mode == Mode::Etcd {
+            Vec::from_iter(split(&peers).map(normalize_endpoint)).join(",")
+        } else {
+            peers.clone()
+        };
         Ok(Self {
             file: if uses_cluster {
                 path(matches, "config")?
             } else {
                 None
             },
-            peers: parse_peers(&peers)
+            peers: parse_peers(&urls)
                 .map_err(|problem| Exit::usage(format!("{PEERS}: {problem}")))?,
             names: split(&peers).map(String::from).collect(),
             ca: tls_file("ca-file")?,
@@ -241,9 +246,10 @@ impl ClientConfig {
             } else {
                 PORT
             };
+            let url = normalize_endpoint(&name);
             let mut address =
-                parse_endpoint(&name, port).map_err(|error| Exit::usage(error.to_string()))?;
-            address.tls |= is_tls && !name.contains("://");
+                parse_endpoint(&url, port).map_err(|error| Exit::usage(error.to_string()))?;
+            address.tls |= is_tls && !url.contains("://");
             Ok((name, address))
         };
         names.into_iter().map(parse).collect()
@@ -354,8 +360,31 @@ fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
     urls.map(parse).collect()
 }
 
-/// Parses the URL of a server. As in Go, any host may be in brackets.
+/// Rewrites an endpoint as etcd's client reads it: a URL's path is ignored, and that of a socket may be relative.
+pub(super) fn normalize_endpoint(url: &str) -> String {
+    if let Some(path) = url.strip_prefix("unix:")
+// `unix:4001` is a host and a port.
+&& path.parse::<u16>().is_err()
+&& let Ok(path) = std::path::absolute(path.strip_prefix("//").unwrap_or(path))
+    {
+        return format!("unix://{}", path.display());
+    }
+    match url.split_once("://") {
+        // A password may have a slash, and is refused later.
+        Some((scheme, rest)) if !rest.contains('@') => {
+            let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+            format!("{scheme}://{authority}")
+        }
+        Some(_) | None => url.to_owned(),
+    }
+}
+
+/// Parses the URL of a server. As in Go, any host may be in brackets, and a port without a host is on loopback.
 pub(super) fn parse_endpoint(url: &str, port: u16) -> Result<Address, InvalidAddress> {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    if rest.starts_with(':') {
+        return Address::parse_server(&format!("{scheme}127.0.0.1{rest}"), port);
+    }
     if let Some((scheme, rest)) = url.split_once('[')
         && let Some((host, rest)) = rest.split_once(']')
         && (scheme.is_empty() || scheme.ends_with("://"))

@@ -172,7 +172,7 @@ pub(crate) enum Rights<'a> {
 /// The reason why a caller has no rights at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoRights {
-    /// The caller is no user; `guest` has no ranges.
+    /// The caller is no user. The ranges of `guest` are only for the users that have that role.
     Anonymous,
     /// The user was removed, or has another password.
     Expired,

@@ -12,6 +12,9 @@ const COUNT_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
 const PATTERN_BYTES_MAX: usize = 4097;
 
+/// The longest name from cluster version 5, in bytes. A token has the name, and must fit into a header.
+const LONG_NAME_BYTES_MAX: usize = 1024;
+
 /// Users and roles, and whether access control is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
@@ -176,7 +179,7 @@ impl Rules {
                 password,
                 grant,
                 revoke,
-            } => self.update_user(name, password.as_deref(), grant, revoke)?,
+            } => self.update_user(version, name, password.as_deref(), grant, revoke)?,
             Change::RemoveUser(name) if self.enabled && name == ROOT => {
                 return Err(Refusal::RootUser);
             }
@@ -185,12 +188,12 @@ impl Rules {
                 removed.ok_or_else(|| Refusal::UnknownUser(name.clone()))?;
             }
             Change::CreateRole { name, .. } if name == ROOT && version >= ClusterVersion::V4 => {
-                self.create_role(name, &Permissions::default())?;
+                self.create_role(version, name, &Permissions::default())?;
                 return Ok(true);
             }
             Change::CreateRole { name, .. } if name == ROOT => return Err(Refusal::RootRole),
             Change::CreateRole { name, permissions } => {
-                self.create_role(name, permissions)?;
+                self.create_role(version, name, permissions)?;
                 return Ok(true);
             }
             Change::UpdateRole {
@@ -241,6 +244,7 @@ impl Rules {
         }
         // The common name of a certificate may have a colon. Such a user cannot use basic authentication.
         check_name_without(
+            version,
             name,
             if version >= ClusterVersion::V2 {
                 &['/']
@@ -249,7 +253,7 @@ impl Rules {
             },
         )?;
         for role in roles {
-            check_name(role)?;
+            self.check_granted_role(version, role)?;
         }
         let mut roles = roles.clone();
         if name == ROOT {
@@ -268,6 +272,7 @@ impl Rules {
 
     fn update_user(
         &mut self,
+        version: ClusterVersion,
         name: &str,
         password: Option<&str>,
         grant: &BTreeSet<String>,
@@ -277,7 +282,7 @@ impl Rules {
         let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
         let mut changed = user.clone();
         for role in grant {
-            check_name(role)?;
+            self.check_granted_role(version, role)?;
             if !changed.roles.insert(role.clone()) {
                 return Err(Refusal::Granted(format!("role {role}")));
             }
@@ -303,11 +308,16 @@ impl Rules {
         Ok(())
     }
 
-    fn create_role(&mut self, name: &str, permissions: &Permissions) -> Result<(), Refusal> {
+    fn create_role(
+        &mut self,
+        version: ClusterVersion,
+        name: &str,
+        permissions: &Permissions,
+    ) -> Result<(), Refusal> {
         if self.roles.contains_key(name) {
             return Err(Refusal::RoleExists(name.to_owned()));
         }
-        check_name(name)?;
+        check_name(version, name)?;
         check_permissions(permissions)?;
         check_count(self.roles.len() + 1)?;
         self.roles.insert(name.to_owned(), permissions.clone());
@@ -346,18 +356,36 @@ impl Rules {
         Ok(())
     }
 
+    /// Checks the name of a role for a user. One that was taken over from etcd may have any length.
+    fn check_granted_role(&self, version: ClusterVersion, role: &str) -> Result<(), Refusal> {
+        if version >= ClusterVersion::V5 && self.roles.contains_key(role) {
+            return Ok(());
+        }
+        check_name(version, role)
+    }
+
     fn next_password(&mut self) -> u64 {
         self.passwords += 1;
         self.passwords
     }
 }
 
-/// A name is a part of a URL, and is sent before a colon and the password.
-fn check_name(name: &str) -> Result<(), Refusal> {
-    check_name_without(name, &['/', ':'])
+/// Checks a name. From cluster version 5 it may have any character, as in etcd 3.
+fn check_name(version: ClusterVersion, name: &str) -> Result<(), Refusal> {
+    check_name_without(version, name, &['/', ':'])
 }
 
-fn check_name_without(name: &str, forbidden: &[char]) -> Result<(), Refusal> {
+fn check_name_without(
+    version: ClusterVersion,
+    name: &str,
+    forbidden: &[char],
+) -> Result<(), Refusal> {
+    if version >= ClusterVersion::V5 {
+        let is_valid = (1..=LONG_NAME_BYTES_MAX).contains(&name.len());
+        return is_valid.then_some(()).ok_or(Refusal::Invalid(
+            "not a valid name: it must have 1 to 1024 bytes",
+        ));
+    }
     let is_valid = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
         && !matches!(name, "." | "..")

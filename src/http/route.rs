@@ -80,7 +80,7 @@ pub(super) enum Route<'a> {
 }
 
 /// Cleans the path of a request: decodes it and resolves `//`, `.` and `..`, which cannot leave the root. A slash at the
-/// end stays.
+/// end stays. The escaped name of a user or a role is not resolved: if it would change, it follows `//` as it is.
 ///
 /// # Errors
 ///
@@ -88,7 +88,11 @@ pub(super) enum Route<'a> {
 pub fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
     let path = if raw.contains('%') {
         let decoded = String::from_utf8(percent_decode(raw.as_bytes())?);
-        Cow::Owned(decoded.map_err(|_| Rejection::Form("the path is not UTF-8".to_owned()))?)
+        let decoded = decoded.map_err(|_| Rejection::Form("the path is not UTF-8".to_owned()))?;
+        if let Some(path) = keep_escaped_name(raw, &decoded) {
+            return Ok(Cow::Owned(path));
+        }
+        Cow::Owned(decoded)
     } else {
         Cow::Borrowed(raw)
     };
@@ -116,6 +120,15 @@ pub fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
         ""
     };
     Ok(Cow::Owned(format!("/{}{slash}", parts.join("/"))))
+}
+
+/// Returns the clean path of a user or a role with a name such as `a/../root`, which must not stand for another.
+fn keep_escaped_name(raw: &str, decoded: &str) -> Option<String> {
+    let (directory, _) = raw.rsplit_once('/')?;
+    let name = decoded.strip_prefix(directory)?.strip_prefix('/')?;
+    let is_name = matches!(directory, "/v2/auth/users" | "/v2/auth/roles");
+    (is_name && (name.contains('/') || matches!(name, "." | "..")))
+        .then(|| format!("{directory}//{name}"))
 }
 
 /// Returns the endpoint of the client port at a clean path.
@@ -170,6 +183,11 @@ pub(super) fn has_v2_keys(path: &str) -> bool {
 /// Returns the endpoint below `/v2/auth` at a clean path.
 fn auth(path: &str) -> Option<AuthRoute<'_>> {
     let path = path.strip_prefix("/v2/auth/")?;
+    match path.split_once("//") {
+        Some(("users", name)) => return Some(AuthRoute::User(name)),
+        Some(("roles", name)) => return Some(AuthRoute::Role(name)),
+        Some(_) | None => {}
+    }
     match path.strip_suffix('/').unwrap_or(path) {
         "enable" => Some(AuthRoute::Enable),
         "users" => Some(AuthRoute::Users),

@@ -8,6 +8,9 @@ use crate::consensus::Backup;
 use crate::store::mvcc::Operation;
 use crate::store::{Alarm, AlarmChange, Command};
 
+const NAME_NEEDS_VERSION: &str = "not a valid name below cluster version 5: use 1 to 128 characters, without slashes and colons; \
+                                  or upgrade all members, and run etcdctl cluster-version raise";
+
 impl Service {
     /// Commits a change of users or roles. Returns whether it created one.
     pub(crate) async fn change_access(&self, change: Change) -> Result<bool, ServiceError> {
@@ -31,8 +34,13 @@ impl Service {
             store.check_paths(grant).map_err(ServiceError::Access)?;
         }
         // A trial gives the typed refusal; the store reports only its text.
-        let created =
-            (store.clone().change_rules_and_ranges(&change)).map_err(ServiceError::Access)?;
+        let created = match store.clone().change_rules_and_ranges(&change) {
+            Err(Refusal::InvalidName(name)) if !name.is_empty() => {
+                Err(Refusal::Invalid(NAME_NEEDS_VERSION))
+            }
+            tried => tried,
+        }
+        .map_err(ServiceError::Access)?;
         if store.version() >= ClusterVersion::V5 || !store.access().has_paths_of(&change) {
             let command = Command::ChangeAccess(change.clone());
             self.handle.write_v2(command).await?.result?;

@@ -189,7 +189,12 @@ fn changes_of_users_and_roles_have_the_results_of_etcd() {
             9,
             "user name already exists",
         ),
-        ("user/add", json!({"name": "a/b"}), 3, "not a valid name"),
+        (
+            "user/add",
+            json!({"name": "a".repeat(1025)}),
+            3,
+            "not a valid name",
+        ),
         (
             "user/add",
             json!({"name": "b", "hashedPassword": "x"}),

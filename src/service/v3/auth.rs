@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{AdminError, Header, TokenUse};
-use crate::access::{Change, NO_PASSWORD, Permissions, Principal, ROOT, Refusal};
+use crate::access::{Change, GUEST, NO_PASSWORD, Permissions, Principal, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 use crate::service::{Service, ServiceError};
 use crate::store::Store;
@@ -185,11 +185,21 @@ impl Service {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
             ROOT if !self.records_root_role() => Ok(self.header()),
+            GUEST if self.has_implicit_guest() => Ok(self.header()),
             _ => {
                 let permissions = Permissions::default();
                 self.change(Change::CreateRole { name, permissions }).await
             }
         }
+    }
+
+    /// Returns whether `guest` exists only for the v2 API. Enabling access control creates it, which etcd 3 does not.
+    fn has_implicit_guest(&self) -> bool {
+        let applied = self.applied();
+        let (rules, ranges) = (applied.store.access(), applied.store.grants());
+        !ranges.0.contains_key(GUEST)
+            && (rules.roles.get(GUEST))
+                .is_some_and(|paths| rules.enabled || *paths == Permissions::all())
     }
 
     /// Returns the names of the roles, in order.

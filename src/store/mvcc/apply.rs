@@ -157,7 +157,9 @@ impl Store {
         for (range, permission) in changes {
             longest = longest.max(range.key.len()).max(range.end.len());
             match permission {
-                Some(_) if role == GUEST => return Err(Error::GuestRole),
+                Some(_) if role == GUEST && self.version < ClusterVersion::V5 => {
+                    return Err(Error::GuestRole);
+                }
                 Some(permission) => ranges.insert(range, permission),
                 None => Some(ranges.remove(&range).ok_or(Error::PermissionNotGranted)?),
             };

@@ -45,7 +45,9 @@ pub enum Error {
     RoleNotFound,
     #[error("etcdserver: permission is not granted to the role")]
     PermissionNotGranted,
-    #[error("the role guest cannot have v3 ranges: grant them to the role of a user")]
+    #[error(
+        "the role guest cannot have v3 ranges below cluster version 5: use another role, or run etcdctl cluster-version raise"
+    )]
     GuestRole,
     #[error("too many or too long ranges: a role has up to 1000, with keys of up to 4096 bytes")]
     TooManyGrants,

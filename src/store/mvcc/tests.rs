@@ -332,10 +332,12 @@ fn commands_are_authorized_when_they_are_applied() {
     run.ok(grant("web", "a", "c", Permission::ReadWrite));
     run.ok(grant("web", "c", "", Permission::Write));
     run.ok(grant("web", "c\0", "e", Permission::Write));
+    let version = std::mem::replace(&mut run.store.version, crate::cluster::ClusterVersion::V4);
     assert_eq!(
         run.apply(grant("guest", "a", "", Permission::Read)),
         Err(Error::GuestRole)
     );
+    run.store.version = version;
     run.ok(Operation::Grant { id: 1, ttl: 5 });
     run.ok(put("z", "", 1));
     let caller = |password| Caller::User {

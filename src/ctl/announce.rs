@@ -8,6 +8,7 @@ use futures_util::FutureExt;
 
 use super::drain::watch_drains;
 use super::lock::parse_ttl;
+use super::mode::{Mode, has_host_setting};
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, number, session};
 use crate::agent::announce::health::{CheckIntervals, Thresholds};
@@ -104,6 +105,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Exit::refused("Value required: give it as an argument, or set ETCD_ANNOUNCE_VALUE")
     })?;
     warn_of_comments(matches);
+    warn_of_keyspace(global.mode, matches);
     let api = args::text(matches, "api")
         .and_then(Api::from_name)
         .unwrap_or_default();
@@ -157,6 +159,17 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     });
     runtime.shutdown_background();
     result
+}
+
+/// Warns if the key is a v2 key only by default, on a host whose `etcdctl get` reads v3.
+fn warn_of_keyspace(mode: Mode, matches: &ArgMatches) {
+    if matches.value_source("api") == Some(ValueSource::DefaultValue)
+        && (mode == Mode::Etcd || mode != Mode::OwnByRequest && has_host_setting())
+    {
+        stderr::line(format_args!(
+            "warning: announcing a v2 key, which etcdctl get and v3 clients do not see; set --api or ETCD_ANNOUNCE_API to v3 or v2"
+        ));
+    }
 }
 
 /// Warns of the texts that may have taken a comment along from a file of variables.

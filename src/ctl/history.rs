@@ -3,6 +3,7 @@
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use serde_json::json;
 
+use super::mode::Mode;
 use super::session::{self, Session};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
@@ -91,6 +92,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     if key == Some("") {
         return Err(Exit::usage(
             "history: the key is empty; / stands for all keys",
+        ));
+    }
+    if api.is_none()
+        && global.mode == Mode::Etcd
+        && (args.track.is_some() || args.untrack.is_some())
+    {
+        stderr::line(format_args!(
+            "etcdctl: warning: this is a prefix of v2 keys, which etcdctl put does not write; add --api v3 or --api v2"
         ));
     }
     session::run_v3(global, async |session| match (args.show, key) {

@@ -85,6 +85,11 @@ impl Mode {
     }
 }
 
+/// Returns whether the host's file has the setting, which our units override for themselves.
+pub(super) fn has_host_setting() -> bool {
+    read_file(Path::new(FILE)).unwrap_or(false)
+}
+
 /// Returns whether a file has the setting. Blank lines and comments are ignored.
 fn read_file(path: &Path) -> Result<bool, Exit> {
     let shown = path.display().to_string();

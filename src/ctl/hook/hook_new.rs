@@ -5,11 +5,13 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
 use super::{api_option, read_api};
 use crate::agent::hook::{Api, is_name};
+use crate::ctl::mode::Mode;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
 
@@ -24,7 +26,7 @@ const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below 
 
 # The key to watch, with all keys below it.
 key: /services
-# Set this if the key is one of the v3 API.
+# With this line, the key is one of the v3 API; without it, one of v2.
 # api: v3
 
 templates:
@@ -70,7 +72,8 @@ pub(crate) fn command() -> Command {
                 .required(true)
                 .help("Name of the hook."),
             args::switch("print", "Print the file instead of writing it."),
-            api_option("Keyspace that the hook watches."),
+            api_option("Keyspace that the hook watches (default: that of etcdctl get).")
+                .hide_default_value(true),
         ])
 }
 
@@ -87,7 +90,8 @@ pub(crate) fn run(
         return Err(Exit::usage(message));
     }
     let mut text = TEXT.replace("NAME", name);
-    if read_api(matches) == Api::V3 {
+    let is_default = matches.value_source("api") == Some(ValueSource::DefaultValue);
+    if read_api(matches) == Api::V3 || is_default && global.mode == Mode::Etcd {
         text = text.replace("# api: v3", "api: v3");
     }
     if matches.get_flag("print") {

@@ -1,9 +1,10 @@
-//! Metrics of the driver and the WAL thread. Each value has one writer, and all may read it without a lock.
+//! Metrics of the driver and the WAL thread. All may read them without a lock.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use super::operation_counts::OperationCounts;
 use crate::metrics::{Histogram, Longest, Number};
 use crate::wal::{Presence, Vanished};
 
@@ -50,6 +51,14 @@ pub struct Metrics {
     pub snapshot_bytes: Number,
     /// Snapshots that could not be written.
     pub failed_snapshots: Number,
+    pub(crate) operations: OperationCounts,
+    /// Reads that timed out with a leader, and without one.
+    pub(crate) slow_reads: Number,
+    pub(crate) leaderless_reads: Number,
+    /// Heartbeats that were more than one interval late.
+    pub(crate) late_heartbeats: Number,
+    /// The time of the last tick, if this member led then, in nanoseconds plus one.
+    led_at: Number,
     /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
     unsynced_since: Number,
     /// Since when the leader hears from no majority of the voters and the missing ones, in the same form.
@@ -83,6 +92,15 @@ impl Metrics {
             tokio::task::spawn_blocking(check).await.ok()
         };
         tokio::time::timeout(LOOKUP_TIMEOUT, checking).await.ok()?
+    }
+
+    /// Records a tick, at which a leader sends a heartbeat to each of its `followers`. Other members have none.
+    pub(super) fn record_tick(&self, followers: usize, interval: Duration, now: Duration) {
+        let last = self.led_at.get().checked_sub(1).map(Duration::from_nanos);
+        if last.is_some_and(|last| now > last + 2 * interval) {
+            self.late_heartbeats.add(followers as u64);
+        }
+        self.led_at.set(encode_time((followers > 0).then_some(now)));
     }
 
     /// Records since when a write to the log waits to be on disk.

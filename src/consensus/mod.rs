@@ -20,6 +20,7 @@ pub mod handle;
 pub mod input;
 pub mod message;
 mod metrics;
+mod operation_counts;
 mod pending;
 mod response;
 pub mod settings;

@@ -5,6 +5,7 @@ use tonic::{Code, Status};
 use super::Call;
 use crate::cluster::reconfiguration::{ChangeError, MemberChange, parse_peer_urls};
 use crate::cluster::{MemberId, Refusal};
+use crate::metrics::rare;
 use crate::proto::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -106,8 +107,22 @@ async fn change(
     call.admit_administrator().await?;
     let change = to_change(MemberId::new(id).ok_or(ChangeError::NotFound)?)?;
     let changed = call.administration.change_member(&change).await;
+    if matches!(change, MemberChange::Promote(_)) {
+        count_promotion(changed.as_ref().err());
+    }
     changed.map_err(|refusal| to_status(&refusal))?;
     Ok((call.respond(call.service.header()), list(call)))
+}
+
+fn count_promotion(refusal: Option<&Refusal>) {
+    let Some(refusal) = refusal else {
+        return rare::count("etcd_server_learner_promote_successes", &[]);
+    };
+    let reason = ChangeError::of(refusal).map(|error| error.to_string());
+    rare::count(
+        "etcd_server_learner_promote_failures",
+        &[reason.as_deref().unwrap_or("other")],
+    );
 }
 
 fn list(call: &Call) -> Vec<Member> {

@@ -1,6 +1,7 @@
 //! The service Maintenance.
 
 use std::thread;
+use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
@@ -9,6 +10,7 @@ use tracing::{info, warn};
 
 use super::{Call, Messages};
 use crate::cluster::MemberId;
+use crate::metrics::rare;
 use crate::proto::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest,
     DefragmentResponse, DowngradeInfo, HashKVRequest, HashKVResponse, HashRequest, HashResponse,
@@ -104,17 +106,22 @@ pub(super) async fn defragment(
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, Status> {
     call.admit(Restriction::Root).await?;
+    let started = Instant::now();
+    let _running = rare::raise("etcd_disk_defrag_inflight", &[]);
     if !call.service.defragment().await? {
         return Err(Status::internal(
             "cannot write a snapshot: check the free space of the data directory, and the member's log",
         ));
     }
+    rare::observe("etcd_disk_backend_defrag_duration_seconds", &[], started);
     Ok(DefragmentResponse::default())
 }
 
 pub(super) async fn hash(call: &Call, _: HashRequest) -> Result<HashResponse, Status> {
     let header = call.respond(call.admit(Restriction::Root).await?);
+    let started = Instant::now();
     let hash = shorten(call.service.applied().store.hash());
+    rare::observe("etcd_mvcc_hash_duration_seconds", &[], started);
     Ok(HashResponse { header, hash })
 }
 
@@ -123,7 +130,9 @@ pub(super) async fn hash_keys(
     request: HashKVRequest,
 ) -> Result<HashKVResponse, Status> {
     call.admit(Restriction::Root).await?;
+    let started = Instant::now();
     let (hash, compact_revision, header) = call.service.hash_keys(request.revision).await?;
+    rare::observe("etcd_mvcc_hash_rev_duration_seconds", &[], started);
     Ok(HashKVResponse {
         header: call.respond(header),
         hash: shorten(hash),
@@ -155,6 +164,7 @@ pub(super) async fn snapshot(
     info!(index = backup.position().index, "backup requested");
     let (sender, mut receiver) = mpsc::channel(BLOBS_MAX);
     let encode = move || {
+        let started = Instant::now();
         let (mut remaining, pieces) = backup.pieces_with_digest();
         for piece in pieces {
             for blob in piece
@@ -173,6 +183,7 @@ pub(super) async fn snapshot(
                 }
             }
         }
+        rare::observe("etcd_disk_backend_snapshot_duration_seconds", &[], started);
     };
     let started = thread::Builder::new()
         .name("backup".to_owned())

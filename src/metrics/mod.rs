@@ -7,6 +7,7 @@
 
 mod counted;
 mod histogram;
+pub(crate) mod rare;
 mod sample;
 mod table;
 

@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit as PrometheusUnit};
 
 use super::Distribution;
-use super::table::{Kind, Metric, TABLE, Unit};
+use super::table::{ETCD_TABLE, Kind, Metric, TABLE, Unit};
 
 /// A text format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Format {
 /// Values of metrics.
 #[derive(Debug)]
 pub struct Sample {
-    table: &'static [Metric],
+    table: Vec<&'static Metric>,
     values: Vec<Labelled>,
 }
 
@@ -36,7 +36,7 @@ struct Labelled {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Value {
+pub(super) enum Value {
     Whole(u64),
     Fraction(f64),
     Durations(Distribution),
@@ -63,35 +63,37 @@ impl Format {
 impl Default for Sample {
     /// No values yet, of the metrics of a member.
     fn default() -> Self {
-        Self::of(TABLE)
+        let mut sample = Self::of(TABLE);
+        sample.table.extend(ETCD_TABLE);
+        sample
     }
 }
 
 impl Sample {
     /// No values yet, of the metrics in `table`.
     pub fn of(table: &'static [Metric]) -> Self {
-        let values = Vec::new();
+        let (table, values) = (table.iter().collect(), Vec::new());
         Self { table, values }
     }
 
     /// Add the value of a metric without labels.
     pub fn set(&mut self, name: &str, value: u64) {
-        self.push(name, [], Value::Whole(value));
+        self.push(name, &[], Value::Whole(value));
     }
 
     /// The same for a value that is not a whole number.
     pub fn set_fraction(&mut self, name: &str, value: f64) {
-        self.push(name, [], Value::Fraction(value));
+        self.push(name, &[], Value::Fraction(value));
     }
 
     /// The same for a histogram.
     pub fn set_durations(&mut self, name: &str, value: Distribution) {
-        self.push(name, [], Value::Durations(value));
+        self.push(name, &[], Value::Durations(value));
     }
 
     /// Add a value with the values of its labels, in the order of the table.
     pub fn set_for<const N: usize>(&mut self, name: &str, labels: [&str; N], value: u64) {
-        self.push(name, labels, Value::Whole(value));
+        self.push(name, &labels, Value::Whole(value));
     }
 
     /// The same for a histogram.
@@ -101,16 +103,39 @@ impl Sample {
         labels: [&str; N],
         value: Distribution,
     ) {
-        self.push(name, labels, Value::Durations(value));
+        self.push(name, &labels, Value::Durations(value));
     }
 
-    fn push<const N: usize>(&mut self, name: &str, labels: [&str; N], value: Value) {
+    /// Adds a zero for each of etcd's other metrics that has no labels and no value yet. Those of the system are unknown then.
+    pub(super) fn fill_etcd_table(&mut self) {
+        for metric in ETCD_TABLE
+            .iter()
+            .filter(|metric| metric.labels.is_empty() && metric.name.starts_with("etcd_"))
+        {
+            if self
+                .values
+                .iter()
+                .any(|value| self.table[value.metric].name == metric.name)
+            {
+                continue;
+            }
+            match metric.kind {
+                Kind::Histogram => self.set_durations(metric.name, Distribution::default()),
+                Kind::Counter | Kind::Gauge => self.set(metric.name, 0),
+            }
+        }
+    }
+
+    pub(super) fn push(&mut self, name: &str, labels: &[&str], value: Value) {
         let metric = self.table.iter().position(|metric| metric.name == name);
         debug_assert!(metric.is_some(), "{name} is not in the table of metrics");
         if let Some(metric) = metric {
             let names = self.table[metric].labels;
-            debug_assert_eq!(names.len(), N, "the labels of {name}");
-            let labels = names.iter().copied().zip(labels.map(str::to_owned));
+            debug_assert_eq!(names.len(), labels.len(), "the labels of {name}");
+            let labels = names
+                .iter()
+                .copied()
+                .zip(labels.iter().copied().map(str::to_owned));
             self.values.push(Labelled {
                 metric,
                 labels: labels.collect(),
@@ -148,12 +173,18 @@ impl Collector for Sample {
                 continue;
             };
             let unit = to_unit(metric.unit);
-            let kind = to_type(metric.kind);
+            // Some of etcd's names break the rule that counters, and only they, end with `_total`.
+            let (kind, encoding) =
+                if metric.name.ends_with("_total") == (metric.kind == Kind::Counter) {
+                    (to_type(metric.kind), metric.kind)
+                } else {
+                    (MetricType::Unknown, Kind::Gauge)
+                };
             let name = base_name(metric);
             let mut family = encoder.encode_descriptor(name, metric.help, unit.as_ref(), kind)?;
             for value in values {
                 let labelled = family.encode_family(&value.labels)?;
-                encode_value(labelled, metric.kind, value.value)?;
+                encode_value(labelled, encoding, value.value)?;
             }
         }
         Ok(())

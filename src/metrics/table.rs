@@ -79,7 +79,7 @@ const fn row(
     }
 }
 
-/// All metrics. Those that mean the same as in etcd have its name.
+/// The metrics that every member has. Those that mean the same as in etcd have its name.
 #[rustfmt::skip]
 pub static TABLE: &[Metric] = &[
     row("oxetcd_build_info", Gauge, Count, &["version"], "Version of oxetcd; always 1."),
@@ -175,6 +175,52 @@ pub static TABLE: &[Metric] = &[
     row("process_open_fds", Gauge, Count, &[], "Open file descriptors."),
     row("process_max_fds", Gauge, Count, &[], "Limit of open file descriptors."),
     row("process_start_time_seconds", Gauge, Seconds, &[], "When the process started, in seconds since 1970."),
+];
+
+/// The other stable metrics of etcd, for existing alerts. As there, a series with labels may begin with its first event.
+#[rustfmt::skip]
+pub(super) static ETCD_TABLE: &[Metric] = &[
+    row("etcd_mvcc_range_total", Counter, Count, &[], "Ranges that this member has read, without those of comparisons."),
+    row("etcd_mvcc_put_total", Counter, Count, &[], "Puts that this member has applied."),
+    row("etcd_mvcc_delete_total", Counter, Count, &[], "Deletions of ranges that this member has applied, and keys that ended with their lease."),
+    row("etcd_mvcc_txn_total", Counter, Count, &[], "Transactions that ran more than one operation."),
+    row("etcd_mvcc_hash_duration_seconds", Histogram, Seconds, &[], "Time to read the hash of the store."),
+    row("etcd_mvcc_hash_rev_duration_seconds", Histogram, Seconds, &[], "Time to hash the v3 keys."),
+    row("etcd_server_apply_duration_seconds", Histogram, Seconds, &["op", "success", "version"], "Time to apply an operation on v3 keys or leases."),
+    row("etcd_server_client_requests_total", Counter, Count, &["client_api_version", "type"], "Calls of the v3 API, by the version that the client names."),
+    row("etcd_server_health_success", Counter, Count, &[], "Requests for /health that passed."),
+    row("etcd_server_health_failures", Counter, Count, &[], "Requests for /health that failed."),
+    row("etcd_server_healthcheck", Gauge, Count, &["name", "type"], "Whether a check of /livez or /readyz passed when it ran last."),
+    row("etcd_server_healthchecks_total", Counter, Count, &["name", "status", "type"], "Results of these checks."),
+    row("etcd_server_heartbeat_send_failures_total", Counter, Count, &[], "Heartbeats that this leader sent more than one interval late."),
+    row("etcd_server_learner_promote_successes", Counter, Count, &[], "Promotions that were requested at this member, and succeeded."),
+    row("etcd_server_learner_promote_failures", Counter, Count, &["Reason"], "Promotions that were requested at this member, and failed."),
+    row("etcd_server_read_indexes_failed_total", Counter, Count, &[], "Linearizable reads that timed out without a leader."),
+    row("etcd_server_slow_read_indexes_total", Counter, Count, &[], "Linearizable reads that timed out with a leader."),
+    row("etcd_server_snapshot_apply_in_progress_total", Gauge, Count, &[], "Snapshots of the leader that this member is storing."),
+    row("etcd_disk_wal_write_bytes_total", Counter, Bytes, &[], "Bytes of entries written to the log."),
+    row("etcd_disk_backend_defrag_duration_seconds", Histogram, Seconds, &[], "Duration of a call of Defragment."),
+    row("etcd_disk_backend_snapshot_duration_seconds", Histogram, Seconds, &[], "Time to send a snapshot to a v3 client."),
+    row("etcd_disk_defrag_inflight", Gauge, Count, &[], "Calls of Defragment in progress."),
+    row("etcd_snap_fsync_duration_seconds", Histogram, Seconds, &[], "Time of the last sync of a snapshot file."),
+    row("etcd_snap_db_fsync_duration_seconds", Histogram, Seconds, &[], "Time to sync and rename a received snapshot."),
+    row("etcd_snap_db_save_total_duration_seconds", Histogram, Seconds, &[], "Time to store a received snapshot."),
+    row("etcd_network_known_peers", Gauge, Count, &["Local", "Remote"], "Ids of the members; always 1."),
+    row("etcd_network_active_peers", Gauge, Count, &["Local", "Remote"], "Whether this member has a link to a peer."),
+    row("etcd_network_disconnected_peers_total", Counter, Count, &["Local", "Remote"], "Links to a peer that have ended."),
+    row("etcd_network_peer_received_failures_total", Counter, Count, &["From"], "Links from a peer that ended with an invalid message."),
+    row("etcd_network_snapshot_send_success", Counter, Count, &["To"], "Snapshots that a peer has stored."),
+    row("etcd_network_snapshot_send_failures", Counter, Count, &["To"], "Snapshots that could not be sent."),
+    row("etcd_network_snapshot_send_inflights_total", Gauge, Count, &["To"], "Snapshots that are being sent."),
+    row("etcd_network_snapshot_send_total_duration_seconds", Histogram, Seconds, &["To"], "Time to send a snapshot."),
+    row("etcd_network_snapshot_receive_success", Counter, Count, &["From"], "Snapshots that were received."),
+    row("etcd_network_snapshot_receive_failures", Counter, Count, &["From"], "Snapshots that could not be received."),
+    row("etcd_network_snapshot_receive_inflights_total", Gauge, Count, &["From"], "Snapshots that are being received."),
+    row("etcd_network_snapshot_receive_total_duration_seconds", Histogram, Seconds, &["From"], "Time to receive a snapshot."),
+    row("grpc_server_msg_received_total", Counter, Count, &["grpc_method", "grpc_service", "grpc_type"], "Request messages of the v3 API."),
+    row("grpc_server_msg_sent_total", Counter, Count, &["grpc_method", "grpc_service", "grpc_type"], "Response messages of the v3 API."),
+    row("os_fd_used", Gauge, Count, &[], "Open file descriptors."),
+    row("os_fd_limit", Gauge, Count, &[], "Limit of open file descriptors."),
 ];
 
 /// The metrics of hooks, which `etcdctl hook metrics` prints.

@@ -72,11 +72,11 @@ fn a_member_has_every_metric_of_the_table() {
     let expected: BTreeSet<&str> = TABLE.iter().map(|metric| metric.name).collect();
     cluster.wait_for(leader, |member| {
         let page = member.get("/metrics").expect("an answer").body;
-        names(&page) == expected
+        names(&page).is_superset(&expected)
     });
     let page = get(ports[leader], "/metrics").expect("an answer");
     assert!(page.head.contains("text/plain; version=0.0.4"), "{page:?}");
-    assert_eq!(names(&page.body), expected);
+    assert!(names(&page.body).is_superset(&expected), "{page:?}");
     for (name, least) in [
         ("etcd_server_has_leader", 1.0),
         ("etcd_server_is_leader", 1.0),

@@ -1,6 +1,7 @@
 //! Applies committed entries to the store, then delivers responses to pending writes and events to watches.
 
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Instant;
 
 use raft::eraftpb::{self, EntryType};
 use raft::{RawNode, StateRole};
@@ -12,11 +13,12 @@ use crate::consensus::applied_state::{AppliedState, RaftStatus};
 use crate::consensus::change_logger::ChangeLogger;
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
+use crate::consensus::metrics::Metrics;
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::PendingWrites;
 use crate::consensus::response::{Position, Refused, Responder, Response, V2Written, V3Written};
-use crate::store::mvcc::{Operation, WatchIndex};
+use crate::store::mvcc::{Operation, Reply, WatchIndex};
 use crate::store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
@@ -34,6 +36,7 @@ pub(crate) struct Applier {
     /// The last entry that was committed before this start. Its changes are not logged again.
     replayed_index: u64,
     logger: ChangeLogger,
+    metrics: Arc<Metrics>,
 }
 
 /// The outcome of applying a batch of entries.
@@ -58,6 +61,7 @@ impl Applier {
         hash_every: u64,
         replayed_index: u64,
     ) -> Self {
+        let metrics = lock(&applied).metrics.clone();
         Self {
             applied,
             subscriptions,
@@ -69,6 +73,7 @@ impl Applier {
             responses: Vec::new(),
             replayed_index,
             logger: ChangeLogger::default(),
+            metrics,
         }
     }
 
@@ -272,7 +277,19 @@ impl Applier {
                 if matches!(command.operation, Operation::Maintain) {
                     self.watches.retain_before_sweep(store.keyspace());
                 }
-                Some(store.apply_v3_entry(*stamp, *id, logged.term, command, author))
+                let (started, keys) = (Instant::now(), store.keyspace().count());
+                let result = store.apply_v3_entry(*stamp, *id, logged.term, command, author);
+                let counts = &self.metrics.operations;
+                if let Some(result) = &result {
+                    counts.add_duration(&command.operation, result.is_ok(), started.elapsed());
+                    if let Ok(Reply::Kv(result)) = result {
+                        counts.count(result);
+                    } else {
+                        let ended_with_lease = keys.saturating_sub(store.keyspace().count());
+                        counts.deletes.add(ended_with_lease as u64);
+                    }
+                }
+                Some(result)
             }
             LogEntry::Renewals {
                 stamp,

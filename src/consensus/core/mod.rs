@@ -379,6 +379,13 @@ impl Core {
 
     /// Does what is due once per [`Settings::heartbeat`]; a leader sends a heartbeat.
     pub fn tick(&mut self, now: Duration) {
+        let followers = if self.leads() {
+            self.raft.raft.prs().iter().len().saturating_sub(1)
+        } else {
+            0
+        };
+        self.metrics
+            .record_tick(followers, self.settings.heartbeat, now);
         self.tick_raft(now);
         self.watch_disk(now);
         self.report_missing_entries(now);

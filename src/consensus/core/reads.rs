@@ -45,7 +45,11 @@ impl Core {
             (Some(_), DiskStatus::Stalled) => Refused::DiskStalled,
             (Some(_), DiskStatus::Working | DiskStatus::Full) => Refused::Unanswered,
         };
-        self.reads.expire(now, reason);
+        let expired = self.reads.expire(now, reason);
+        match self.leader() {
+            Some(_) => self.metrics.slow_reads.add(expired),
+            None => self.metrics.leaderless_reads.add(expired),
+        }
         if self
             .pipeline
             .is_active_since(now.saturating_sub(self.settings.heartbeat))

@@ -173,18 +173,21 @@ impl PendingReads {
         });
     }
 
-    /// Refuses the reads that timed out.
-    pub(crate) fn expire(&mut self, now: Duration, reason: Refused) {
+    /// Refuses the reads that timed out, and returns their number.
+    pub(crate) fn expire(&mut self, now: Duration, reason: Refused) -> u64 {
+        let mut count = 0;
         let is_late = |since| now.saturating_sub(since) >= self.timeout;
         let in_flight = self.in_flight.iter_mut().map(|query| &mut query.reads);
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
         for reads in in_flight.chain(confirmed).chain([&mut self.waiting]) {
             for read in reads.extract_if(.., |read| is_late(read.since)) {
                 let _ = read.responder.send(Err(reason));
+                count += 1;
             }
         }
         self.in_flight.retain(|query| !is_late(query.at));
         self.confirmed.retain(|(_, reads)| !reads.is_empty());
+        count
     }
 }
 

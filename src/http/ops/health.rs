@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 use crate::http::v2::json;
+use crate::metrics::rare;
 use crate::store::Alarm;
 
 /// The version of oxetcd.
@@ -222,6 +223,24 @@ fn check_store(api: &ApiState, query: Option<&str>) -> [Check; 2] {
     ]
 }
 
+/// Adds the checks of a member to the metrics, and returns their response.
+pub(crate) fn record_and_reply(kind: &str, checks: &[Check], query: Option<&str>) -> Reply {
+    for check in checks.iter().filter(|one| !is_excluded(query, one.name)) {
+        let has_passed = check.failure.is_none();
+        let status = if has_passed { "success" } else { "error" };
+        rare::set(
+            "etcd_server_healthcheck",
+            &[check.name, kind],
+            has_passed.into(),
+        );
+        rare::count(
+            "etcd_server_healthchecks_total",
+            &[check.name, status, kind],
+        );
+    }
+    to_reply(kind, checks, query)
+}
+
 /// Returns the response for `checks`: with the query `verbose` all of them, otherwise those that failed.
 pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
     let mut queries = query.unwrap_or_default().split('&');
@@ -283,6 +302,14 @@ pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
         (view.store.index(), view.is_voter(api.member.id))
     };
     let is_healthy = reason.is_none();
+    rare::count(
+        if is_healthy {
+            "etcd_server_health_success"
+        } else {
+            "etcd_server_health_failures"
+        },
+        &[],
+    );
     let health = Health {
         health: if is_healthy { "true" } else { "false" },
         reason,

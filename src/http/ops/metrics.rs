@@ -13,7 +13,7 @@ use crate::fleet::report::view::{Check, Host, Presence};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
 use crate::http::{ApiState, ServerMetrics};
-use crate::metrics::{Format, Sample};
+use crate::metrics::{Format, Sample, rare};
 use crate::transport::stats::Reading;
 
 /// Returns the metrics of a member.
@@ -43,6 +43,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     );
     sample_hosts(&mut sample, &api.administration.reports.list_hosts());
     api.policy.metrics.sample(&mut sample).await;
+    rare::complete(&mut sample);
     encode(sample, request)
 }
 
@@ -177,6 +178,7 @@ fn sample_hosts(sample: &mut Sample, hosts: &[Host]) {
 
 /// Adds what the driver and the thread of the log measure.
 fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
+    metrics.operations.sample(sample);
     for (name, number) in [
         (
             "etcd_server_leader_changes_seen_total",
@@ -185,6 +187,19 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
         ("etcd_server_proposals_committed_total", &metrics.committed),
         ("etcd_server_proposals_failed_total", &metrics.failed_writes),
         ("etcd_server_slow_apply_total", &metrics.slow_applies),
+        (
+            "etcd_server_heartbeat_send_failures_total",
+            &metrics.late_heartbeats,
+        ),
+        ("etcd_server_slow_read_indexes_total", &metrics.slow_reads),
+        (
+            "etcd_server_read_indexes_failed_total",
+            &metrics.leaderless_reads,
+        ),
+        (
+            "etcd_disk_wal_write_bytes_total",
+            &metrics.log_written_bytes,
+        ),
         ("oxetcd_watches", &metrics.watches),
         ("oxetcd_watches_lagged_total", &metrics.lagged_watches),
         ("oxetcd_wal_written_bytes_total", &metrics.log_written_bytes),
@@ -216,6 +231,12 @@ fn sample_peers(sample: &mut Sample, api: &ApiState, reading: &Reading) {
             .collect()
     };
     for (id, name) in members {
+        let ids = [api.member.id, id].map(|id| format!("{:x}", id.get()));
+        sample.set_for(
+            "etcd_network_known_peers",
+            ids.each_ref().map(String::as_str),
+            1,
+        );
         let Some(peer) = reading.followers.get(&id) else {
             continue;
         };

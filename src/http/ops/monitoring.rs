@@ -55,17 +55,17 @@ pub(crate) async fn member<B>(
     let query = request.uri().query();
     match endpoint {
         MonitoringRoute::Metrics => metrics::member(api, request.headers()).await,
-        MonitoringRoute::Live => health::to_reply("livez", &health::live(api).await, query),
+        MonitoringRoute::Live => health::record_and_reply("livez", &health::live(api).await, query),
         MonitoringRoute::Ready => {
-            health::to_reply("readyz", &health::ready(api, query).await, query)
+            health::record_and_reply("readyz", &health::ready(api, query).await, query)
         }
         MonitoringRoute::Health => health::health(api, query).await,
         MonitoringRoute::LiveCheck => {
             let check = EtcdCheck::SerializableRead.run(api).await;
-            health::to_reply("livez", &[check], query)
+            health::record_and_reply("livez", &[check], query)
         }
         MonitoringRoute::ReadyCheck(check) => {
-            health::to_reply("readyz", &[check.run(api).await], query)
+            health::record_and_reply("readyz", &[check.run(api).await], query)
         }
     }
 }

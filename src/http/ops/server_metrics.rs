@@ -123,6 +123,8 @@ impl ServerMetrics {
         sample.set("process_resident_memory_bytes", usage.memory);
         sample.set("process_open_fds", usage.files);
         sample.set("process_max_fds", usage.files_max);
+        sample.set("os_fd_used", usage.files);
+        sample.set("os_fd_limit", usage.files_max);
         if let Some(memory) = memory {
             sample.set("oxetcd_memory_limit_bytes", memory);
         }

@@ -169,7 +169,13 @@ impl Session {
         head: &Parts,
         requests: impl Future<Output = Result<Payload, Status>>,
     ) -> Result<Payload, Status> {
-        let started = self.policy().metrics.requests.calls.start(method);
+        static CLIENT_VERSION: hyper::header::HeaderName =
+            hyper::header::HeaderName::from_static("client-api-version");
+        let version = head
+            .headers
+            .get(&CLIENT_VERSION)
+            .map(|value| value.as_bytes());
+        let started = self.policy().metrics.requests.calls.start(method, version);
         let is_proxy = matches!(self.backend, Backend::Proxy(_));
         let deadline = Deadline::read(&head.headers, format, is_proxy);
         let result = match requests

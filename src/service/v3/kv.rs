@@ -24,7 +24,11 @@ impl Service {
             if !op.is_serializable() {
                 self.barrier().await?;
             }
-            return self.inspect(|applied| applied.store.read_v3_for(caller, &op));
+            return self.inspect(|applied| {
+                let result = applied.store.read_v3_for(caller, &op)?;
+                applied.metrics.operations.count(&result);
+                Ok(result)
+            });
         }
         match self.submit(caller, &Operation::Kv(op)).await? {
             (Reply::Kv(result), header) => Ok((result, header)),

@@ -15,6 +15,7 @@ use super::unauthenticated::Ticket;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::host::log_limit::{LogLimit, network};
+use crate::metrics::rare;
 use crate::transport::handshake::caller::{Caller, HELLO_TIMEOUT};
 use crate::transport::handshake::hello::Hello;
 use crate::transport::handshake::known_members::KnownMembers;
@@ -344,10 +345,22 @@ impl Listener {
         let mut stream = caller.stream;
         stream.set_frame_bytes_max(FRAME_BYTES_MAX);
         let peer = &caller.hello.identity;
+        let started = Instant::now();
+        let _receiving = rare::raise(
+            "etcd_network_snapshot_receive_inflights_total",
+            &[&peer.name],
+        );
         let received = transfer::receive(&mut stream, (peer, self.local.id), &self.handlers).await;
         let message = received.inspect_err(|ended| {
             warn!(peer = %peer.name, error = %ended, "snapshot not received");
+            rare::count("etcd_network_snapshot_receive_failures", &[&peer.name]);
         })?;
+        rare::count("etcd_network_snapshot_receive_success", &[&peer.name]);
+        rare::observe(
+            "etcd_network_snapshot_receive_total_duration_seconds",
+            &[&peer.name],
+            started,
+        );
         // Before the response to the sender, which continues from the snapshot once it has the response.
         let permit = slot;
         (self.handlers.inbox)(Report::Received(Received { message, permit }));
@@ -393,6 +406,9 @@ impl Listener {
             Ended::ProtocolError(_) => {
                 // Without proof of membership, the caller can choose any id.
                 let member = hello.purpose.is_for_members().then_some(*id);
+                if member.is_some() {
+                    rare::count("etcd_network_peer_received_failures_total", &[name]);
+                }
                 let key = (network(source), member);
                 if let Some(suppressed) = self.log_limit.allow(key, Instant::now()) {
                     warn!(peer = %name, %id, %source, error = %ended, suppressed, "link closed");

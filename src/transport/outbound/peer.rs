@@ -14,6 +14,7 @@ use crate::backoff::Backoff;
 use crate::cluster::{Address, MemberId};
 use crate::consensus::message::Body;
 use crate::host::log_limit::RepeatFilter;
+use crate::metrics::rare;
 use crate::transport::handshake::dial::{DialError, Target, dial};
 use crate::transport::timeouts::scaled;
 use crate::transport::wire::cursor::Malformed;
@@ -144,7 +145,12 @@ impl Peer {
             Ok(link) => {
                 let mut stream = link.stream;
                 stream.set_write_max(scaled(WRITE_MAX));
-                self.talk(stream, &target).await
+                let ids = [self.local.id, self.id].map(|id| format!("{:x}", id.get()));
+                let labels = ids.each_ref().map(String::as_str);
+                let _active = rare::raise("etcd_network_active_peers", &labels);
+                let end = self.talk(stream, &target).await;
+                rare::count("etcd_network_disconnected_peers_total", &labels);
+                end
             }
             Err(DialError::Removed) => End::Removed,
             Err(DialError::IsCopy(sentence)) => End::IsCopy(sentence),

@@ -2,7 +2,9 @@
 
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::time::Instant;
 
+use crate::metrics::rare;
 use crate::transport::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 use crate::wal::{Disk, RealDisk, Snapshot, SnapshotWriter, StorageError};
 
@@ -42,6 +44,8 @@ pub fn receive_to(disk: RealDisk) -> ReceiveSnapshot {
             let what = format!("the snapshot has {length} bytes, and {free} are free on the disk");
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
+        let started = Instant::now();
+        let _storing = rare::raise("etcd_server_snapshot_apply_in_progress_total", &[]);
         let mut writer = SnapshotWriter::create(&disk, meta.clone()).map_err(other)?;
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
@@ -55,7 +59,11 @@ pub fn receive_to(disk: RealDisk) -> ReceiveSnapshot {
                 Some(_) | None => break,
             }
         }
+        let written = Instant::now();
         writer.finish().map_err(other)?;
+        rare::observe("etcd_snap_db_fsync_duration_seconds", &[], written);
+        rare::observe("etcd_snap_db_save_total_duration_seconds", &[], started);
+
         Ok(())
     })
 }

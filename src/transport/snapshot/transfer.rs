@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftMessage};
+use crate::metrics::rare;
 use crate::transport::handshake::dial::{DialError, Target, dial};
 use crate::transport::timeouts::scaled;
 use crate::transport::wire::cursor::{Cursor, Malformed};
@@ -139,14 +140,24 @@ pub(in crate::transport) async fn deliver(
     let (index, started) = (index(&message), Instant::now());
     let (name, address) = (&target.name, &target.address);
     info!(index, peer = %name, %address, "sending snapshot");
-    match send(local, target, &message, open).await {
+    let sending = rare::raise("etcd_network_snapshot_send_inflights_total", &[name]);
+    let sent = send(local, target, &message, open).await;
+    drop(sending);
+    match sent {
         Ok(bytes) => {
+            rare::count("etcd_network_snapshot_send_success", &[name]);
+            rare::observe(
+                "etcd_network_snapshot_send_total_duration_seconds",
+                &[name],
+                started,
+            );
             let seconds = format_args!("{:.1}", started.elapsed().as_secs_f64());
             info!(index, peer = %name, bytes, seconds, "snapshot sent");
             Delivery::Stored
         }
         Err(error) => {
             warn!(index, peer = %name, %address, %error, "snapshot not sent");
+            rare::count("etcd_network_snapshot_send_failures", &[name]);
             let is_unreadable = matches!(error, SendError::Read(_) | SendError::Length { .. });
             if is_unreadable {
                 return Delivery::Unreadable;

@@ -18,6 +18,7 @@ pub(crate) mod digest;
 pub(super) mod snapshot_file;
 
 use std::io;
+use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -27,6 +28,7 @@ use super::error::StorageError;
 use super::log::entry::SnapshotMeta;
 use super::log::segment::hex;
 use crate::cluster::ClusterVersion;
+use crate::metrics::rare;
 use crate::store::image;
 
 /// The folder of the snapshots.
@@ -142,9 +144,10 @@ impl<D: Disk> SnapshotWriter<D> {
             return Ok(());
         };
         let name = snapshot_name(self.meta.index, self.meta.term);
-        let renamed = file
-            .sync()
-            .and_then(|()| self.disk.rename(&self.temporary, &name));
+        let started = Instant::now();
+        let synced = file.sync();
+        rare::observe("etcd_snap_fsync_duration_seconds", &[], started);
+        let renamed = synced.and_then(|()| self.disk.rename(&self.temporary, &name));
         if renamed.is_err() {
             // Dropping the writer removes the temporary file.
             self.file = Some(file);

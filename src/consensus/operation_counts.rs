@@ -1,0 +1,86 @@
+//! The numbers and durations of v3 operations, as etcd's metrics have them.
+
+use std::time::Duration;
+
+use crate::metrics::{Histogram, Number, Sample};
+use crate::store::mvcc::{Op, OpResult, Operation};
+
+/// etcd's names of the operations that are timed.
+const TIMED: [&str; 6] = [
+    "Put",
+    "DeleteRange",
+    "Txn",
+    "Compaction",
+    "LeaseGrant",
+    "LeaseRevoke",
+];
+
+/// The v3 operations of one member.
+#[derive(Debug, Default)]
+pub(crate) struct OperationCounts {
+    ranges: Number,
+    puts: Number,
+    pub(super) deletes: Number,
+    transactions: Number,
+    /// The failed and the successful ones, in the order of [`TIMED`].
+    durations: [[Histogram; 2]; TIMED.len()],
+}
+
+impl OperationCounts {
+    /// Counts the operations that led to a result.
+    pub(crate) fn count(&self, result: &OpResult) {
+        if self.count_each(result) > 1 {
+            self.transactions.add(1);
+        }
+    }
+
+    fn count_each(&self, result: &OpResult) -> usize {
+        match result {
+            OpResult::Range(_) => self.ranges.add(1),
+            OpResult::Put { .. } => self.puts.add(1),
+            OpResult::Delete { .. } => self.deletes.add(1),
+            OpResult::Txn { results, .. } => {
+                return results.iter().map(|one| self.count_each(one)).sum();
+            }
+        }
+        1
+    }
+
+    /// Records the time that it took to apply an operation.
+    pub(super) fn add_duration(&self, operation: &Operation, is_success: bool, took: Duration) {
+        let [put, delete, txn, compact, grant, revoke] = &self.durations;
+        let durations = match operation {
+            Operation::Kv(Op::Put(_)) => put,
+            Operation::Kv(Op::Delete(_)) => delete,
+            Operation::Kv(Op::Txn(_)) => txn,
+            Operation::Compact(_) => compact,
+            Operation::Grant { .. } => grant,
+            Operation::Revoke(_) => revoke,
+            Operation::Kv(Op::Range(_))
+            | Operation::Renew(_)
+            | Operation::SetPermission { .. }
+            | Operation::Announce { .. }
+            | Operation::Maintain => return,
+        };
+        durations[usize::from(is_success)].add(took);
+    }
+
+    /// Adds the counts to a sample.
+    pub(crate) fn sample(&self, sample: &mut Sample) {
+        sample.set("etcd_mvcc_range_total", self.ranges.get());
+        sample.set("etcd_mvcc_put_total", self.puts.get());
+        sample.set("etcd_mvcc_delete_total", self.deletes.get());
+        sample.set("etcd_mvcc_txn_total", self.transactions.get());
+        for (name, [failed, succeeded]) in TIMED.into_iter().zip(&self.durations) {
+            for (success, durations) in [("false", failed.read()), ("true", succeeded.read())] {
+                if durations.count() > 0 {
+                    sample.set_durations_for(
+                        "etcd_server_apply_duration_seconds",
+                        [name, success, "v3"],
+                        durations,
+                    );
+                }
+            }
+        }
+    }
+}

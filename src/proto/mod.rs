@@ -1,4 +1,4 @@
-//! The messages of etcd 3.5's v3 API, with their protobuf and JSON encodings.
+//! The messages of etcd 3.6's v3 API, with their protobuf and JSON encodings.
 //!
 //! Names and numbers are upstream's; a field that upstream does not write in snake case has its JSON name after `as`.
 //! An enum field is an `i32`, since the wire may carry any number: convert it with `try_from`.

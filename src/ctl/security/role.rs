@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
 use super::{host_api, role_ranges};
+use crate::access::GUEST;
 use crate::access::ranges::KeyRange;
 use crate::client::clean_key_with_slash;
 use crate::ctl::session::Session;
@@ -184,6 +185,11 @@ async fn change(
         if verb == "grant" && range.0.ends_with(b"*") {
             stderr::line(format_args!(
                 "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix"
+            ));
+        }
+        if verb == "grant" && name == GUEST {
+            stderr::line(format_args!(
+                "warning: v3 keys of guest are only for users with that role, not for callers without a user"
             ));
         }
         let named = read_rights(matches)?;

@@ -18,6 +18,11 @@ SETTINGS = {
     '/config/proxy/maxconn': '4096',
 }
 FEATURES = {'search': True, 'beta': False, 'limits': {'requests': 250, 'burst': 40}, 'regions': ['north', 'west']}
+CHANGES = {
+    'First settings': {},
+    'Open the beta': {'beta': True},
+    'Raise the limit for the sale': {'limits': {'requests': 500, 'burst': 40}},
+}
 
 # Name, width, height, dark, and what the URL names.
 PICTURES = [
@@ -30,11 +35,13 @@ PICTURES = [
 
 def take(cluster, page, url, directory):
     """Save each picture while other clients change the tree."""
-    for key, value in SETTINGS.items():
-        cluster.put(key, value)
-    for change in ({}, {'beta': True}, {'limits': {'requests': 500, 'burst': 40}}):
+    for message, change in CHANGES.items():
         FEATURES.update(change)
-        cluster.put('/config/app/features', json.dumps(FEATURES, separators=(',', ':')))
+        keys = {**SETTINGS, '/config/app/features': json.dumps(FEATURES, separators=(',', ':'))}
+        wanted = {'api': 'v2', 'prefixes': ['/config'], 'keys': list(keys.items()), 'file': 'site.yaml'}
+        state = json.loads(cluster.request('n1', 'POST', '/v2/history/diff', json.dumps(wanted)))['state']
+        request = json.dumps({'wanted': wanted, 'expect': state, 'message': message})
+        cluster.request('n1', 'POST', '/v2/history/apply', request, {'X-Oxetcd-Claim': 'alice'})
     cluster.put('/config/app/deploy-lock', 'n2', ttl=600)
     stop = threading.Event()
     traffic = threading.Thread(target=change_services, args=(cluster, stop))
@@ -44,9 +51,9 @@ def take(cluster, page, url, directory):
             page.resize(width, height, dark)
             page.open('about:blank')
             page.open(url + place)
-            page.wait('document.querySelectorAll(".row").length > 0')
+            page.wait('document.querySelectorAll(".row").length > 0', 60)
             if '/app/features' in place:
-                page.click('#history li:first-child summary')
+                page.click('#v2-recorded-list li:first-child summary')
             # Long enough for plots.
             time.sleep(40 if name == 'console' else 5)
             page.screenshot(f'{directory}/{name}.png')

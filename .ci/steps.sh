@@ -145,8 +145,9 @@ step_console() {
   counted env PROGRAMS="$programs" tests/console/hosts
 }
 
-define docs any 'python3 curl openssl' 'the commands in README.md and docs/'
+define docs any 'python3 curl openssl' 'the links and commands in README.md and docs/'
 step_docs() {
+  counted tests/docs/links
   await_release
   counted tests/docs/run --programs "$programs"
 }

@@ -3,9 +3,10 @@
 use std::io;
 
 use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, IpAddr, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::X509Version;
 use x509_parser::{oid_registry as oid, parse_x509_certificate};
@@ -26,10 +27,42 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 
 /// Whether a certificate that was verified is for this host name or IP address.
 pub fn is_for_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
-    let parsed = ParsedCertificate::try_from(certificate);
-    let name = server_name(name);
-    let both = parsed.ok().zip(name.ok());
-    both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+    let Ok(name) = server_name(name) else {
+        return false;
+    };
+    if let Ok(parsed) = ParsedCertificate::try_from(certificate) {
+        return verify_server_name(&parsed, &name).is_ok();
+    }
+    // The library does not parse all that Go's rules admit.
+    let is_match = |listed: &GeneralName<'_>| match (listed, &name) {
+        (GeneralName::DNSName(listed), ServerName::DnsName(host)) => {
+            is_name_of(listed, host.as_ref())
+        }
+        (GeneralName::IPAddress(listed), ServerName::IpAddress(IpAddr::V4(own))) => {
+            *listed == own.as_ref()
+        }
+        (GeneralName::IPAddress(listed), ServerName::IpAddress(IpAddr::V6(own))) => {
+            *listed == own.as_ref()
+        }
+        _ => false,
+    };
+    holds(certificate, |parsed| {
+        let names = parsed.subject_alternative_name().ok().flatten();
+        names.is_some_and(|names| names.value.general_names.iter().any(is_match))
+    })
+}
+
+/// Tells whether a DNS name of a certificate, which may begin with a wildcard, stands for `host`.
+pub(super) fn is_name_of(listed: &str, host: &str) -> bool {
+    match listed.strip_prefix("*.").zip(host.split_once('.')) {
+        Some((domain, (_, parent))) => domain.eq_ignore_ascii_case(parent),
+        None => listed.eq_ignore_ascii_case(host),
+    }
+}
+
+/// Tells whether it is for this public key, a `SubjectPublicKeyInfo`.
+pub(super) fn has_key(certificate: &CertificateDer<'_>, key: &[u8]) -> bool {
+    holds(certificate, |parsed| parsed.public_key().raw == key)
 }
 
 /// Whether other certificates, or itself, can be verified by this one.

@@ -5,6 +5,8 @@ use std::io;
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
+use super::go_chain::ChainDefect;
+
 /// An error of the TLS library, by its remedy. It is the payload of the I/O errors of TLS streams.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum TlsError {
@@ -64,8 +66,8 @@ pub(super) const SIGNATURE: &str = "its signature algorithm is not supported (SH
     P-521 or RSA-1024 key)";
 
 pub(super) const KEY: &str = "the key's type or size is not supported: it must be RSA with 2048 to 4096 bits, P-256, \
-    P-384 or Ed25519, not P-521 or RSA-1024; make one with etcdctl tls init, or with: openssl genpkey -algorithm EC \
-    -pkeyopt ec_paramgen_curve:P-256";
+    P-384 or Ed25519, not P-521 or RSA-1024, nor RSA with exponent 3; make one with etcdctl tls init, or with: openssl \
+    genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
 
 /// Appends the commands that make a good certificate.
 pub(super) fn with_remedy(problem: &str) -> String {
@@ -166,6 +168,7 @@ fn describe_certificate(error: &CertificateError) -> String {
         E::ApplicationVerificationFailure => {
             "it has none of the allowed common names or host names".to_owned()
         }
+        E::Other(other) if other.0.is::<ChainDefect>() => other.to_string(),
         E::Other(other) => with_remedy(describe_verifier_error(&other.to_string())),
         _ => with_remedy("it is malformed"),
     }

@@ -10,6 +10,7 @@ mod connect;
 mod dated;
 pub(crate) mod explain;
 mod generated;
+mod go_chain;
 mod guarded;
 pub(crate) mod http;
 pub mod links;
@@ -30,7 +31,6 @@ mod thread;
 pub mod tls;
 mod tls_failures;
 mod validity;
-mod version1;
 
 pub use certificate::{common_name, is_for_name};
 pub use connect::{ConnectError, ConnectOptions, connect, connect_tcp};

@@ -1,4 +1,4 @@
-//! Applies a [`TlsPolicy`] to the certificates of the other side: allowed names, revocation, and X.509 version 1.
+//! Applies a [`TlsPolicy`] to the certificates of the other side: allowed names and revocation.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,6 @@ use tokio_rustls::rustls::{
 use tracing::error;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-use super::version1::Version1;
 use super::{certificate, pem};
 use crate::config::TlsPolicy;
 use crate::host::log_limit::LogLimit;
@@ -30,20 +29,13 @@ use crate::user_file;
 pub(super) struct Restricted<V: ?Sized> {
     chains: Arc<V>,
     policy: TlsPolicy,
-    /// The certificates in the CA file.
-    authorities: Vec<CertificateDer<'static>>,
 }
 
 impl<V: ?Sized> Restricted<V> {
-    pub(super) fn new(
-        chains: Arc<V>,
-        policy: &TlsPolicy,
-        authorities: Vec<CertificateDer<'static>>,
-    ) -> Arc<Self> {
+    pub(super) fn new(chains: Arc<V>, policy: &TlsPolicy) -> Arc<Self> {
         Arc::new(Self {
             chains,
             policy: policy.clone(),
-            authorities,
         })
     }
 
@@ -85,12 +77,6 @@ impl<V: ?Sized> Restricted<V> {
         }
         Ok(())
     }
-
-    fn as_version_1<'a>(&self, leaf: &'a CertificateDer<'_>) -> Option<Version1<'a>> {
-        self.policy
-            .accepts_version_1
-            .then(|| Version1::parse(leaf))?
-    }
 }
 
 /// Returns the serial numbers in a file of revocation lists, as PEM or DER. Like the CA file it is trusted as it is, so
@@ -126,41 +112,11 @@ impl ClientCertVerifier for Restricted<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.as_version_1(leaf) {
-            Some(old) => old.verify(&self.authorities, now)?,
-            None => _ = self.chains.verify_client_cert(leaf, intermediates, now)?,
-        }
-        self.check(leaf, intermediates)
-            .map(|()| ClientCertVerified::assertion())
+        let verified = self.chains.verify_client_cert(leaf, intermediates, now)?;
+        self.check(leaf, intermediates).map(|()| verified)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match self.as_version_1(leaf) {
-            Some(old) => old.verify_tls12_signature(message, signed),
-            None => self.chains.verify_tls12_signature(message, leaf, signed),
-        }
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match self.as_version_1(leaf) {
-            Some(old) => old.verify_tls13_signature(message, signed),
-            None => self.chains.verify_tls13_signature(message, leaf, signed),
-        }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
-    }
+    super::pinned::delegate_signatures!(chains: verify_tls12_signature, verify_tls13_signature);
 }
 
 impl ServerCertVerifier for Restricted<dyn ServerCertVerifier> {

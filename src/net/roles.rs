@@ -1,13 +1,66 @@
-//! Tries a member's certificates in the roles that they will have.
+//! Tries certificates in the roles that they will have.
 
+use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{self, ALL_VERSIONS};
+use tokio_rustls::rustls::{self, ALL_VERSIONS, CertificateError};
 
 use super::certificate::{self, Usage};
-use super::tls::{Error, Trust, certificates, client_config, provider, server_config};
-use super::{explain, validity};
+use super::tls::{
+    Error, Trust, certificates, client_config, open_client_verifier, provider, server_config,
+};
+use super::{explain, pem, validity};
 use crate::config::{TlsFiles, TlsPolicy};
+
+/// The reason for which a port would refuse a client's certificate, with the remedy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientRefusal {
+    #[error("it cannot be checked: {0}")]
+    CaFile(#[from] Error),
+    #[error("it is not a certificate in PEM format (openssl x509 -in FILE converts one)")]
+    Format,
+    #[error("{0}: append its intermediates to the file, or issue it from a CA in the CA file")]
+    Issuer(String),
+    #[error("{0}: issue another one, or change that option")]
+    Policy(String),
+    #[error("{0}")]
+    Defect(String),
+}
+
+/// Checks whether a port with these options would accept a client that sends the certificates in `content`, a PEM file.
+pub(crate) fn check_client(
+    files: &TlsFiles,
+    policy: &TlsPolicy,
+    content: &[u8],
+) -> Result<(), ClientRefusal> {
+    use CertificateError as E;
+    let text = pem::normalize(content);
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let Ok([leaf, intermediates @ ..]) = chain.as_deref() else {
+        return Err(ClientRefusal::Format);
+    };
+    let Some(ca) = &files.ca else {
+        return Ok(());
+    };
+    // The library would notice it only at the signature of the handshake.
+    if !policy.has_go_clients && !certificate::has_supported_key(leaf) {
+        return Err(ClientRefusal::Defect(explain::KEY.to_owned()));
+    }
+    let verifier = open_client_verifier(ca, policy, provider())?;
+    let verified = verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
+    let refusal = match &verified {
+        Err(rustls::Error::InvalidCertificate(E::UnknownIssuer | E::BadSignature)) => {
+            ClientRefusal::Issuer
+        }
+        Err(rustls::Error::InvalidCertificate(E::Revoked | E::ApplicationVerificationFailure)) => {
+            ClientRefusal::Policy
+        }
+        Ok(_) | Err(_) => ClientRefusal::Defect,
+    };
+    verified
+        .map(drop)
+        .map_err(|error| refusal(explain::describe(&error)))
+}
 
 /// Checks the certificate of the client port, whose issuer need not be known here. Returns a warning if it is not for
 /// `host`: clients may use another name.
@@ -65,7 +118,7 @@ pub(crate) fn check_peer(
     let name = certificate::server_name(host).map_err(|error| unusable(error.to_string()))?;
     // Other members may allow other names.
     let chains_only = &TlsPolicy {
-        accepts_version_1: policy.accepts_version_1,
+        has_go_clients: policy.has_go_clients,
         needs_marked_issuers: policy.needs_marked_issuers,
         ..TlsPolicy::default()
     };

@@ -18,8 +18,8 @@ pub(crate) struct TlsPolicy {
     pub(crate) allowed_common_names: Vec<String>,
     /// The host names and addresses of which a certificate needs one; empty for any.
     pub(crate) allowed_hosts: Vec<String>,
-    /// Whether a client may have an X.509 version 1 certificate, as Go permits.
-    pub(crate) accepts_version_1: bool,
+    /// Whether the certificates of clients are verified by Go's rules.
+    pub(crate) has_go_clients: bool,
     /// Whether an issuer in the CA file must say that it is one, as Go requires.
     pub(crate) needs_marked_issuers: bool,
     /// Whether a CA counts only within its validity period, as in Go.

@@ -10,7 +10,9 @@ use tokio::sync::watch;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use tokio_rustls::rustls::server::{
+    NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier,
+};
 use tokio_rustls::rustls::{HandshakeKind, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{StartHandshake, TlsAcceptor, server};
 
@@ -21,6 +23,7 @@ use super::files::{
 use super::{Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::dated::Dated;
+use crate::net::go_chain::GoVerifier;
 use crate::net::guarded::Guarded;
 use crate::net::managed::MemberTls;
 use crate::net::pinned::Pinned;
@@ -346,39 +349,47 @@ pub(in crate::net) fn server_config(
     if let Some(path) = &policy.crl_file {
         read_revoked(path).map_err(|error| Error::Unreadable(path.clone(), error.to_string()))?;
     }
-    let mut clients: Option<Arc<dyn ClientCertVerifier>> = None;
-    let builder = match &files.ca {
+    let clients = (files.ca.as_ref())
+        .map(|ca| open_client_verifier(ca, policy, provider))
+        .transpose()?;
+    let builder = match &clients {
         None => builder.with_no_client_auth(),
-        Some(ca) => {
-            let mut roots = RootCertStore::empty();
-            let listed = add_ca_certificates(&mut roots, ca)?;
-            let rules = policy.clone();
-            let build = move |listed: Vec<CertificateDer<'static>>| {
-                let builder = WebPkiClientVerifier::builder_with_provider(
-                    to_issuers(&listed, &rules),
-                    provider.clone(),
-                )
-                .clear_root_hint_subjects()
-                .add_root_hint_subjects(roots.subjects());
-                builder
-                    .build()
-                    .map(|chains| -> Arc<dyn ClientCertVerifier> {
-                        let chains: Arc<dyn ClientCertVerifier> =
-                            Pinned::new(chains, listed.clone());
-                        Restricted::new(chains, &rules, listed)
-                    })
-            };
-            let mut verifier = build(listed.clone()).map_err(|error| unusable(ca, &error))?;
-            if policy.checks_ca_dates {
-                verifier = Dated::new(verifier, &listed, Box::new(move |valid| build(valid).ok()));
-            }
-            clients = Some(verifier.clone());
-            builder.with_client_cert_verifier(verifier)
-        }
+        Some(verifier) => builder.with_client_cert_verifier(verifier.clone()),
     };
     let (chain, key) = identity(files)?;
     builder
         .with_single_cert(chain, key)
         .map(|config| (config, clients))
         .map_err(|error| mismatch(files, &error))
+}
+
+/// Returns the verifier of the clients of a port with this CA file.
+pub(in crate::net) fn open_client_verifier(
+    ca: &Path,
+    policy: &TlsPolicy,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let mut roots = RootCertStore::empty();
+    let listed = match certificates(ca)? {
+        listed if policy.has_go_clients && listed.iter().any(GoVerifier::can_use) => listed,
+        _ => add_ca_certificates(&mut roots, ca)?,
+    };
+    let rules = policy.clone();
+    let build = move |listed: Vec<CertificateDer<'static>>| -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
+        let chains: Arc<dyn ClientCertVerifier> = if rules.has_go_clients {
+            Arc::new(GoVerifier::new(&listed, provider.signature_verification_algorithms))
+        } else {
+            let library = WebPkiClientVerifier::builder_with_provider(to_issuers(&listed, &rules), provider.clone())
+                .clear_root_hint_subjects()
+                .add_root_hint_subjects(roots.subjects());
+            Pinned::new(library.build()?, listed)
+        };
+        Ok(Restricted::new(chains, &rules))
+    };
+    let mut verifier =
+        build(listed.clone()).map_err(|error| Error::Unusable(ca.to_owned(), error.to_string()))?;
+    if policy.checks_ca_dates {
+        verifier = Dated::new(verifier, &listed, Box::new(move |valid| build(valid).ok()));
+    }
+    Ok(verifier)
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::client::{Resumption, WebPkiServerVerifier};
-use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
@@ -25,7 +25,6 @@ use crate::net::generated::{self, AnyCertificate};
 use crate::net::pinned::Pinned;
 use crate::net::restricted::Restricted;
 use crate::net::tls_failures::TlsFailures;
-use crate::net::version1::Version1;
 use crate::net::{Expiry, certificate};
 
 /// Performs the handshake of opened connections. The default one trusts the system's CA certificates.
@@ -404,7 +403,7 @@ pub(in crate::net) fn client_config(
     if policy.checks_ca_dates {
         servers = Dated::new(servers, &listed, Box::new(build));
     }
-    let servers = Restricted::new(servers, policy, Vec::new());
+    let servers = Restricted::new(servers, policy);
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(Error::library)?
@@ -414,7 +413,11 @@ pub(in crate::net) fn client_config(
         None => builder.with_no_client_auth(),
         Some(files) => {
             let (chain, key) = identity(files)?;
-            let certified = match Version1::parse(&chain[0]).and_then(|old| old.to_signer(&key)) {
+            // The server judges the certificate. The library would refuse to send some that Go accepts.
+            let signer = ring::sign::any_supported_type(&key).ok().filter(|signer| {
+                (signer.public_key()).is_some_and(|own| certificate::has_key(&chain[0], &own))
+            });
+            let certified = match signer {
                 Some(signer) => Ok(CertifiedKey::new(chain, signer)),
                 None => CertifiedKey::from_der(chain, key, builder.crypto_provider()),
             };

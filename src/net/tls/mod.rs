@@ -22,7 +22,7 @@ use super::explain;
 use crate::config::{TlsPolicy, TlsVersion};
 pub use acceptor::Acceptor;
 pub(crate) use acceptor::Alpn;
-pub(super) use acceptor::server_config;
+pub(super) use acceptor::{open_client_verifier, server_config};
 pub(super) use connector::client_config;
 pub use connector::{Connector, Trust};
 pub(super) use files::certificates;

@@ -81,7 +81,7 @@ impl Translation {
         Ok(TlsPolicy {
             only_version: (min == max).then_some(min),
             cipher_suites: suites.unwrap_or_default(),
-            accepts_version_1: self.is_etcd3,
+            has_go_clients: self.is_etcd3,
             needs_marked_issuers: self.is_etcd3,
             checks_ca_dates: self.is_etcd3,
             ..TlsPolicy::default()

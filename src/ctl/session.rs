@@ -160,7 +160,11 @@ impl Session {
                 Err(error) if is_harmless(&error).await => members,
                 Err(error) => {
                     let peers = urls(&global.members, ", ");
-                    return Err(unreachable::explain(&peers, &error, &global.tls).await);
+                    let mut exit = unreachable::explain(&peers, &error, &global.tls).await;
+                    if self.lacks_v2(&error).await {
+                        exit.message += "\nhint: the server has only the v3 API; use 'etcdctl v3', or for import --api v3";
+                    }
+                    return Err(exit);
                 }
             };
         }

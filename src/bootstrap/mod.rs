@@ -69,7 +69,7 @@ pub use join::{SeatRequest, request_seat};
 pub(crate) use joint_restore::{JointRestore, RestoreInputs};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
 pub(crate) use survey::{can_authenticate, listen_time};
-pub(crate) use takeover::Takeover;
+pub(crate) use takeover::{Forecast, Takeover};
 
 /// Open the data directory, plan the start, and carry it out: found a cluster, join one, restart, or stand by. `urls`
 /// are the URLs of this member's client and peer port.

@@ -57,7 +57,16 @@ pub(crate) fn read_action(
     let hostname = env::hostname();
     let unseen = read_unseen(&flags, variables)?;
     let given = stale::read_layers(flags, variables, hostname.as_deref())?;
-    let translation = Translation::new(given, hostname.as_deref())?;
+    translate([given, unseen], variables, hostname.as_deref())
+}
+
+/// Translates the options of etcd 3 in the first layer, and validates both.
+pub(super) fn translate(
+    [given, unseen]: [Layer; 2],
+    variables: &env::Variables,
+    hostname: Option<&str>,
+) -> Result<Action, ConfigError> {
+    let translation = Translation::new(given, hostname)?;
     let name = translation.default_name.as_deref();
     let (layer, derived) = (translation.layer.clone(), &translation.derived);
     to_action([layer, unseen], derived, variables, name, |config| {

@@ -10,6 +10,7 @@ mod action;
 pub mod argv;
 mod data_dir;
 pub(crate) mod errors;
+mod obstacles;
 pub(crate) mod origin;
 pub(crate) mod roles;
 pub(crate) mod sources;
@@ -31,6 +32,7 @@ pub(crate) use data_dir::{
     EtcdFiles, OWN_FOLDER, UNIT_DATA_DIR, is_of_earlier_release, locate_data,
 };
 pub(crate) use errors::ConfigError;
+pub(crate) use obstacles::read_despite_errors;
 pub(crate) use sources::env::hostname;
 pub use sources::unknown::Unknown;
 pub(crate) use table::OptionId;

@@ -10,10 +10,14 @@ const BASE_BYTES: u64 = 64 << 20;
 
 /// Returns the memory of the host, or the lowest limit of this process's cgroups, in bytes; none if neither is known.
 pub(crate) fn read() -> Option<u64> {
+    read_for(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
+}
+
+/// Returns the same for the process with these `groups`, the text of its `/proc/PID/cgroup`.
+pub(crate) fn read_for(groups: &str) -> Option<u64> {
     // The sandbox of the unit hides /proc/meminfo.
     let host = sysinfo().ok().map(|system| system.ram_total());
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = read_cgroups(Path::new("/sys/fs/cgroup"), &groups);
+    let group = read_cgroups(Path::new("/sys/fs/cgroup"), groups);
     host.into_iter().chain(group).min()
 }
 

@@ -19,6 +19,7 @@ use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
 use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
+use crate::store::Store;
 
 /// The extension of the start timeout, and how often it is sent: replaying a large log, and waiting for other
 /// members, has no time limit.
@@ -345,7 +346,7 @@ fn describe_member(view: &AppliedState) -> Status {
         .members()
         .find(|member| Some(member.id) == status.leader)
         .map(|member| member.name.as_str());
-    let role = match (status.role, status.leader, leader) {
+    let mut role = match (status.role, status.leader, leader) {
         (Role::Leader, _, _) => format!("{LEADER} of {members}"),
         (Role::Follower | Role::Candidate, Some(_), Some(leader)) => {
             format!("{FOLLOWER} of {leader}, one of {members}")
@@ -355,6 +356,12 @@ fn describe_member(view: &AppliedState) -> Status {
         }
         (Role::Follower | Role::Candidate, None, _) => format!("no leader among {members}"),
     };
+    if let Some(advice) = describe_absent(&view.store) {
+        if status.leader.is_none() || view.metrics.quorum_lost_since().is_some() {
+            role.push_str(", NO CLIENT IS SERVED");
+        }
+        role = format!("{role}, {advice}");
+    }
     let damage = if status.diverged {
         ", STORE DIFFERS FROM ANOTHER MEMBER"
     } else {
@@ -368,6 +375,14 @@ fn describe_member(view: &AppliedState) -> Status {
         ),
         ..Status::new(role, status.leader.is_some())
     }
+}
+
+/// Names the initial voters that have not joined. An etcd there has no leader, and lets the calls of its clients time out.
+pub(super) fn describe_absent(store: &Store) -> Option<String> {
+    let names = store.name_missing_voters().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("not joined: {names} (if etcd still runs there, stop it now; then start oxetcd)")
+    })
 }
 
 /// The current configuration, and how to reload it.

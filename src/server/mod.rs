@@ -7,6 +7,7 @@
 pub mod daemon;
 mod damage;
 mod disk_watch;
+mod dry_run;
 mod embedded;
 mod forwarding;
 mod inbox;
@@ -340,6 +341,11 @@ impl Server {
         }
         if let Some(takeover) = &mut self.takeover {
             takeover.complete()?;
+            if let Role::Member(member) = &self.role
+                && let Some(advice) = daemon::describe_absent(&member.handle().applied().store)
+            {
+                warn!("{advice}");
+            }
         }
         self.role = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::{Tls, daemon};
+use super::{Tls, daemon, dry_run};
 use crate::config::sources::env;
 use crate::config::{Action, help, read_action};
 use crate::host::logging::Logging;
@@ -11,6 +11,9 @@ use crate::host::{Failure, exit, memory, stderr, systemd};
 /// Runs `etcd`.
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
+    if dry_run::is_requested() {
+        return dry_run::run();
+    }
     let mut variables = env::current();
     let mut inspected = Ok(());
     if let Some((of_service, note)) = systemd::inspected_environment(&variables) {

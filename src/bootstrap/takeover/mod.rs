@@ -1,13 +1,16 @@
 //! The first start on the data of etcd 3.4 or 3.5: the hosts of etcd's cluster choose a founder, which makes a new cluster of its
 //! data, and the others join it by their permits. etcd's files are only read, and each step can be repeated after a crash.
 //!
-//! `election` has the choice, `survey` asks the other hosts, and `record` keeps the state of this one.
+//! `election` has the choice, `survey` asks the other hosts, and `record` keeps the state of this one. `names` makes
+//! the names unique, and `forecast` is the dry run.
 
 mod election;
+mod forecast;
+mod names;
 mod record;
 mod survey;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +19,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use self::election::{Founder, Phase, State, Step, decide};
+pub(crate) use self::forecast::Forecast;
 use self::record::Record;
 use self::survey::{Survey, list_addresses, name_member};
 use super::found::found_from_etcd;
@@ -75,8 +79,10 @@ impl Takeover {
             return Ok(None);
         };
         if let Some(own) = find_own(&takeover.record.state) {
-            if config.can_keep_name() && !own.name.is_empty() {
-                config.name.clone_from(&own.name);
+            if let Some(change) = names::adopt(config, &takeover.record.state.data)
+                && takeover.record.state.phase != Phase::Serving
+            {
+                warn!("{change}");
             }
             // Later the member list of the new cluster has it.
             if takeover.record.state.phase != Phase::Serving
@@ -127,10 +133,16 @@ impl Takeover {
             peer_url,
         };
         let (mut survey, mut reported) = (Survey::default(), String::new());
-        let mut backoff = SURVEY_BACKOFF;
+        let (mut backoff, mut warned) = (SURVEY_BACKOFF, None);
         while self.record.state.phase != Phase::Founding {
             let own = &self.record.state;
             survey = survey.repeat(&access.pages, own, &config.peers).await;
+            if let Some(difference) = survey.describe_differing_copies(own)
+                && warned.as_ref() != Some(&difference)
+            {
+                warn!("{difference}");
+                warned = Some(difference);
+            }
             if config.force_new_cluster {
                 check_force(&survey, own)?;
                 break;
@@ -146,7 +158,7 @@ impl Takeover {
                     self.advance(own.to_founder(), Phase::Founding)?;
                     continue;
                 }
-                Step::Diverged(founder) => return Err(self.explain_divergence(config, founder)),
+                Step::Diverged(founder) => return Err(explain_divergence(config, own, founder)),
                 Step::Join(founder) => {
                     // Until it is admitted, this is only a vote: that cluster may be about to be given up.
                     self.advance(founder, own.phase)?;
@@ -216,7 +228,7 @@ impl Takeover {
         let (record, etcd) = match (stored, found) {
             (Some(mut record), Some((directory, content, checksum))) if phase > Phase::Waiting => {
                 if record.state.is_overtaken_by(&content.summary) {
-                    return Err(explain_later_writes(config, &directory));
+                    return Err(explain_later_writes(config, directory.path()));
                 }
                 if std::mem::replace(&mut record.checksum, checksum) != checksum {
                     record.save(path)?;
@@ -304,7 +316,7 @@ impl Takeover {
         let permits = others.into_iter().filter_map(|other| {
             Some(Permit {
                 id: MemberId::new(other.id)?,
-                name: other.name,
+                name: names::to_unique(&other, &self.record.state.data),
                 peer_urls: other.peer_urls,
                 is_learner: other.is_learner,
             })
@@ -319,22 +331,21 @@ impl Takeover {
         )?;
         Ok(Started::Member(Box::new(member)))
     }
+}
 
-    fn explain_divergence(&self, config: &MemberConfig, founder: Founder) -> Failure {
-        let state = &self.record.state;
-        let etcd = config
-            .etcd_files
-            .as_ref()
-            .map(|files| files.data_dir.join("member"));
-        Failure::Directory(format!(
-            "etcd has committed entry {} on this host, but the oxetcd cluster began at entry {} of {}, so each has writes that the \
-             other may lack. {KEEP_ETCD}. To keep oxetcd's, move the folder {} away and start with initial-cluster-state=existing",
-            state.data.committed.index,
-            founder.last.index,
-            name_member(state, founder.member),
-            etcd.unwrap_or_default().display()
-        ))
-    }
+fn explain_divergence(config: &MemberConfig, state: &State, founder: Founder) -> Failure {
+    let etcd = config
+        .etcd_files
+        .as_ref()
+        .map(|files| files.data_dir.join("member"));
+    Failure::Directory(format!(
+        "etcd has committed entry {} on this host, but the oxetcd cluster began at entry {} of {}, so each has writes that the \
+         other may lack. {KEEP_ETCD}. To keep oxetcd's, move the folder {} away and start with initial-cluster-state=existing",
+        state.data.committed.index,
+        founder.last.index,
+        name_member(state, founder.member),
+        etcd.unwrap_or_default().display()
+    ))
 }
 
 /// Locks and reads the files of etcd, and returns the checksum of their log too. Returns none if there are none, and if they
@@ -369,7 +380,8 @@ fn read_etcd(
              them, remove the folder 'member' there. The reason: {error}"
         ))),
         Err(error) => Err(Failure::Directory(format!(
-            "the data of etcd in {path} is not taken over, and nothing was changed: {error}"
+            "the data of etcd in {path} is not taken over, and nothing was changed: {error}. If the remedy needs etcd, install \
+             etcd again"
         ))),
     }
 }
@@ -410,8 +422,8 @@ fn choose_peer_address(config: &MemberConfig, own: &Member) -> Option<Address> {
     })
 }
 
-fn explain_later_writes(config: &MemberConfig, etcd: &Directory) -> Failure {
-    let (theirs, ours) = (etcd.path().join("member"), config.data_dir.display());
+fn explain_later_writes(config: &MemberConfig, etcd: &Path) -> Failure {
+    let (theirs, ours) = (etcd.join("member"), config.data_dir.display());
     let theirs = theirs.display();
     Failure::Directory(format!(
         "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have keys, users or members that the \

@@ -1,5 +1,7 @@
 //! The states of the other hosts, fetched from their peer ports, and their description for the operator.
 
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,7 +11,9 @@ use hyper::{Request, Uri};
 use super::election::{Phase, State, find_best};
 use crate::cluster::{Address, peer_address};
 use crate::membership::api::TAKEOVER_PATH;
+use crate::net::ConnectError;
 use crate::net::tls::Connector;
+use crate::plural::counted;
 use crate::transport::http;
 use crate::upstream::etcd_data::Member;
 
@@ -26,11 +30,13 @@ pub(super) struct Survey {
 
 /// The reason why a host does not count. Its text follows the host's name.
 #[derive(Debug, thiserror::Error)]
-enum Missing {
+pub(super) enum Missing {
     #[error("still runs etcd")]
     RunsEtcd,
     #[error("does not respond ({0})")]
     Unreachable(#[from] http::Failure),
+    #[error("is up, but TLS fails ({0})")]
+    Handshake(http::Failure),
     #[error("takes no part (status {0})")]
     Status(u16),
     #[error("sends a state that is not valid ({0})")]
@@ -103,7 +109,38 @@ impl Survey {
             .then(|| format!("etcd has a quorum on {}", voters.join(", ")))
     }
 
-    fn find_reason(&self, member: &Member) -> Option<&Missing> {
+    /// Names the hosts whose logs end at the same entry, but whose data differs, as after crashes of etcd 3.4.
+    pub(super) fn describe_differing_copies(&self, own: &State) -> Option<String> {
+        let hosts = || {
+            self.confirmed
+                .iter()
+                .map(|(_, state)| &state.data)
+                .chain([&own.data])
+        };
+        let differing = hosts().filter(|one| {
+            hosts().any(|other| other.last == one.last && other.writes != one.writes)
+        });
+        let copies: BTreeSet<String> = differing
+            .map(|data| {
+                let (name, writes) = (name_member(own, data.member), data.writes);
+                let hash =
+                    writes.v3_hash ^ writes.v2_hash ^ writes.members_hash ^ writes.access_revision;
+                format!(
+                    "{name} has revision {} and hash {hash:x} at entry {}",
+                    writes.revision, data.last.index
+                )
+            })
+            .collect();
+        (!copies.is_empty()).then(|| {
+            format!(
+                "etcd's copies of the data differ: {}. All members get the founder's copy: check your keys, and keep etcd's files",
+                Vec::from_iter(copies).join("; ")
+            )
+        })
+    }
+
+    /// Returns why a member does not count; none if it does, or was not asked.
+    pub(super) fn find_reason(&self, member: &Member) -> Option<&Missing> {
         let addresses = list_addresses(member);
         let is_own = |address| addresses.iter().any(|one| one.is_same_endpoint(address));
         let found = self.missing.iter().filter(|(address, _)| is_own(address));
@@ -116,8 +153,25 @@ impl Survey {
         let hosts = || self.confirmed.iter().map(|(_, state)| state).chain([own]);
         let newest = find_best(hosts()).unwrap_or(own);
         let is_confirmed = |member: &&Member| hosts().any(|host| host.data.member == member.id);
-        let (confirmed, missing): (Vec<_>, Vec<_>) = newest.voters().partition(is_confirmed);
-        let missing = missing.into_iter().map(|member| {
+        let (confirmed, missing): (Vec<&Member>, Vec<&Member>) =
+            newest.voters().partition(is_confirmed);
+        let majority = newest.voters().count() / 2 + 1;
+        let may_run_etcd = missing.iter().filter(|member| {
+            matches!(
+                self.find_reason(member),
+                None | Some(Missing::RunsEtcd | Missing::Handshake(_))
+            )
+        });
+        let may_serve = may_run_etcd.count() >= majority;
+        let outage = match majority.saturating_sub(confirmed.len()) {
+            _ if may_serve || newest.data.members.is_empty() => String::new(),
+            0 => String::from("; no client is served meanwhile"),
+            lacking => format!(
+                "; NO CLIENT IS SERVED, since etcd has no quorum either: switch {} now",
+                counted(lacking, "more voter", "more voters")
+            ),
+        };
+        let missing = missing.iter().map(|member| {
             let reason = self.find_reason(member);
             let reason = reason.map_or_else(|| "has not responded".to_owned(), Missing::to_string);
             format!("; {} {reason}", describe_member(member))
@@ -131,7 +185,7 @@ impl Survey {
             None => String::from("a majority"),
         };
         format!(
-            "taking over from etcd, waiting for {awaited}: {} of {} voters run oxetcd{}",
+            "taking over from etcd, waiting for {awaited}: {} of {} voters run oxetcd{}{outage}",
             confirmed.len(),
             newest.voters().count(),
             missing.collect::<String>()
@@ -151,7 +205,7 @@ pub(super) fn list_addresses(member: &Member) -> Vec<Address> {
     urls.filter_map(|url| peer_address(url).ok()).collect()
 }
 
-fn describe_member(member: &Member) -> String {
+pub(super) fn describe_member(member: &Member) -> String {
     let name = Some(member.name.as_str()).filter(|name| !name.is_empty());
     let text = format!(
         "{} ({})",
@@ -161,6 +215,18 @@ fn describe_member(member: &Member) -> String {
     text.escape_debug().to_string()
 }
 
+/// Returns whether a request over TLS has failed after the host accepted the connection.
+fn is_tls_failure(failure: &http::Failure) -> bool {
+    let http::Failure::Unreachable(error) = failure else {
+        return true;
+    };
+    let connecting = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<ConnectError>());
+    error.kind() != ErrorKind::TimedOut
+        && connecting.is_none_or(|error| matches!(error, ConnectError::Tls(..)))
+}
+
 /// Returns the state of the host at `address`.
 async fn ask(tls: &Connector, address: &Address) -> Result<State, Missing> {
     let get = async |path| {
@@ -168,7 +234,12 @@ async fn ask(tls: &Connector, address: &Address) -> Result<State, Missing> {
         *request.uri_mut() = Uri::from_static(path);
         http::request(tls, address, request, TIMEOUT).await
     };
-    let response = get(TAKEOVER_PATH).await?;
+    let response = match get(TAKEOVER_PATH).await {
+        Err(failure) if address.tls && is_tls_failure(&failure) => {
+            return Err(Missing::Handshake(failure));
+        }
+        response => response?,
+    };
     if response.status.is_success() {
         return Ok(serde_json::from_slice(&response.body)?);
     }

@@ -27,14 +27,19 @@ pub(super) fn read(variables: &Variables) -> Result<Layer, ConfigError> {
         ConfigError::invalid(source(), text.to_owned(), InvalidValue { what, expected })
     };
     let words = split(text).ok_or_else(|| invalid("lacks a closing quote".to_owned()))?;
-    let mut layer = flags::read_table(ETCD_OPTIONS, words, Dialect::Etcd3)
+    let layer = flags::read_table(ETCD_OPTIONS, words, Dialect::Etcd3)
         .map_err(|error| invalid(format!("is not valid: {error}")))?;
+    Ok(label(layer))
+}
+
+/// Names the variable as the source of these flags.
+pub(crate) fn label(mut layer: Layer) -> Layer {
     layer.relabel(|flag| Source::Variable(format!("{DAEMON_ARGS}: {flag}")));
-    Ok(layer)
+    layer
 }
 
 /// Splits a text into words as systemd splits `$NAME` in a command. Returns `None` if a quote is not closed.
-fn split(text: &str) -> Option<Vec<OsString>> {
+pub(crate) fn split(text: &str) -> Option<Vec<OsString>> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut characters = text.chars();
     while let Some(character) = characters.next() {

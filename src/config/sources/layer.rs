@@ -112,6 +112,13 @@ impl Layer {
         self.etcd.len() < count
     }
 
+    /// Unsets the option that came from `source`, ours or etcd's. Returns whether there was one.
+    pub(crate) fn remove_source(&mut self, source: &Source) -> bool {
+        let count = self.values.len();
+        self.values.retain(|_, (origin, _)| origin != source);
+        self.remove_etcd(source) || self.values.len() < count
+    }
+
     /// Tells whether an option is set and not empty.
     pub(crate) fn has_value(&self, key: OptionId) -> bool {
         self.find(key).is_some_and(|(_, text)| !text.is_empty())

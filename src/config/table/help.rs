@@ -37,7 +37,8 @@ pub fn help() -> String {
         "\n\nA replicated key-value store that is part of the OS, with the v2 and v3 APIs of etcd\n\n\
          Usage:\n  \
          etcd                                  run a single member on loopback\n  \
-         etcd -name NAME -peers HOST:PORT,...  join a cluster\n\n\
+         etcd -name NAME -peers HOST:PORT,...  join a cluster\n  \
+         etcd -dry-run [-help]                 check a switch from this host's etcd 3\n\n\
          Flags take one or two dashes; a value follows after a space or =.\n\
          A flag overrides its variable, and a variable overrides the configuration file.\n\
          The options of etcd 3 work too, such as --listen-client-urls and --config-file;\n\

@@ -109,6 +109,21 @@ pub(crate) fn parse_name(text: &str) -> Result<String, InvalidValue> {
     }
 }
 
+/// Converts a name of etcd, which is any text, to one that is valid here. An empty one stays empty.
+pub(crate) fn to_valid_name(text: &str) -> String {
+    if parse_name(text).is_ok() && placeholder::find(text).is_none() {
+        return text.to_owned();
+    }
+    let to_plain = |one: char| {
+        if one.is_ascii_alphanumeric() {
+            one
+        } else {
+            '-'
+        }
+    };
+    text.chars().map(to_plain).take(NAME_MAX).collect()
+}
+
 /// Returns whether a name has `%H` or `%m`.
 pub(crate) fn has_specifier(name: &str) -> bool {
     name.contains("%H") || name.contains("%m")

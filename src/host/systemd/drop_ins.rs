@@ -68,25 +68,38 @@ pub(crate) fn check_environment_files() -> Result<(), Failure> {
 
 /// Does the same for any unit. `is_set` tells which variables it has.
 pub(super) fn check_skipped(unit: &str, is_set: &dyn Fn(&str) -> bool) -> Result<(), Failure> {
+    let root = Path::new("/");
+    check_skipped_in(
+        &find_files(root, unit).0,
+        &read_unit(root, unit).files,
+        is_set,
+    )
+}
+
+/// Does the same for these files.
+pub(super) fn check_skipped_in(
+    unit_files: &[PathBuf],
+    environment_files: &[String],
+    is_set: &dyn Fn(&str) -> bool,
+) -> Result<(), Failure> {
     let refuse = |path: &Path, (line, name): (usize, &str), advice: &str| {
         let place = format!("{}:{line}", path.display());
         Failure::Options(format!(
             "{place}: systemd has not set {name}, and a security option is never ignored; write {advice}"
         ))
     };
-    let root = Path::new("/");
-    for path in find_files(root, unit).0 {
-        let text = fs::read_to_string(&path).unwrap_or_default();
+    for path in unit_files {
+        let text = fs::read_to_string(path).unwrap_or_default();
         if let Some(found) = environment::find_skipped(&text, is_set) {
             return Err(refuse(
-                &path,
+                path,
                 found,
                 "Environment=NAME=VALUE below [Service]",
             ));
         }
     }
-    for path in read_unit(root, unit).files {
-        let text = fs::read_to_string(&path).unwrap_or_default();
+    for path in environment_files {
+        let text = fs::read_to_string(path).unwrap_or_default();
         if let Some(found) = protection::find_skipped(&text, is_set) {
             let advice = "NAME=VALUE on a line of its own, without export";
             return Err(refuse(Path::new(&path), found, advice));
@@ -149,7 +162,7 @@ fn own_unit() -> Option<String> {
 }
 
 /// The service of a control group, from the lines of `/proc/PID/cgroup`.
-fn parse_unit(cgroups: &str) -> Option<String> {
+pub(crate) fn parse_unit(cgroups: &str) -> Option<String> {
     let is_systemd = |line: &&str| line.starts_with("0::") || line.contains(":name=systemd:");
     cgroups.lines().filter(is_systemd).find_map(|line| {
         let (_, path) = line.split_once(":/")?;
@@ -168,7 +181,15 @@ pub(super) fn read_unit(root: &Path, unit: &str) -> Environment {
     // A drop-in with a secret may be readable only by root.
     is_opaque |= texts.len() < files.len();
     // %H is left undecided: it is the host name at the last daemon-reload, which may have changed since.
-    let specifier = |specifier| match specifier {
+    let specifier = |letter| read_specifier(root, unit, letter);
+    let mut environment = environment::read(texts.iter().map(String::as_str), specifier);
+    environment.is_opaque |= is_opaque;
+    environment
+}
+
+/// Returns the value of a specifier that does not change while the host runs.
+pub(super) fn read_specifier(root: &Path, unit: &str, letter: char) -> Option<String> {
+    match letter {
         'm' => Some(
             fs::read_to_string(root.join("etc/machine-id"))
                 .ok()?
@@ -177,16 +198,14 @@ pub(super) fn read_unit(root: &Path, unit: &str) -> Environment {
         ),
         'n' => Some(unit.to_owned()),
         'N' => unit.strip_suffix(".service").map(str::to_owned),
+        'p' if !unit.contains('@') => read_specifier(root, unit, 'N'),
         _ => None,
-    };
-    let mut environment = environment::read(texts.iter().map(String::as_str), specifier);
-    environment.is_opaque |= is_opaque;
-    environment
+    }
 }
 
 /// Returns the unit file and its drop-ins in the order in which systemd reads them: drop-ins sorted by name, and of
 /// files with the same name the first one. Also returns whether systemd may read others.
-fn find_files(root: &Path, unit: &str) -> (Vec<PathBuf>, bool) {
+pub(super) fn find_files(root: &Path, unit: &str) -> (Vec<PathBuf>, bool) {
     let folders = UNIT_PATHS.map(|path| root.join(path));
     let main = folders
         .iter()

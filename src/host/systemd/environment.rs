@@ -127,7 +127,7 @@ fn is_plain_path(path: &str) -> bool {
 }
 
 /// The keys and values of the `[Service]` section, with continuation lines joined.
-fn directives(text: &str) -> Vec<(String, String)> {
+pub(super) fn directives(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut in_service = false;
     let mut line = String::new();
@@ -158,7 +158,7 @@ fn directives(text: &str) -> Vec<(String, String)> {
 }
 
 /// The words of a value, unquoted and unescaped. A word with an invalid escape is left out.
-fn words(value: &str) -> Vec<String> {
+pub(super) fn words(value: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut chars = value.chars().peekable();
     loop {
@@ -234,7 +234,7 @@ fn character(number: u32) -> Option<Vec<u8>> {
 }
 
 /// Expand the specifiers of a text; none if `specifier` does not know one of them.
-fn expand(text: &str, specifier: impl Fn(char) -> Option<String>) -> Option<String> {
+pub(super) fn expand(text: &str, specifier: impl Fn(char) -> Option<String>) -> Option<String> {
     let mut expanded = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

@@ -3,6 +3,7 @@
 
 mod drop_ins;
 mod environment;
+mod next_start;
 pub mod sandbox;
 mod service;
 mod sockets;
@@ -12,8 +13,9 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-pub(crate) use drop_ins::check_environment_files;
 pub use drop_ins::{check_environment, list_changed_variables};
+pub(crate) use drop_ins::{check_environment_files, parse_unit};
+pub(crate) use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};
 pub use service::inspected_environment;
 pub(crate) use service::{check_inspected, member_name};
 pub use sockets::{SocketError, Sockets};

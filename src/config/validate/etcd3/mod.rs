@@ -73,6 +73,7 @@ impl Translation {
         translation.translate_addresses()?;
         if translation.is_etcd3 {
             remove_unset(&mut translation.layer);
+            translation.translate_name();
             translation.layer.forgive_harmless();
             translation.require_trusted_ca()?;
             for (id, text) in DEFAULTS {
@@ -161,6 +162,23 @@ impl Translation {
         checked
             .map(drop)
             .or_else(|error| self.refuse_first_start(error))
+    }
+
+    /// Replaces a name that only etcd accepts. A placeholder stays an error, unless etcd has run with it.
+    fn translate_name(&mut self) {
+        self.default_name = self.default_name.as_deref().map(values::to_valid_name);
+        let Some((source, name)) = self.layer.find(OptionId::Name) else {
+            return;
+        };
+        let valid = values::to_valid_name(name);
+        if valid != name && (self.location.is_nested || values::placeholder::find(name).is_none()) {
+            let (note, source) = (
+                format!("{source}: not valid as a name here, and read as {valid}"),
+                source.clone(),
+            );
+            self.layer.note(note);
+            self.layer.set(OptionId::Name, source, valid);
+        }
     }
 
     /// Sets one of our options for one of etcd.

@@ -1,0 +1,231 @@
+//! `etcd -dry-run`: makes the checks of a start in place of etcd while that etcd runs, and writes nothing.
+//!
+//! `launch` finds the options, from the unit or from the `process`. `bootstrap` checks the data and the members.
+
+mod launch;
+mod process;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser};
+
+use self::launch::Launch;
+use super::Tls;
+use super::tls::token_directory;
+use crate::bootstrap::Forecast;
+use crate::config::sources::env::Variables;
+use crate::config::{Action, MemberConfig, TlsPolicy, argv, read_action, read_despite_errors};
+use crate::host::owner::switch_to_owner;
+use crate::host::{Failure, exit, memory_limit, stderr};
+use crate::net::roles;
+use crate::net::tls::Connector;
+use crate::user_file;
+
+/// The exit status if nothing could be checked.
+const NOT_CHECKED: u8 = 2;
+
+/// Check whether oxetcd can take the place of this host's etcd, which may be running. Changes nothing.
+#[derive(Parser)]
+#[command(
+    override_usage = "etcd -dry-run [-pid PID] [-client-cert FILE]... [-- OPTIONS]",
+    after_help = "Exit status: 0 without obstacles, 1 with obstacles, 2 if nothing could be checked."
+)]
+struct DryRunOptions {
+    #[arg(long = "dry-run", hide = true)]
+    _dry_run: bool,
+    /// Process of etcd (default: the only one; without any, etcd.service).
+    #[arg(long, conflicts_with = "options")]
+    pid: Option<u32>,
+    /// Certificate of a client, with its intermediates, in PEM. May be repeated.
+    #[arg(long, value_name = "FILE")]
+    client_cert: Vec<PathBuf>,
+    /// Options of etcd, with the variables of this shell (default: those of its unit or process).
+    #[arg(last = true)]
+    options: Vec<OsString>,
+}
+
+/// Returns whether the command line asks for a dry run.
+pub(super) fn is_requested() -> bool {
+    std::env::args_os().any(|word| word == "-dry-run" || word == "--dry-run")
+}
+
+/// Makes the dry run, and prints its result.
+pub(super) fn run() -> ExitCode {
+    match check() {
+        Ok(forecast) => {
+            let printed = exit::print(&forecast.to_string());
+            if forecast.has_obstacles() {
+                ExitCode::FAILURE
+            } else {
+                printed
+            }
+        }
+        Err(failure) => {
+            stderr::line(format_args!("etcd: {failure}"));
+            ExitCode::from(NOT_CHECKED)
+        }
+    }
+}
+
+fn check() -> Result<Forecast, Failure> {
+    let mut command = DryRunOptions::command();
+    command.build();
+    let words =
+        argv::normalize(&command, std::env::args_os()).map_err(|error| error.to_string())?;
+    let options = DryRunOptions::parse_from(words);
+    // All keys are loaded. If the memory runs out, the kernel must kill this process, and not etcd.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // The user of etcd may not be able to read these.
+    let mut clients = Vec::new();
+    for path in options.client_cert {
+        let pem = user_file::read_bytes(&path, user_file::SIZE_MAX);
+        let pem = pem.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        clients.push((path, pem));
+    }
+    let mut forecast = Forecast::default();
+    let launch = if options.options.is_empty() {
+        Launch::find(options.pid, &mut forecast)?
+    } else {
+        Launch::from_arguments(options.options)
+    };
+    launch.enter()?;
+    let config = check_options(&launch, &mut forecast);
+    let has_options = config.is_some();
+    let Some(config) = choose_data(config, &launch, &mut forecast) else {
+        return Ok(forecast);
+    };
+    if let Some(files) = &config.etcd_files
+        && let Err(error) = switch_to_owner(&files.data_dir)
+    {
+        forecast.warn(format!(
+            "cannot run as the owner of {}: {error}",
+            files.data_dir.display()
+        ));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
+    let memory = match &launch.process {
+        Some(process) => memory_limit::read_for(&process.cgroups),
+        None => memory_limit::read(),
+    };
+    runtime.block_on(async {
+        let mut peers = None;
+        if has_options {
+            peers = check_tls(&config, &mut forecast);
+            check_clients(&config, &clients, &mut forecast);
+        }
+        forecast
+            .check_takeover(&config, peers.as_ref(), memory)
+            .await;
+    });
+    runtime.shutdown_background();
+    Ok(forecast)
+}
+
+/// Returns the configuration without the options that are refused; none if it cannot be read.
+fn check_options(launch: &Launch, forecast: &mut Forecast) -> Option<MemberConfig> {
+    let mut errors = Vec::new();
+    let read = read_despite_errors(
+        launch.arguments.clone(),
+        launch.variables.clone(),
+        &mut errors,
+    );
+    for error in errors {
+        forecast.refuse(Failure::from(error));
+    }
+    match read {
+        Ok(Action::Run { config, notes } | Action::Check { config, notes }) => {
+            notes.iter().for_each(|note| forecast.warn(note));
+            return Some(*config);
+        }
+        Ok(Action::Help | Action::Version | Action::PrintConfig { .. }) => {
+            forecast.refuse("with these options, etcd only prints a text: remove that flag");
+        }
+        Err(error) => forecast.refuse(Failure::from(error)),
+    }
+    forecast.warn("the other options and the certificates are not checked until that is corrected");
+    None
+}
+
+/// Returns a configuration with the data of the running etcd, also if the options do not lead there.
+fn choose_data(
+    config: Option<MemberConfig>,
+    launch: &Launch,
+    forecast: &mut Forecast,
+) -> Option<MemberConfig> {
+    let Some(process) = &launch.process else {
+        return config;
+    };
+    let files = &process.files;
+    if let Some(given) = &config {
+        if (given.etcd_files.as_ref()).is_some_and(|files| process.has_data_in(&files.data_dir)) {
+            return config;
+        }
+        forecast.refuse(format!(
+            "etcd runs on {}, which oxetcd would not take over: set data-dir to its path on this host, and let the user of \
+             the service read it",
+            files.data_dir.display()
+        ));
+    }
+    let arguments: [OsString; 5] = [
+        "-config=".into(),
+        "-data-dir".into(),
+        files.data_dir.clone().into(),
+        "-wal-dir".into(),
+        files.wal_dir.clone().into(),
+    ];
+    let Ok(Action::Run { config: found, .. }) = read_action(arguments, &Variables::new()) else {
+        return config;
+    };
+    let mut config = config.unwrap_or_else(|| (*found).clone());
+    config.data_dir.clone_from(&found.data_dir);
+    config.etcd_files.clone_from(&found.etcd_files);
+    Some(config)
+}
+
+/// Opens the TLS of each port by itself, so that one fault hides no other. Returns the connector to the peers.
+fn check_tls(config: &MemberConfig, forecast: &mut Forecast) -> Option<Connector> {
+    if let Err(failure) = token_directory(config) {
+        forecast.refuse(failure);
+    }
+    let (mut client, mut peer) = (config.clone(), config.clone());
+    (client.peer_tls, client.etcd3.peer_tls) = (None, TlsPolicy::default());
+    (peer.client_tls, peer.etcd3.client_tls) = (None, TlsPolicy::default());
+    let [_, connector] = [client, peer].map(|config| {
+        let tls = Tls::open(&config)
+            .map_err(|failure| forecast.refuse(failure))
+            .ok()?;
+        let warnings =
+            Tls::check_files(&config).unwrap_or_else(|failure| vec![failure.to_string()]);
+        warnings.iter().for_each(|warning| forecast.warn(warning));
+        Some(tls.access.pages)
+    });
+    connector
+}
+
+fn check_clients(config: &MemberConfig, clients: &[(PathBuf, Vec<u8>)], forecast: &mut Forecast) {
+    let Some(files) = config
+        .client_tls
+        .as_ref()
+        .filter(|files| files.ca.is_some())
+    else {
+        if !clients.is_empty() {
+            forecast.note("client certificates: not asked for, since there is no trusted-ca-file");
+        }
+        return;
+    };
+    if clients.is_empty() {
+        forecast.warn("clients need certificates, and none was checked: give one of each kind with -client-cert FILE");
+    }
+    for (path, pem) in clients {
+        let subject = format!("client certificate {}", path.display());
+        match roles::check_client(files, &config.etcd3.client_tls, pem) {
+            Ok(()) => forecast.note(format!("{subject}: accepted")),
+            Err(refusal) => forecast.refuse(format!("{subject}: {refusal}")),
+        }
+    }
+}

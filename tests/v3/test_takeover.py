@@ -13,42 +13,10 @@ import pytest
 from fixture.gateway import NoAnswer, decode, encode, get_revision
 from fixture.members import Member
 from fixture.processes import TIMEOUT, run, wait_for
-from fixture.switch import EVERYTHING, hash_files, read_state, remove_ours, wait_until_serving
+from fixture.switch import EVERYTHING, Writers, hash_files, read_state, remove_ours, wait_until_serving
 
 DATA_ERROR, CONFIGURATION_ERROR = 65, 78
 both_versions = pytest.mark.parametrize("version", ["3.4", "3.5"])
-
-
-class Writers(contextlib.AbstractContextManager):
-    """Clients that put keys at any member, give up after a short time, and note what was acknowledged."""
-
-    def __init__(self, cluster, count):
-        self.cluster, self.acknowledged, self.is_ending = cluster, {}, False
-        self.threads = [threading.Thread(target=self.write, args=[number]) for number in range(count)]
-        for thread in self.threads:
-            thread.start()
-
-    def __exit__(self, *_):
-        self.is_ending = True
-        for thread in self.threads:
-            thread.join()
-
-    def write(self, number):
-        for step, member in enumerate(itertools.cycle(self.cluster.members)):
-            if self.is_ending:
-                return
-            key = encode(f"/load/{number}/{step}")
-            response = member.gateway.try_call("kv/put", {"key": key, "value": key}, timeout=0.3)
-            if response:
-                self.acknowledged[key] = get_revision(response)
-
-    def wait_for_more(self, count):
-        wanted = len(self.acknowledged) + count
-        wait_for(lambda: len(self.acknowledged) >= wanted, "writes are acknowledged")
-
-    def check(self, state):
-        revisions = {kv["key"]: int(kv["mod_revision"]) for kv in state["keys"]}
-        assert {key: revisions.get(key) for key in self.acknowledged} == self.acknowledged
 
 
 def add_leased_key(gateway):

@@ -54,10 +54,20 @@ check_stopped() {
 # Debian's default configuration: the switch, a reboot, the way back, a second switch, and the purge of both packages.
 case_debian() {
   local before options listeners ctl=(etcdctl --user root:secret) member=/var/lib/etcd/default/member
+  # shellcheck disable=SC2034 # guide reads it
+  local GUIDE_SETUP='export ETCDCTL_USER=root:secret'
   boot_with_debian
   succeeds 'etcdctl user add root:secret; etcdctl auth enable; echo "# edited" >>/etc/default/etcd'
   options=$(print_files /etc/default/etcd) listeners=$(print_listeners h1)
-  succeeds "$(print_block docs/install.md "Replacing etcd" 1)"
+  guide h1 moving-from-etcd/dry-run >/dev/null
+  # The files count, not the running process, and they are read as the user etcd.
+  is_refused 'cp -p /etc/default/etcd kept; printf "%s\n" ETCD_TLS_MIN_VERSION=SSL ETCD_DATA_DIR=/root >>/etc/default/etcd
+    oxetcd/usr/bin/etcd -dry-run' "obstacle: ETCD_TLS_MIN_VERSION"
+  has_said "obstacle: etcd runs on /var/lib/etcd/default, which oxetcd would not take over"
+  has_said "have changed since etcd started"
+  is member host_run h1 'mv /root/kept /etc/default/etcd; ls /var/lib/etcd/default'
+  guide h1 moving-from-etcd/snapshot >/dev/null
+  succeeds "$(guide_text moving-from-etcd/install)"
   has_said "wrote /etc/etcd/default-api"
   check_serves "${ctl[@]}"
   is "$listeners" print_listeners h1
@@ -65,18 +75,30 @@ case_debian() {
   is h1 host_run h1 "${ctl[*]} member list | cut -d, -f3 | xargs"
   before=$(print_files "$member")
   succeeds "${ctl[*]} put new ours; systemctl start etcd-backup"
+  guide h1 moving-from-etcd/backups >/dev/null
+  guide h1 moving-from-etcd/hook
+  guide h1 moving-from-etcd/hook-run >/dev/null
+  within 30 host_run h1 'journalctl -u etcd-hook@greet -o cat | grep -x hello'
+  succeeds 'systemctl disable --now etcd-hook@greet; rm /etc/etcd/hooks.d/greet.yaml'
   host_reboot h1
   check_serves "${ctl[@]}"
   is ours host_run h1 "${ctl[@]}" get --print-value-only new
   is "$before" print_files "$member"
   is "$options" print_files /etc/default/etcd
 
-  succeeds "$(print_block docs/install.md "Replacing etcd" 2)"
+  succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
+  guide h1 moving-from-etcd/export >/dev/null
+  guide h1 moving-from-etcd/stop
+  guide h1 moving-from-etcd/back >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
   is enabled host_run h1 systemctl is-enabled etcd
   is value print_old_key "${ctl[@]}"
   is "" host_run h1 "${ctl[@]}" get new
+  is_refused './oxetcdctl --endpoints 127.0.0.1:2379 import keys.json' "for import --api v3"
+  guide h1 moving-from-etcd/import >/dev/null
+  is ours host_run h1 "${ctl[@]}" get --print-value-only new
+  is_refused 'oxetcd/usr/bin/etcd -dry-run' "obstacle: etcd has written to $member"
   # The data that was taken over outlives the removal, and is protected.
   is_refused 'dpkg -P etcd-server oxetcd' "apt-get purge oxetcd"
 
@@ -100,7 +122,8 @@ switch_and_return() {
   local before listeners
   succeeds "systemctl daemon-reload; systemctl restart etcd; ${*:2} put old value"
   listeners=$(print_listeners h1)
-  succeeds 'systemctl stop etcd'
+  succeeds 'dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run; systemctl stop etcd; new/usr/bin/etcd -dry-run'
+  has_said "data: ${1%%/member*}, 1 key"
   before=$(print_files "$1" /etc/default/etcd /etc/etcd/etcd.conf)
   succeeds 'apt-get install ./oxetcd_*.deb'
   check_serves "${@:2}"
@@ -215,7 +238,9 @@ case_upstream() {
   process=$(print_property h1 etcd MainPID)
   before=$(print_files "$files")
 
-  succeeds 'echo theirs >/usr/bin/etcdctl'
+  succeeds 'echo theirs >/usr/bin/etcdctl; dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run'
+  has_said "/usr/bin/etcdctl belongs to no package"
+  has_said "which runs /usr/local/bin/etcd"
   is_refused "$install" "would overwrite /usr/bin/etcdctl"
   is_refused 'rpm -i --nodeps ./*.rpm' "would overwrite /usr/bin/etcdctl"
   succeeds 'grep -x theirs /usr/bin/etcdctl; rm /usr/bin/etcdctl'
@@ -254,14 +279,25 @@ case_upstream() {
 
   # The switch of the operator's unit.
   succeeds 'mv etcd.service /etc/systemd/system; systemctl daemon-reload; systemctl start etcd'
-  succeeds "$(print_block docs/install.md "Replacing etcd" 3)"
+  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 3)"
   check_serves /usr/bin/etcdctl
 }
 
-# The .rpm on a host as Fedora's etcd leaves it: its options are in /etc/etcd/etcd.conf.
+# The system extension over Debian's etcd, and back. Then the .rpm on a host as Fedora's etcd leaves it: its options are in /etc/etcd/etcd.conf.
 case_rpm_switch() {
   local before
   boot_with_debian
+  mkdir -p "$(host_disk h1)/var/lib/extensions"
+  unsquashfs -quiet -no-progress -dest "$(host_disk h1)/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
+  succeeds "$(print_block docs/install.md "System extension" 1)"
+  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 1)"
+  check_serves
+  succeeds 'rm /etc/etcd/default-api; /usr/libexec/oxetcd/other-etcd merge; test ! -e /etc/etcd/default-api; systemctl stop etcd'
+  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 2)"
+  is value print_old_key
+  succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd
+    mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora; sed s,default/%p,etcd/etcd.conf, /lib/systemd/system/etcd.service >fedora/unit'
+
   succeeds 'systemctl stop etcd; mv /var/lib/etcd /var/lib/kept; rm /var/lib/dpkg/info/etcd-server.postrm; dpkg -P etcd-server etcd-client
     mv /var/lib/kept /var/lib/etcd; mv /var/lib/etcd/default /var/lib/etcd/default.etcd; mkdir /etc/etcd
     printf "%s\n" ETCD_NAME=h1 "ETCD_DATA_DIR=\"/var/lib/etcd/default.etcd\"" "ETCD_LISTEN_CLIENT_URLS=\"http://localhost:2379\"" \
@@ -272,4 +308,8 @@ case_rpm_switch() {
   check_serves
   succeeds 'rpm -e oxetcd; test -f /var/lib/etcd/default.etcd/oxetcd/member; test ! -e /etc/systemd/system/etcd.service.d'
   is "$before" print_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf
+  succeeds 'cp fedora/etcd* /usr/bin; cp fedora/unit /lib/systemd/system/etcd.service; systemctl daemon-reload
+    systemctl is-enabled etcd; systemctl start etcd; dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run'
+  has_said "data: /var/lib/etcd/default.etcd, 1 key"
+  is value print_old_key
 }

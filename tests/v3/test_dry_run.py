@@ -6,10 +6,8 @@ import socket
 import subprocess
 
 import pytest
-from fixture.gateway import encode
-from fixture.members import Member
 from fixture.processes import TIMEOUT, run, wait_for
-from fixture.switch import Writers, hash_files, wait_until_serving
+from fixture.switch import Writers, hash_files
 
 
 def dry_run(cluster, *words, **options):
@@ -137,7 +135,7 @@ def test_differing_copies_get_a_warning(start_etcd):
     cluster.members[0].gateway.put("/key", "the-original")
     databases = [member.directory / "member/snap/db" for member in cluster.members]
     wait_for(lambda: all(b"the-original" in path.read_bytes() for path in databases), "etcd writes its databases")
-    # This call commits the database.
+    # A defragmentation completes that write.
     for member in cluster.members:
         member.gateway.call("maintenance/defragment")
     cluster.kill()

@@ -197,7 +197,8 @@ fn daemon() -> Command {
              files and reload services, as etcd-hooks(5) describes. It serves etcd's v2 and v3 APIs, and replicates the \
              keys to the other members of its cluster by Raft. A write is acknowledged when a majority of the members has \
              it on disk.\n\nWithout options it runs a single member on loopback. With -peers or -discovery it joins a \
-             cluster.",
+             cluster.\n\nBeside a running etcd 3, etcd -dry-run lists the obstacles to taking its place, and changes nothing; \
+             etcd -dry-run -help has its flags.",
         )
         .after_help(
             "Flags take one dash or two. A flag overrides its variable, and a variable overrides the configuration \

@@ -178,7 +178,7 @@ def test_unusable_data_is_refused_with_a_remedy(start_etcd):
     for path, content, text in [
         (database, bytes(len(stored)), "db: a damaged database"),
         (database, stored[:9000], "db: a damaged database"),
-        (database, stored.replace(b"authRoles", b"authRolez"), "not a database of etcd 3.4 or 3.5"),
+        (database, stored.replace(b"authRoles", b"authRolez"), "not a database of etcd 3.4 to 3.6"),
         (database, None, "db is missing"),
         (log, logged.replace(b"/key-10", b"/key-1O"), ".wal: the record at byte"),
         (log, logged[:middle], "the log lacks entries"),
@@ -228,23 +228,6 @@ def test_v2_keys_keep_their_indexes_unless_their_protection_would_change(start_e
         run("env", "ETCDCTL_API=2", theirs / "etcdctl", "--endpoints", member.url, *words)
     member.stop()
     assert_refused(cluster, member, "the v2 API has authentication", "ETCDCTL_API=2 etcdctl auth disable")
-
-
-def test_watches_list_again_or_miss_nothing(start_etcd):
-    cluster = start_etcd(size=1)
-    (member,) = cluster.members
-    member.gateway.put("/gone", "1")
-    revision = get_revision(member.gateway.call("kv/deleterange", {"key": encode("/gone")}))
-    member.stop()
-    cluster.switch(member)
-
-    def watch(start):
-        with member.gateway.open("watch", {"create_request": {**EVERYTHING, "start_revision": start}}) as stream:
-            assert stream.read()["created"]
-            return stream.read()
-
-    assert watch(revision - 1)["compact_revision"] == str(revision)
-    assert [(event["type"], decode(event["kv"]["key"])) for event in watch(revision)["events"]] == [("DELETE", "/gone")]
 
 
 def test_the_members_are_those_in_the_data(start_etcd):

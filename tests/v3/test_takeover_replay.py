@@ -8,7 +8,7 @@ import pytest
 from fixture.gateway import Gateway, Refused, encode
 from fixture.members import ROOT
 from fixture.processes import wait_for
-from fixture.switch import hash_files, read_state, remove_ours
+from fixture.switch import hash_files, read_history, read_state, remove_ours
 
 
 def send_random_request(member, passwords, choices):
@@ -100,10 +100,10 @@ def test_a_log_of_random_requests_gives_the_state_of_etcd(start_etcd, choices):
         remove_ours(member)
         files = hash_files(member.directory)
         cluster.switch(member)
-        ours = read_state(member.gateway), read_rights(member, passwords)
+        ours = read_state(member.gateway), read_history(member.gateway), read_rights(member, passwords)
         assert hash_files(member.directory) == files
         cluster.go_back(member)
-        assert ours == (read_state(member.gateway), read_rights(member, passwords))
+        assert ours == (read_state(member.gateway), read_history(member.gateway), read_rights(member, passwords))
         member.kill()
     assert ours[0] == live
 

@@ -19,6 +19,7 @@ STORED_ROLES = {
     "later": {},
     "literal": {"write": ["/own/${host}/*", "/wide/${host}*"]},
 }
+HOST_ROLES = {"worker": {"read": ["/web"], "write": ["/web/${host}", "/own/${host}/*"]}}
 JSON = {"Content-Type": "application/json"}
 
 
@@ -156,8 +157,7 @@ def test_the_variable_is_literal_until_version_5(programs, processes):
 
 
 def test_a_host_has_only_its_own_keys(programs, processes):
-    roles = {"worker": {"read": ["/web"], "write": ["/web/${host}", "/own/${host}/*"]}}
-    fleet, member = start(programs, processes, roles)
+    fleet, member = start(programs, processes, HOST_ROLES)
     clients = {name: Client(fleet, name, "worker") for name in ("w1", "w10", "W1", "w1.a-b_c@d")}
     for name, client in clients.items():
         for other in {name, "w1", "w10"}:
@@ -171,15 +171,17 @@ def test_a_host_has_only_its_own_keys(programs, processes):
     with v2, v3:
         put_both(member, "/own/w1/b")
         assert b"/own/w1/b" in v2.read() and b"events" in v3.readline()
-    check_ranges_transactions_and_leases(first, clients["w10"])
     for ambiguous in ["--path /${host}*", "--path /${host}-*", "--key /${host} --prefix", "--key /${host}/ --from-key"]:
         assert "keys of w10" in member.ctl("role", "grant", "worker", "--read", *ambiguous.split(), status=1)
-    check_a_worker(fleet, member)
     change_role(member, "revoke worker --path /web/${host} --write")
     assert first.find_rights("/web/w1") == ("r", "r")
 
 
-def check_ranges_transactions_and_leases(owner, other):
+def test_ranges_transactions_and_leases_of_a_host(programs, processes):
+    fleet, member = start(programs, processes, HOST_ROLES)
+    owner, other = (Client(fleet, name, "worker") for name in ("w1", "w10"))
+    for key in "/web/w1", "/own/w1/a":
+        put_both(member, key)
     put = {"key": encode("/web/w1"), "lease": 7}
     assert owner.may_call("lease/grant", {"ID": 7, "TTL": 900})
     assert not owner.may_call("kv/range", to_range("/own/w1"))
@@ -196,7 +198,8 @@ def check_ranges_transactions_and_leases(owner, other):
         assert shown in owner.request(*call)[1], call
 
 
-def check_a_worker(fleet, member):
+def test_a_worker_has_its_own_keys(programs, processes):
+    fleet, member = start(programs, processes, HOST_ROLES)
     worker = fleet.start_worker("w2", fleet.make_token())
     worker.wait_for_log("enrolled name=")
     put_both(member, "/own/w2/value")

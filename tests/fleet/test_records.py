@@ -4,6 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
 from fixture.fleet import Fleet, Host, connect, request, send
 from fixture.processes import TIMEOUT, wait_for
 
@@ -45,21 +46,37 @@ def drain(stream, path, cause, reason):
     return call(stream, "PUT", path, {"cause": cause, "reason": reason})[0]
 
 
-def test_a_rollout_without_access_control(programs, processes):
-    fleet = Fleet(programs, processes, 1)
-    member = fleet.members[0].start().wait_until_served()
-    worker = Host(fleet, "w1").start("-proxy", "readonly", "-peers", fleet.peers).wait_until_served()
+@pytest.fixture
+def member(programs, processes):
+    """A member without access control."""
+    return Fleet(programs, processes, 1).members[0].start().wait_until_served()
+
+
+@pytest.fixture
+def worker(member):
+    worker = Host(member.fleet, "w1").start("-proxy", "readonly", "-peers", member.fleet.peers).wait_until_served()
     wait_for(lambda: "w1 " in member.ctl("host", "list"), "the worker reports, and so is not silent")
-    assert "no such hook" in member.ctl("rollout", "wait", "/config/app", status=4)
-    check_a_failure_halts_until_resume(member, worker)
-    check_a_dead_host_keeps_its_turn_until_release(member, worker)
-    check_a_caller_cannot_choose_its_host(member, worker)
-    check_a_host_hears_of_its_drains(member, worker)
+    return worker
+
+
+def apply_everywhere(member, worker):
+    index = set_key(member, 8080)
+    for host in worker, member:
+        assert take_step(host, "applied", index) == "accepted"
+
+
+def test_a_backup_has_the_records_of_a_forgotten_host(member, worker):
+    fleet = member.fleet
+    apply_everywhere(member, worker)
+    assert take_step(member, "ask", set_key(member, 8081)) == "accepted"
+    assert drain(member.as_root(), "/v2/hosts/w1/drain", "operator", "new disk") == 200
     member.ctl("snapshot", "save", fleet.folder / "backup")
     saved = list_records(member)
     member.ctl("host", "forget", "w1")
     now = list_records(member)
     assert ([host["name"] for host in now["rollouts"][0]["hosts"]], now["drains"]) == (["n1"], [])
+    # After a restore, a host counts as having a turn until it reports.
+    saved["rollouts"][0]["hosts"][1]["hasTurn"] = True
     assert list_records(restore(fleet, "restored", fleet.folder / "backup")) == saved
 
 
@@ -69,7 +86,8 @@ def restore(fleet, label, backup):
     return host.start().wait_until_served()
 
 
-def check_a_failure_halts_until_resume(member, worker):
+def test_a_failure_halts_until_resume(member, worker):
+    assert "no such hook" in member.ctl("rollout", "wait", "/config/app", status=4)
     index = set_key(member, 90000)
     assert take_step(worker, "ask", index) == "accepted"
     assert take_step(member, "ask", index) == {"wait": {"kind": "busy", "host": "w1"}}
@@ -91,7 +109,8 @@ def check_a_failure_halts_until_resume(member, worker):
     assert set_key(member, 8080) == index + 1, "the records move no index"
 
 
-def check_a_dead_host_keeps_its_turn_until_release(member, worker):
+def test_a_dead_host_keeps_its_turn_until_release(member, worker):
+    apply_everywhere(member, worker)
     index = set_key(member, 8081)
     assert take_step(worker, "ask", index) == "accepted"
     command = [member.fleet.programs / "etcdctl", "-C", f"unix://{member.socket}", "-o", "json", "rollout", "wait"]
@@ -105,7 +124,7 @@ def check_a_dead_host_keeps_its_turn_until_release(member, worker):
     assert take_step(member, "ask", index) == "accepted"
 
 
-def check_a_caller_cannot_choose_its_host(member, worker):
+def test_a_caller_cannot_choose_its_host(member, worker):
     for host in member, worker:
         assert call(host.as_guest(), "GET", "/v2/self", None, {"X-Oxetcd-Host": "w9"})[1]["host"] == host.label
         remote = {"X-Oxetcd-Host": "w9", "X-Forwarded-For": "192.0.2.1"}
@@ -114,7 +133,8 @@ def check_a_caller_cannot_choose_its_host(member, worker):
     assert post_step(worker.as_root(), {"kind": "other"})[0] == 400
 
 
-def check_a_host_hears_of_its_drains(member, worker):
+def test_a_host_hears_of_its_drains(member, worker):
+    apply_everywhere(member, worker)
     revision = call(worker.as_guest(), "GET", "/v2/self?wait=true&after=0")[1]["revision"]
     with worker.as_guest() as stream, send(stream, "GET", f"/v2/self?wait=true&after={revision}") as response:
         assert drain(member.as_root(), "/v2/hosts/w1/drain", "operator", "new disk") == 200

@@ -132,18 +132,17 @@ def test_a_majority_forms_and_a_late_host_joins_after_auth_enable(create_hosts, 
     assert late.gateway.list("/") == {"/a": "1"}
 
 
-def test_runtime_reconfiguration(create_hosts, upstream35):
+@pytest.fixture
+def hosts(create_hosts, upstream35):
+    """Three running members with the key /a."""
     hosts = create_hosts(upstream35)
     hosts.start(*hosts.members)
-    leader, follower = hosts.leader(), hosts.follower()
-    leader.gateway.put("/a", "1")
-    check_unstarted_members(hosts, follower)
-    learner = check_learner(hosts, leader, follower)
-    check_update(hosts, follower, learner)
-    check_removals(hosts)
+    hosts.leader().gateway.put("/a", "1")
+    return hosts
 
 
-def check_unstarted_members(hosts, at):
+def test_a_member_that_has_not_started(hosts):
+    at = hosts.follower()
     own_id = hosts.list(at)[at.peer_url][0]
     first, second, third = map(hosts.to_peer_url, free_ports(3))
     hosts.expect("Peer URLs already exists", at, "add", "x", f"--peer-urls={at.peer_url}")
@@ -164,7 +163,8 @@ def check_unstarted_members(hosts, at):
     assert len(hosts.list(at)) == 3
 
 
-def check_learner(hosts, leader, at):
+def test_a_learner_is_promoted(hosts):
+    leader, at = hosts.leader(), hosts.follower()
     host = hosts.create_host("m3")
     added = hosts.add(at, host, "--learner")
     assert hosts.list(at)[host.peer_url] == [added, "unstarted", "", host.peer_url, "", "true"]
@@ -185,17 +185,27 @@ def check_learner(hosts, leader, at):
     hosts.wait_until_listed(at, host, added)
     wait_for(host.is_serving, "the new voter serves")
     assert f"{int(host.gateway.call('maintenance/status')['header']['member_id']):x}" == added
+    assert host.gateway.list("/") == {"/a": "1", "/b": "2"}
+
+
+def add_voter(hosts, at):
+    host = hosts.create_host("m3")
+    added = hosts.add(at, host)
+    hosts.start(host)
+    hosts.wait_until_listed(at, host, added)
     hosts.members.append(host)
     return host
 
 
-def check_update(hosts, at, host):
+def test_a_member_gets_other_urls(hosts):
     """Its `initial-advertise-peer-urls` stays as it was."""
+    at = hosts.follower()
+    host = add_voter(hosts, at)
     member_id = hosts.list(at)[host.peer_url][0]
     host.peer_url = hosts.to_peer_url(*free_ports(1))
     hosts.expect(f"Member +{member_id} updated", at, "update", member_id, f"--peer-urls={host.peer_url}")
     hosts.wait_until_listed(host, host, member_id)
-    assert host.gateway.list("/") == {"/a": "1", "/b": "2"}
+    assert host.gateway.list("/") == {"/a": "1"}
     host.stop()
     second_url = f"http://localhost:{host.v3_port}"
     host.variables["ADVERTISE_CLIENT_URLS"] = f"{second_url},{host.url}"
@@ -204,7 +214,8 @@ def check_update(hosts, at, host):
     wait_for(lambda: hosts.list(at).get(host.peer_url) == row, "both client URLs are listed")
 
 
-def check_removals(hosts):
+def test_removals_keep_the_quorum(hosts):
+    add_voter(hosts, hosts.leader())
     leader, follower = hosts.leader(), hosts.follower()
     ids = {host: hosts.list(leader)[host.peer_url][0] for host in hosts.members}
     hosts.expect(f"Member +{ids[leader]} removed", follower, "remove", ids[leader])

@@ -295,30 +295,41 @@ def check_root_role(ctl, curl):
     ctl("role", "add", "root")
 
 
-def test_outage(start_cluster, programs, upstream35, processes):
-    def connect(*urls):
-        return Etcdctl(processes, upstream35 / "etcdctl", "--endpoints", ",".join(urls))
+@pytest.fixture
+def connect(upstream35, processes):
+    return lambda url: Etcdctl(processes, upstream35 / "etcdctl", "--endpoints", url)
 
+
+def start_with_proxies(start_cluster):
+    """Return three members, the URL of a worker, and a standby."""
     cluster = start_cluster(election_ms=1000, options=["-cluster-active-size", "3"])
     worker, standby = cluster.start_worker(), Member(cluster, "standby")
     standby.start()
     wait_for(standby.is_serving, "the standby forwards")
+    return cluster, worker, standby
+
+
+def test_proxies_outlast_the_leader(start_cluster, connect):
+    cluster, worker, standby = start_with_proxies(start_cluster)
     ctl = connect(standby.url)
     ctl.start("watch", "watch", "a", "--rev", 1)
     assert ctl("put", "a", "first") == "OK\n"
     ctl.wait_for_output("watch", "first")
-    lease = ctl("lease", "grant", 600).split()[1]
-
-    dead = cluster.leader()
-    dead.kill()
+    cluster.leader().kill()
     wait_for(standby.is_serving, "the standby fails over")
     assert ctl("put", "a", "second") == "OK\n"
     ctl.wait_for_output("watch", "second")
     assert [endpoint["endpoint"] for endpoint in connect(worker).json("endpoint", "health", "--cluster")] == [worker]
     assert all(member["clientURLs"] != [standby.url] for member in ctl.json("member", "list")["members"])
 
+
+def test_probes_and_backups_without_a_quorum(start_cluster, connect, programs, processes):
+    cluster, worker, standby = start_with_proxies(start_cluster)
     survivor = cluster.leader()
-    next(member for member in cluster.members if member not in (dead, survivor)).kill()
+    lease = connect(survivor.url)("lease", "grant", 600).split()[1]
+    for member in cluster.members:
+        if member is not survivor:
+            member.kill()
     # It runs until the end: our command needs a quorum.
     ours = [programs / "etcdctl", "--no-sync", "-C", survivor.client_url, "snapshot", "save"]
     refused = processes.start("refused", *ours, processes.folder / "refused")
@@ -332,7 +343,11 @@ def test_outage(start_cluster, programs, upstream35, processes):
     assert refused.wait(TIMEOUT) != 0
     assert "--local" in processes.read_log("refused")
 
-    survivor.kill()
+
+def test_proxies_without_a_member_are_unhealthy(start_cluster, processes):
+    cluster, worker, standby = start_with_proxies(start_cluster)
+    for member in cluster.members:
+        member.kill()
     for url in (standby.url, worker):
         wait_for(lambda url=url: Curl(processes, url)("/health").status == 503, f"{url} has no leader")
         check_health_service(Curl(processes, url, "--http2-prior-knowledge"), url.rpartition(":")[2])

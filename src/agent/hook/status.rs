@@ -95,6 +95,9 @@ pub(crate) struct Failing {
     pub(crate) tries: u64,
     /// When the first of them failed.
     pub(crate) since: u64,
+    /// Whether the keys or the hook file have failed in a rollout, whose record then has the cause too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_in_rollout: bool,
 }
 
 /// The present state of a hook.
@@ -233,6 +236,7 @@ impl HookStatus {
             cause,
             tries,
             since,
+            is_in_rollout: false,
         });
     }
 

@@ -89,21 +89,11 @@ impl RolloutSurvey {
     /// Returns whether the finding of a halt explains the condition of a hook on this host.
     pub(super) fn explains(&self, name: &str, hook: &HookStatus) -> bool {
         let condition = hook.condition();
-        let failing = hook
-            .failing
-            .as_ref()
-            .filter(|_| condition == Condition::Failing);
-        self.0.iter().any(
-            |ListedRollout {
-                 group, halt, hosts, ..
-             }| {
-                let mut reasons = hosts.iter().filter_map(|host| host.reason.as_deref());
-                let is_affected = matches!(condition, Condition::Halted | Condition::RolledBack)
-                    || failing
-                        .is_some_and(|own| reasons.any(|reason| own.cause.starts_with(reason)));
-                halt.is_some() && group.hook == name && group.label() == hook.key && is_affected
-            },
-        )
+        let is_recorded = hook.failing.as_ref().is_some_and(|own| own.is_in_rollout);
+        let is_affected = matches!(condition, Condition::Halted | Condition::RolledBack)
+            || (condition == Condition::Failing && is_recorded);
+        let mut halted = self.0.iter().filter(|one| one.halt.is_some());
+        is_affected && halted.any(|one| one.group.hook == name && one.group.label() == hook.key)
     }
 }
 

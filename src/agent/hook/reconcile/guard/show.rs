@@ -42,6 +42,7 @@ impl Guard {
                         cause,
                         tries,
                         since,
+                        is_in_rollout: !is_unreachable && self.registration.is_some(),
                     });
                 }
             }

@@ -42,6 +42,7 @@ def test_a_halted_change_is_undone(site, host):
     bad = site.write(FIRST | {"template": "bad"})
     done = site.attempt("-o", "json", "apply", bad, "--wait", "--undo-on-failure", "--timeout", "10m")
     assert done.returncode == 5 and "was undone, which has ended the halt" in done.stderr, done
+    assert "rollout resume" not in done.stderr and "history --show" in done.stderr, done
     printed, undo = json.loads(done.stdout), site.list_changes()[0]
     assert (undo["id"], undo["undoes"], host.read()) == (printed["undo"]["id"], printed["change"]["id"], "good")
     assert "value: good" in site.ctl("export", "--format", "keys", PREFIX)

@@ -85,7 +85,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             None => "this run changed no key; etcdctl history lists the earlier changes".to_owned(),
             // The file may also have keys of a rollout that was halted before.
             Some(id) if flags.undo_on_failure && waited.is_halted_at(&changed) => {
-                undo_halted(session, id, &rollouts, limit, &mut report).await
+                match undo_halted(session, id, &rollouts, limit, &mut report).await {
+                    Ok(()) => {
+                        exit.message = Exit::incomplete(waited.causes.join("\n")).message;
+                        format!("change {id} was undone, which has ended the halt")
+                    }
+                    Err(note) => note,
+                }
             }
             Some(id) => {
                 let reason = match waited.outcome {
@@ -111,37 +117,33 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     report.finish(outcome)
 }
 
-/// Undoes a change, and waits for the hosts. Returns the result as a sentence.
+/// Undoes a change, and waits for the hosts. The error is a sentence.
 async fn undo_halted(
     session: &Session,
     id: u64,
     rollouts: &AwaitedRollouts,
     limit: Option<Duration>,
     report: &mut ChangeReport,
-) -> String {
+) -> Result<(), String> {
     let request = UndoRequest {
         id,
         // If this empties a prefix, the other hosts still run with it empty.
         force: true,
         message: "the rollout halted".to_owned(),
     };
-    let change = match session.client.undo_change(&request).await {
-        Ok(change) => change,
-        Err(error) => {
-            return format!(
-                "the undo of change {id} failed: {}",
-                Exit::from(error).reason()
-            );
-        }
-    };
+    let change = session
+        .client
+        .undo_change(&request)
+        .await
+        .map_err(Exit::from);
+    let change =
+        change.map_err(|exit| format!("the undo of change {id} failed: {}", exit.reason()))?;
     let settle = async {
         report.add_change("undo", &change, Some(id))?;
         let waited = rollouts.wait(session, limit).await?;
         report.add("undoWait", &waited.format_hosts(), waited.to_json())?;
         waited.to_result()
     };
-    match settle.await {
-        Ok(()) => format!("change {id} was undone, which has ended the halt"),
-        Err(exit) => format!("change {id} was undone, but after that: {}", exit.reason()),
-    }
+    let settled = settle.await;
+    settled.map_err(|exit| format!("change {id} was undone, but after that: {}", exit.reason()))
 }

@@ -97,8 +97,19 @@ pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
     ))
 }
 
-/// Returns the lines below the summary of a halt: its time, step and output, the change, and the remedies.
+/// Returns the lines below the summary of a halt: its cause and its remedies.
 pub(crate) async fn detail_halt(
+    session: &Session,
+    rollout: &ListedRollout,
+    halt: &ListedHalt,
+) -> Vec<String> {
+    let mut lines = describe_cause(session, rollout, halt).await;
+    lines.extend(list_remedies(rollout, halt));
+    lines
+}
+
+/// Returns the time, step and output of a halt, and the change that led to it.
+pub(super) async fn describe_cause(
     session: &Session,
     rollout: &ListedRollout,
     halt: &ListedHalt,
@@ -123,6 +134,12 @@ pub(crate) async fn detail_halt(
             change.id
         ));
     }
+    lines.iter().map(|line| to_line(line)).collect()
+}
+
+/// Returns the lines that hold only while a halt lasts.
+pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<String> {
+    let mut lines = Vec::new();
     for host in
         (rollout.hosts.iter()).filter(|host| host.has_never_passed && host.phase == Phase::Waiting)
     {

@@ -38,6 +38,8 @@ pub(crate) struct WaitReport {
     /// Not read after a success.
     silent: SilentHosts,
     failure: Option<String>,
+    /// The start of the failure and the cause of each halt, without what an undo outdates.
+    pub(crate) causes: Vec<String>,
 }
 
 impl WaitReport {
@@ -48,6 +50,7 @@ impl WaitReport {
             targets,
             silent: SilentHosts::default(),
             failure: None,
+            causes: Vec::new(),
         }
     }
 
@@ -66,11 +69,15 @@ impl WaitReport {
         };
         self.silent = SilentHosts::read(session, &self.overview.rollouts).await;
         let mut lines = vec![format!("the rollout is {verdict}")];
+        self.causes.clone_from(&lines);
         for rollout in &self.overview.rollouts {
             if let Some(halt) = &rollout.halt {
+                let (start, indent) = (lines.len(), |line: &String| format!("  {line}"));
                 lines.push(explain::summarize_halt(&rollout.group, halt));
-                let details = explain::detail_halt(session, rollout, halt).await;
-                lines.extend(details.iter().map(|line| format!("  {line}")));
+                let cause = explain::describe_cause(session, rollout, halt).await;
+                lines.extend(cause.iter().map(indent));
+                self.causes.extend_from_slice(&lines[start..]);
+                lines.extend(explain::list_remedies(rollout, halt).iter().map(indent));
             }
             let hosts = rollout.hosts.iter();
             let hosts =

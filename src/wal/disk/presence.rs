@@ -4,8 +4,10 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
 /// The path and the inode of an open file.
 #[derive(Debug)]
@@ -52,8 +54,8 @@ impl Presence {
         let Some(Location { path, inode }) = &*location else {
             return Ok(());
         };
-        let cause = match fs::metadata(path) {
-            Ok(found) if (found.dev(), found.ino()) == *inode => return Ok(()),
+        let cause = match read_inode(path) {
+            Ok(found) if found == *inode => return Ok(()),
             Ok(_) => io::Error::other("not the file that this member writes"),
             Err(error) if is_unreachable(&error) => error,
             // A failing disk is reported by writes and syncs, and a changed permission loses no data.
@@ -78,6 +80,19 @@ impl Presence {
 
     fn lock(&self) -> MutexGuard<'_, Option<Location>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the device and the inode at `path`, without asking for timestamps: from Linux 6.13 on, that makes the next
+/// write update the inode.
+fn read_inode(path: &Path) -> io::Result<(u64, u64)> {
+    match statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
+        Ok(found) => Ok((
+            makedev(found.stx_dev_major, found.stx_dev_minor),
+            found.stx_ino,
+        )),
+        // Old kernels and some sandboxes lack the call.
+        Err(_) => fs::metadata(path).map(|found| (found.dev(), found.ino())),
     }
 }
 

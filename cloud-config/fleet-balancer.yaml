@@ -1,6 +1,6 @@
 #cloud-config
 #
-# The load balancer of the fleet in docs/fleet.md, which also fills in the token. nginx follows the web services that
+# The load balancer of the fleet in docs/guides/fleet.md, which also fills in the token. nginx follows the web services that
 # the workers announce.
 
 # The hook retries until nginx is installed.

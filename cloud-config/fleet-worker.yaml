@@ -1,6 +1,6 @@
 #cloud-config
 #
-# A worker of the fleet in docs/fleet.md, which also fills in the token. It runs an announced web service, which
+# A worker of the fleet in docs/guides/fleet.md, which also fills in the token. It runs an announced web service, which
 # site.yaml configures, and is a candidate for a job that runs on one host at a time.
 
 write_files:

@@ -1,4 +1,4 @@
-# The configuration of the fleet in docs/fleet.md. Keep it in git, and run `etcdctl apply site.yaml`.
+# The configuration of the fleet in docs/guides/fleet.md. Keep it in git, and run `etcdctl apply site.yaml`.
 keys:
   /config/web:
     greeting: hello

@@ -94,11 +94,19 @@ print_names() { get "$1" '/_etcd/machines?sorted=true' | grep -o '"/_etcd/machin
 is_active() { [ "$(host_run "$1" systemctl is-active "$2")" = active ]; }
 
 case_package() {
+  local block
   boot_new h1
-  install h1
+  cp "$SYSTEM_DEB" "$(host_disk h1)/root/oxetcd_new.deb"
+  guide h1 one-host/install >/dev/null
   within 20 is_active h1 etcd
-  host_run h1 etcdctl set /message hello
-  is hello host_run h1 etcdctl get /message
+  within 10 guide h1 one-host/status
+  for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/preview one-host/start-hooks one-host/doctor; do
+    guide h1 "$block" >/dev/null
+  done
+  within 20 guide h1 one-host/rendered
+  # A cloud-config below must start the hooks by itself.
+  host_run h1 'systemctl disable --now --quiet etcd-hooks && rm /etc/etcd/hooks.d/motd.yaml'
+  host_run h1 test -f /usr/share/doc/oxetcd/docs/guides/one-host.md
   is etcd host_run h1 stat -c %U /var/lib/etcd
   host_run h1 'curl -s http://127.0.0.1:4001/v2/keys/_etcd/machines | grep -q "\"/_etcd/machines/$(cat /proc/sys/kernel/hostname)\""'
 
@@ -115,7 +123,7 @@ case_package() {
   host_run h1 'systemd-analyze security etcd.service' | awk '/Overall exposure/ { exit !($(NF-2) < 2.0) }'
 
   # A reload reads the options.
-  host_run h1 'echo "verbose = true" >/etc/etcd/etcd.conf && systemctl reload etcd'
+  guide h1 one-host/option >/dev/null
   within 5 host_run h1 'journalctl -u etcd -o cat | grep -q "configuration reloaded"'
   # It stops in time and has its data after a reboot.
   local begun
@@ -486,8 +494,7 @@ index_package() {
 upgrade() {
   cp -r "$2" "$(host_disk "$1")/root/repository"
   host_run "$1" 'rm -f /etc/apt/sources.list && echo "deb [trusted=yes] file:/root/repository ./" >/etc/apt/sources.list.d/next.list'
-  host_run "$1" 'apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get upgrade -y -q' >"$HOSTS_STATE/$1/apt" 2>&1 ||
-    { cat "$HOSTS_STATE/$1/apt" >&2; fail "$1 was not upgraded"; }
+  guide "$1" upgrading/repository >"$HOSTS_STATE/$1/apt"
 }
 
 # boot_with_token HOST TOKEN: boot a new disk with the package and a cloud-config.
@@ -606,13 +613,17 @@ case_life() {
   ) &
   writer=$!
   trap "kill $writer 2>/dev/null || true" EXIT
-  build_later_version 99.0-1 >/dev/null
+  repack 99.0-1 "$work/oxetcd_99.deb"
+  guide h1 upgrading/prepare >/dev/null
   for number in 1 2 3; do
-    upgrade "h$number" "$work/later/repository"
+    cp "$work/oxetcd_99.deb" "$(host_disk "h$number")/root"
+    guide "h$number" upgrading/try >/dev/null
+    guide "h$number" upgrading/install >/dev/null
     is 99.0-1 host_run "h$number" dpkg-query -W -f '${Version}' oxetcd
     within 30 is_active "h$number" etcd
     within 30 is_active "h$number" etcd-hooks
     within 30 has_voters "h$number" 3
+    within 30 guide "h$number" upgrading/health
   done
   touch "$work/stop"
   wait "$writer"

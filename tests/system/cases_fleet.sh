@@ -1,4 +1,4 @@
-# Cases of tests/system/run: the example of docs/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
+# Cases of tests/system/run: the example of docs/guides/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
 #
 # shellcheck shell=bash
 
@@ -18,16 +18,15 @@ fleet_job_runs_on() { [ "$(fleet_job_host)" = "$1" ] && host_run "$1" pgrep -fx 
 
 # fleet_make_disks COMMANDS NAME...: create the six disks, with the user-data of these names that the commands make.
 fleet_make_disks() {
-  local number=0 role file work
+  local number=0 role work
   HOSTS_BASE=$(hosts_cloud_base)
   export HOSTS_BASE
   for role in 1 2 3 4 5 6; do install_on_disk "h$role"; done
-  work=$(host_disk h1)/root
-  for file in cloud-config/fleet-*.yaml; do
-    sed "s/10\.0\.0\./$HOSTS_NET.1/g
-      s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$file" >"$work/${file##*/}"
-  done
-  chroot "$(host_disk h1)" sh -ec "cd /root; $1" >/dev/null
+  work=$(host_disk h1)/root/fleet
+  HOME=/root chroot "$(host_disk h1)" sh -ec "$(guide_text fleet/copy)"
+  sed -i "s/10\.0\.0\./$HOSTS_NET.1/g
+    s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/fleet-*.yaml
+  chroot "$(host_disk h1)" sh -ec "cd /root/fleet; $1" >/dev/null
   mkdir "$(fleet_shared)"
   for role in "${@:2}"; do
     number=$((number + 1))
@@ -37,15 +36,9 @@ fleet_make_disks() {
   done
 }
 
-# fleet_configure: set the password and apply site.yaml, upon which the workers start their web service.
-fleet_configure() {
-  cp cloud-config/{site.yaml,web.env.j2} "$(host_disk h1)/root"
-  host_run h1 "set -e; cd /root; $(print_block docs/fleet.md "Boot the hosts" 1)" >/dev/null
-}
-
-# fleet_check_rights: check the commands on the load balancer, and what guests and the load balancer may not do.
+# fleet_check_rights: check that the load balancer may only read, and a guest nothing.
 fleet_check_rights() {
-  host_run h6 "set -e; $(print_block docs/fleet.md "Boot the hosts" 2)" >/dev/null
+  host_run h6 'etcdctl ls /services/web && etcdctl hook status && curl -fsS http://127.0.0.1/' >/dev/null
   is 401 host_run h4 curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:4001/v2/keys/services/web
   if host_run h6 etcdctl set /services/web/x 127.0.0.1:1 2>/dev/null; then fail "the load balancer may write"; fi
 }
@@ -55,7 +48,7 @@ case_fleet_pki() {
   fleet_make_disks "$(print_block docs/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
   for host in h1 h2 h3; do host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
-  host_run h1 "set -e; cd /root; $(print_block docs/fleet.md "With your own PKI" 2)" >/dev/null
+  host_run h1 "set -e; cd /root/fleet; $(print_block docs/fleet.md "With your own PKI" 2)" >/dev/null
   for host in h4 h6; do host_start "$host"; done
   within 120 fleet_serves h4
   within 30 fleet_job_runs_on h4

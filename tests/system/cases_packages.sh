@@ -101,6 +101,19 @@ case_upgrade() {
   is 4 host_run h1 "for name in etcd etcdctl etcd-cloudinit etcd-discovery; do \$name --help; done | grep -cF '(oxetcd $version)'"
   is "etcd version 0.4.6" host_run h1 etcd --version
 
+  says "$(guide h1 upgrading/versions)" "^h1 .* $version"
+
+  # Back, and forward for good.
+  command install -D "$old" "$(host_disk h1)/root/previous/oxetcd_old.deb"
+  guide h1 upgrading/back >/dev/null
+  is "$previous" print_version h1
+  within 20 is_active h1 etcd
+  is v2 host_run h1 etcdctl get /kept
+  host_run h1 apt-get upgrade -y -q >/dev/null 2>&1
+  is "$version-1" print_version h1
+  within 20 is_active h1 etcd
+  guide h1 upgrading/raise >/dev/null
+
   is ETCD_SNAPSHOT_COUNT=12345 host_run h1 tail -n 1 /etc/default/etcd
   host_run h1 'test -f /etc/etcd/etcd.conf && dpkg -P oxetcd && test ! -e /etc/default/etcd && test ! -e /etc/etcd' >/dev/null
 }

@@ -1,4 +1,4 @@
-# Cases of tests/system/run: drains and reboots in the fleet of docs/fleet.md. h1 to h3 are members, h4 and h5 workers.
+# Cases of tests/system/run: drains and reboots in the fleet of docs/guides/fleet.md. h1 to h3 are members, h4 and h5 workers.
 #
 # shellcheck shell=bash
 
@@ -60,12 +60,12 @@ case_reboot() {
   local host first boots hosts=(h1 h2 h3 h4 h5)
   # Without the window and the automatic reboots of the example.
   fleet_make_disks "sed -i '/locksmith:/d; /etcd-reboot.path/,+1d' fleet-*.yaml
-    $(print_block docs/fleet.md "Make the user-data" 1)
-    $(print_block docs/fleet.md "Make the user-data" 2)" member member member worker worker
+    $(guide_text fleet/secret)
+    $(guide_text fleet/user-data)" member member member worker worker
   boots=$(fleet_shared)/boots
   for host in "${hosts[@]}"; do reboot_add_witness "$host" && host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
-  fleet_configure
+  guide h1 fleet/configure >/dev/null
   within 120 reboot_announces h4 h5
   host_run h1 etcdctl rollout wait /config/web --timeout 120s >/dev/null
   host_run h1 etcdctl host add witness --role root --dir /shared/client >/dev/null
@@ -78,7 +78,7 @@ case_reboot() {
   host_run h1 etcdctl rollout release h4 >/dev/null
 
   # All at once; h5 as after an update.
-  host_run h1 etcdctl reboot --max 0 >/dev/null
+  guide h1 maintenance/pause >/dev/null
   : >"$boots"
   touch "$(fleet_shared)/stuck"
   is disabled host_run h5 'systemctl is-enabled etcd-reboot.path || true'
@@ -89,7 +89,7 @@ case_reboot() {
   within 30 reboot_says h1 by-hand "waiting for"
   reboot_update h5 etcd etcd-reboot etcd-announce@web job
   reboot_update h1 etcd by-hand
-  host_run h1 etcdctl reboot --max 1 >/dev/null
+  guide h1 maintenance/allow >/dev/null
 
   # The first one loses its power on the way down.
   within 60 grep -q '^quorum ' "$boots"

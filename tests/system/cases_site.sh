@@ -1,5 +1,5 @@
-# The case `site` of tests/system/run: it boots the example of docs/fleet.md, for the scenarios of cases_site_*.sh.
-# h1 to h3 are members, and h4 and h5 backends. h6 is the load balancer, and has the checkout and the certificate of CI.
+# The case `site` of tests/system/run: it boots the example of docs/guides/, for the scenarios of cases_site_*.sh.
+# h1 to h3 are members, and h4 and h5 backends. h6 is the load balancer, and stands in for the laptop and for CI.
 #
 # shellcheck shell=bash
 
@@ -53,9 +53,28 @@ site_page() { host_run h6 curl -fsS -m 10 http://127.0.0.1/ | cut -d ' ' -f 2-; 
 # site_serves PATTERN HOST...: whether nginx gets such a page from exactly these backends.
 site_serves() { fleet_serves "${@:2}" && [ "$(host_run h6 curl -s -m 3 'http://127.0.0.1/?[1-4]' | grep -c "$1$")" = 4 ]; }
 
-# site_ci COMMANDS: run them in the checkout, with the certificate of CI.
-site_ci() { host_run h6 "set -e; cd /root/site; $(print_block docs/fleet.md "Change the configuration" 1)"$'\n'"$1"; }
-site_edit() { sed -i "$2" "$(host_disk h6)/root/site/$1"; }
+# site_make_laptop: move the directory of the user-data to h6, and let it log in to the other hosts.
+site_make_laptop() {
+  local host home
+  home=$(host_disk h6)/root
+  mv "$(host_disk h1)/root/fleet" "$home"
+  chroot "$(host_disk h6)" sh -c 'mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N "" -f /root/.ssh/id_ed25519'
+  # The default key exchange takes ten times the CPU.
+  printf '%s\n' 'StrictHostKeyChecking accept-new' 'LogLevel ERROR' 'KexAlgorithms curve25519-sha256' >"$home/.ssh/config"
+  for host in h1 h2 h3 h4 h5; do
+    command install -D -m 600 "$home/.ssh/id_ed25519.pub" "$(host_disk "$host")/root/.ssh/authorized_keys"
+  done
+  { guide_text fleet/variables; echo 'cd ~/fleet/site'; } >"$home/alice.env"
+  sed s/alice/ci/g "$home/alice.env" >"$home/ci.env"
+}
+
+# site_guide CLIENT PAGE/NAME [OLD=NEW]...: run a block of a guide in the checkout, with the certificate of alice or ci.
+site_guide() { GUIDE_SETUP=". ~/$1.env" guide h6 "${@:2}"; }
+
+# site_as CLIENT COMMANDS: the same for other commands.
+site_as() { host_run h6 bash -ec ". ~/$1.env; $2"; }
+site_ci() { site_as ci "$1"; }
+site_edit() { sed -i "$2" "$(host_disk h6)/root/fleet/site/$1"; }
 site_greet() { site_edit site.yaml "s/greeting: .*/greeting: $1/"; }
 site_apply() { site_ci "etcdctl apply site.yaml --wait --timeout 240s $*"; }
 
@@ -123,10 +142,13 @@ site_poll() {
 # The workers boot before the members, and all of them before there are keys.
 case_site() {
   local host poller polls=$HOSTS_STATE/h1/polls commands
-  commands=$(print_block docs/fleet.md "Make the user-data" 1)
+  commands=$(guide_text fleet/secret)
   is 3 grep -c . <<<"$commands"
-  commands+=$'\n'$(print_block docs/fleet.md "Make the user-data" 2)
+  commands+=$'\n'$(guide_text fleet/user-data)
   fleet_make_disks "$commands" member member member worker worker balancer
+  site_make_laptop
+  # As Debian's package leaves it.
+  systemctl --root "$(host_disk h6)" enable --quiet nginx 2>/dev/null
   command install -m 666 /dev/null "$(site_log)"
   for host in h4 h5; do site_slow_down "$host"; done
   # A retry at the other backend would hide a failed request.
@@ -144,10 +166,11 @@ case_site() {
   done
   kill "$poller"
   within 60 site_has_hooks "" 2
-  fleet_configure
-  mkdir "$(host_disk h6)/root/site"
-  cp "$(host_disk h1)"/root/{site.yaml,web.env.j2} "$(host_disk h6)/root/site"
-  cp -r "$(host_disk h1)/root/ci" "$(host_disk h6)/root"
+  within 60 guide h6 fleet/hosts
+  guide h6 fleet/laptop >/dev/null
+  site_guide alice fleet/configure >/dev/null
+  site_guide alice changing-configuration/ci >/dev/null
   within 120 site_serves "says hello" h4 h5
   site_apply -m Unchanged >/dev/null
+  within 60 site_guide alice fleet/check
 }

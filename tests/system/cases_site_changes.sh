@@ -6,11 +6,11 @@
 scenario_site_apply() {
   local before said=$HOSTS_STATE/h6/said applying new=new$RANDOM
   before=$(site_page)
-  site_greet "$new"
-  site_edit web.env.j2 's/says/says again/'
+  local greetings=("hello=${before##* }" "welcome=$new")
+  site_guide ci changing-configuration/value "${greetings[@]}" >/dev/null
   site_start_load
   site_hold
-  site_ci "$(print_block docs/fleet.md "Change the configuration" 2)" >"$said" &
+  site_guide ci changing-configuration/apply "${greetings[@]}" >"$said" &
   applying=$!
   within 60 site_has_events down 1
   within 10 site_has_hooks "waiting for its turn" 1
@@ -23,6 +23,14 @@ scenario_site_apply() {
   is 1 site_count_down
   is 2 bash -c "cut -d ' ' -f 4- '$(site_requests)' | sort -u | wc -l"
   is "" site_ci 'etcdctl diff site.yaml'
+}
+
+# A greeting for one host changes the files of no other.
+scenario_site_canary() {
+  site_guide alice changing-configuration/canary >/dev/null
+  cp -r "$(host_disk h4)/root/site" "$(host_disk h5)/root"
+  says "$(print_failure 6 host_run h5 etcdctl diff /root/site/site.yaml --render)" 'web.env would not change'
+  site_edit site.yaml /howdy/d
 }
 
 # site_add_second_hook: give both backends another hook that restarts the web service, and wait for its first run.
@@ -75,11 +83,11 @@ scenario_site_two_hooks() {
 # The service may stop as soon as `host drain` has returned. SIGKILL gives the announcer no time to make up for an early return.
 scenario_site_drain() {
   site_start_load
-  host_run h1 etcdctl host drain h4 --reason 'new disk' >/dev/null
+  site_guide alice maintenance/drain >/dev/null
   host_run h4 systemctl kill -s KILL web
   fleet_serves h5 || fail "nginx still has the drained backend"
   within 30 site_has_events down 1
-  host_run h1 etcdctl host resume h4 >/dev/null
+  site_guide alice maintenance/resume >/dev/null
   site_check_no_outage ""
 }
 
@@ -105,18 +113,23 @@ site_has_rebooted() { host_run "$1" test ! -e /run/before-reboot; }
 scenario_site_reboot() {
   local host applying new=new$RANDOM hosts=(h4 h5 h1 h2 h3)
   site_greet "$new"
+  for host in "${hosts[@]}" h6; do host_run "$host" touch /run/before-reboot; done
   site_start_load
   site_apply >/dev/null &
   applying=$!
   within 60 site_has_events down 1
-  for host in "${hosts[@]}"; do
-    host_run "$host" 'touch /run/before-reboot; systemd-run --quiet --no-block -u etcd-by-hand etcdctl reboot'
-  done
+  site_guide alice maintenance/reboot >/dev/null
   wait "$applying"
   for host in "${hosts[@]}"; do within 240 site_has_rebooted "$host"; done
   within 120 host_run h1 "etcdctl reboot --status | grep -x 'Available: 1'"
+  within 30 site_guide alice maintenance/rebooted
   site_check_no_outage "$new"
   is 1 site_count_down
+  # The reboot may end the command before it has returned.
+  guide h6 maintenance/balancer >/dev/null 2>&1 || true
+  within 120 site_has_rebooted h6
+  within 60 is_active h6 etcd-hooks
+  within 60 site_serves "$new" h4 h5
 }
 
 # site_print_files HOST...: print what changes whenever the files of these backends are written.
@@ -144,12 +157,11 @@ site_has_alert() { curl -s --noproxy '*' "http://$HOSTS_NET.1:9090/api/v1/alerts
 
 # The service cannot listen at this address. The commands, the console and an alert tell of the halt.
 scenario_site_bad_value() {
-  local before failed said
+  local before failed said id
   before=$(site_page)
   site_start_prometheus
   site_start_load
-  host_run h1 etcdctl set /config/web/listen "$(host_address h1)" >/dev/null
-  said=$(print_failure 5 host_run h2 etcdctl rollout wait /config/web --timeout 120s)
+  said=$(site_guide alice changing-configuration/bad-value)
   says "$said" 'curl: \(7\)'
   within 60 site_has_hooks "rolled back" 1
   within 60 site_has_hooks halted 1
@@ -159,7 +171,9 @@ scenario_site_bad_value() {
   site_browse h1 rollouts '#hosts-table' "Halted by $failed" "$failed"$'\n'"rolled back" "0 of 2 hosts"
   within 60 site_has_alert EtcdHostFailing hook
   is $'LISTEN=0.0.0.0\nLISTEN=0.0.0.0' grep -h LISTEN "$HOSTS_STATE"/h[45]/root/etc/web.env
-  site_apply >/dev/null
+  id=$(sed -n 's/.*history --show //p' <<<"$said")
+  site_guide alice changing-configuration/undo "15=$id" >/dev/null
+  is "" site_ci 'etcdctl diff site.yaml'
   site_check_one_failed "$said" "$before"
   site_check_requests
 }
@@ -180,10 +194,8 @@ scenario_site_late_death() {
 scenario_site_bad_template() {
   local before said bad undo message="Rename $RANDOM"
   before=$(site_page)
-  site_edit web.env.j2 s/PAGE=/PAEG=/
   site_start_load
-  said=$(print_failure 5 site_apply "-m '$message' --undo-on-failure")
-  site_edit web.env.j2 s/PAEG=/PAGE=/
+  said=$(site_guide ci changing-configuration/bad-template "Rename a variable=$message")
   is "" site_ci 'etcdctl diff site.yaml'
   read -r bad undo < <(sed -n 's/^change \([0-9]*\):.*/\1/p' <<<"$said" | xargs)
   says "$(host_run h3 etcdctl history /config/web)" "^$bad .* ci .*web.env .*$message" "^$undo .* ci .*web.env .*$bad"

@@ -13,7 +13,7 @@ scenario_site_rights() {
   local denied
   grep -E '^(2..|404) ' "$HOSTS_STATE/h1/polls" && fail "an anonymous client was served"
   host_run h1 etcdctl get /open 2>/dev/null && fail "an anonymous client has written"
-  is "ci ci h4 worker h5 worker h6 balancer" host_run h1 "etcdctl host list --enrolled | awk 'NR > 1 { print \$1, \$2 }' | xargs"
+  is "alice root ci ci h4 worker h5 worker h6 balancer" host_run h1 "etcdctl host list --enrolled | awk 'NR > 1 { print \$1, \$2 }' | xargs"
   fleet_check_rights
   print_failure 4 host_run h5 etcdctl set /services/web/h4 127.0.0.1:1 >/dev/null
   print_failure 4 host_run h6 etcdctl get /secrets/web/password >/dev/null
@@ -26,8 +26,35 @@ scenario_site_rights() {
   site_check_hidden h4 /etc/web.password
 }
 
+# The key of a lost laptop stays refused when a new laptop has its name.
+scenario_site_lost_laptop() {
+  host_run h6 'cd; cp -rT fleet/alice fleet/thief; sed s/alice/thief/g alice.env >thief.env'
+  site_as thief 'etcdctl get /secrets/web/password' >/dev/null
+  guide h1 fleet/revoke >/dev/null
+  guide h6 fleet/laptop >/dev/null
+  site_as alice 'etcdctl get /secrets/web/password' >/dev/null
+  says "$(print_failure 2 site_as thief 'etcdctl get /secrets/web/password')" 'access is refused'
+}
+
+scenario_site_own_service() {
+  local block
+  for block in services-and-jobs/list services-and-jobs/grant; do site_guide alice "$block" >/dev/null; done
+  for block in services-and-jobs/unit services-and-jobs/announce services-and-jobs/lock; do guide h4 "$block" >/dev/null; done
+  within 60 host_run h6 etcdctl get /services/api/h4
+  within 30 guide h4 services-and-jobs/announced
+  is "$(host_address h4):8081" host_run h6 etcdctl get /services/api/h4
+  guide h4 services-and-jobs/remove >/dev/null
+  is "" host_run h4 etcdctl ls /services/api
+}
+
 scenario_site_maintenance() {
-  local host
+  local host id lock=/coreos.com/updateengine/rebootlock
+  # The lock as a host leaves it that does not come back.
+  id=$(host_run h4 cat /etc/machine-id)
+  host_run h4 etcdctl set "$lock/hosts/$id" '{"name":"h4","worker":true}' >/dev/null
+  host_run h4 etcdctl set "$lock/semaphore" "{\"semaphore\":0,\"max\":1,\"holders\":[\"$id\"]}" >/dev/null
+  site_guide alice maintenance/release >/dev/null
+  within 10 reboot_is_free
   is_active h1 etcd-backup.timer
   for host in h1 h4; do
     is_active "$host" etcd-reboot.path
@@ -63,10 +90,12 @@ scenario_site_crashed_leader() {
   sleep 12
   fleet_serves h4 h5 || fail "a backend was lost with the leader"
   fleet_job_runs_on "$first" || fail "the job was lost with the leader"
-  host_run "$first" systemctl stop web job
+  within 30 guide "$second" services-and-jobs/waiting "h4=$first"
+  guide "$first" services-and-jobs/stop "h5=$second" >/dev/null
+  guide "$first" services-and-jobs/move
   within 40 fleet_serves "$second"
   within 40 fleet_job_runs_on "$second"
-  host_run "$first" systemctl start web job
+  guide "$first" services-and-jobs/start
   host_heal "$leader"
   host_start "$leader"
   within 120 has_voters "$leader" 3
@@ -76,18 +105,23 @@ scenario_site_crashed_leader() {
 
 site_empty_members() {
   local host
-  for host in h1 h2 h3; do host_run "$host" "set -e; $(print_block docs/backup.md "Restore a cluster" 1)"; done
+  for host in h1 h2 h3; do guide "$host" backup/empty; done
 }
 
 # All members are replaced by empty ones. A backend is rebooted, and the load balancer restarts its etcd.
 scenario_site_disaster() {
-  local host files page
+  local host files page backup
   site_remove_second_hook
   files=$(site_print_files h4 h5)
   page=$(site_page)
-  host_run h1 systemctl start etcd-backup
-  # Otherwise its backup of the empty cluster could be the newest.
-  host_run h1 systemctl stop etcd-backup.timer
+  host_run h1 etcdctl set /secrets/other/password kept >/dev/null
+  guide h6 backup/save
+  backup=etcd-20260131T040000Z.snap=$(host_run h6 'ls ~/fleet/etcd-backup | tail -n 1')
+  site_guide alice backup/status "$backup" >/dev/null
+  host_run h1 'etcdctl rm --recursive /secrets/other && rm /var/lib/etcd-backup/*.snap'
+  site_guide alice backup/import "$backup" /secrets/web=/secrets/other >/dev/null
+  is kept site_as alice 'etcdctl get /secrets/other/password'
+
   site_empty_members
   for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
   host_run h6 systemctl restart --no-block etcd
@@ -101,17 +135,19 @@ scenario_site_disaster() {
   within 60 site_serves "$page" h4 h5
 
   site_empty_members
-  host_run h1 "set -e; $(print_block docs/backup.md "Restore a cluster" 2)" >/dev/null
-  for host in h2 h3 h1; do host_run "$host" systemctl start etcd etcd-backup.timer; done
+  guide h6 backup/upload "$backup"
+  guide h1 backup/restore >/dev/null
+  guide h6 backup/join
   within 120 site_has_hooks "up to date" 2
   within 60 site_serves "$page" h4 h5
+  within 60 site_guide alice backup/check
   is "$files" site_print_files h4 h5
   says "$(host_run h2 etcdctl history /config/web)" 'First configuration'
 }
 
 # The secret is replaced on all members, by reloads. Their user-data keeps the old one, so no later scenario may boot or empty a member.
 scenario_site_new_secret() {
-  local file=/etc/credstore/etcd.peer-secret old new secrets host
+  local file=/etc/credstore/etcd.peer-secret old new secrets host client
   old=$(host_run h1 cat "$file")
   new=$(host_run h1 etcdctl secret new)
   site_start_load
@@ -119,10 +155,12 @@ scenario_site_new_secret() {
     for host in h1 h2 h3; do
       tr ' ' '\n' <<<"$secrets" | host_run "$host" "cat >$file; systemctl reload etcd"
     done
-    host_run h1 etcdctl host add ci --dir /root/ci >/dev/null
-    cp -r "$(host_disk h1)/root/ci" "$(host_disk h6)/root"
-    site_ci 'etcdctl diff site.yaml'
-    within 60 host_run h1 "etcdctl doctor | grep -qF 'enrolled hosts (4) have every CA ($(wc -w <<<"$secrets"))'"
+    for client in alice ci; do
+      host_run h1 etcdctl host add "$client" --dir "/root/$client" >/dev/null
+      cp -r "$(host_disk h1)/root/$client" "$(host_disk h6)/root/fleet"
+      site_as "$client" 'etcdctl diff site.yaml'
+    done
+    within 60 host_run h1 "etcdctl doctor | grep -qF 'enrolled hosts (5) have every CA ($(wc -w <<<"$secrets"))'"
   done
   site_check_no_outage ""
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::cluster::ClusterVersion;
 
 fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|&name| name.to_owned()).collect()
@@ -285,5 +286,17 @@ fn a_role_with_the_host_variable_equals_one_with_the_name() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn any_name_is_valid_from_version_5() {
+    for change in [create_user("a/b", &[]), create_user("a", &["team:ro"])] {
+        let mut rules = Rules::default();
+        assert!(matches!(
+            rules.apply_at(ClusterVersion::V4, &change),
+            Err(Refusal::InvalidName(_))
+        ));
+        assert_eq!(rules.apply_at(ClusterVersion::V5, &change), Ok(true));
     }
 }

@@ -19,6 +19,8 @@ LEASE = "7fffffffffffff01"
 # Times and indices, which differ between two runs; after writes also revisions and new ids.
 TIMES = r"[\d.]+[µm]?s\b|(?<=ndex\":)\d+|(?<=ndex\" : )\d+"
 CHANGES = TIMES + r"|(?<=evision\":)\d+|(?<=evision\" : )\d+|(?<=Revision: )\d+|(?<=lease )\w{16}"
+# The fields that etcd 3.5's program does not print.
+FIELDS_OF_36 = r',"(storageVersion|dbSizeQuota|downgradeInfo|hash_revision)":("[^"]*"|-?\d+|\{\})'
 
 READS = """
 get c/a
@@ -201,11 +203,12 @@ class Pair:
         theirs, ours = ([self.run(one, line, **variables) for line in lines] for one in (self.theirs, self.ours))
 
         def show(done):
-            text = re.sub(mask, "N", done.stdout)
+            printed = re.sub(FIELDS_OF_36, "", done.stdout)
+            text = re.sub(mask, "N", printed)
             if text.startswith("NAME:\n"):
                 return done.returncode, ""  # After an invalid flag, etcd's program prints its help.
             # The width of a masked cell varies too.
-            return done.returncode, re.sub(r"([- ])\1+", r"\1", text) if text != done.stdout else text
+            return done.returncode, re.sub(r"([- ])\1+", r"\1", text) if text != printed else text
 
         def refusal(done):
             return re.findall(r"^Error: .*etcdserver: .*", done.stderr, re.MULTILINE)

@@ -50,3 +50,49 @@ def test_metrics_are_those_of_etcd(start_cluster, upstream35, processes):
     assert received == etcd_received > len(VALUE)
     # The ids in the four headers are random, and so is their length.
     assert abs(sent - etcd_sent) <= 32 and sent > 2 * len(VALUE)
+
+
+def count_calls(member, etcdctl):
+    """Return by how much some calls raise the counters."""
+    command = [etcdctl, "--endpoints", member.url]
+    before = scrape(member)
+    lease = run(*command, "lease", "grant", "600").split()[1]
+    for line in ["put a 1", f"put b 2 --lease {lease}", "get a", "del a", "endpoint hashkv", "defrag"]:
+        run(*command, *line.split())
+    run(*command, "txn", stdin="\nput c 1\nput d 1\nget c\n\n\n")
+    run(*command, "lease", "revoke", lease)
+    ranges = scrape(member)["etcd_mvcc_range_total"] - before["etcd_mvcc_range_total"]
+    run("curl", "-sf", f"{member.url}/health", f"{member.url}/readyz/data_corruption")
+    after = scrape(member)
+    names = [
+        "etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_mvcc_txn_total", "etcd_mvcc_hash_rev_duration_seconds_count",
+        "etcd_server_health_success", "etcd_server_health_failures", "etcd_disk_defrag_inflight",
+        "etcd_disk_backend_defrag_duration_seconds_count", f"grpc_server_msg_received_total{PUT}",
+        'etcd_server_healthchecks_total{name="data_corruption",status="success",type="readyz"}',
+        'etcd_server_apply_duration_seconds_count{op="Put",success="true",version="v3"}',
+        'etcd_server_client_requests_total{client_api_version="3.5",type="unary"}',
+    ]
+    return {"ranges": ranges} | {name: after[name] - before.get(name, 0) for name in names}
+
+
+def test_counters_rise_as_in_etcd(start_cluster, upstream35, processes):
+    ours = count_calls(start_cluster(size=1).members[0], upstream35 / "etcdctl")
+    with UpstreamCluster(upstream35 / "etcd", processes, size=1, election_ms=500) as etcd:
+        assert ours == count_calls(etcd.members[0], upstream35 / "etcdctl")
+
+
+def test_a_paused_leader_and_a_lost_peer_are_counted(start_cluster):
+    cluster = start_cluster(size=2)
+    leader, follower = cluster.leader(), cluster.follower()
+
+    def total(name, member=leader):
+        return sum(value for series, value in scrape(member).items() if series.split("{")[0] == name)
+
+    wait_for(lambda: total("etcd_network_active_peers") == total("etcd_network_known_peers") - 1 == 1, "the link is counted")
+    wait_for(lambda: total("etcd_network_snapshot_send_success") == total("etcd_network_snapshot_receive_success", follower) > 0,
+             "the snapshot of the new member is counted")
+    late = total("etcd_server_heartbeat_send_failures_total")
+    leader.pause(0.5)
+    wait_for(lambda: total("etcd_server_heartbeat_send_failures_total") > late, "the late heartbeat is counted")
+    follower.kill()
+    wait_for(lambda: total("etcd_network_disconnected_peers_total") > total("etcd_network_active_peers") == 0, "the link has ended")

@@ -150,6 +150,12 @@ fn to_action(
             port.take_if(|files| credentials::has_unseen(files));
         }
         credentials::skip_unseen(&mut config.managed, variables);
+        // The variables may be those of the service, whose credentials this process was not given.
+        if config.peer_secret_file.is_none() {
+            config.peer_secret_file = credentials::directory(variables)
+                .map(|directory| directory.join(credentials::PEER_SECRET))
+                .filter(|file| file.is_file());
+        }
         return Ok(Action::Check { config, notes });
     }
     Ok(Action::Run { config, notes })

@@ -57,6 +57,7 @@ scenario_site_maintenance() {
   within 10 reboot_is_free
   is_active h1 etcd-backup.timer
   for host in h1 h4; do
+    host_run "$host" etcd -check
     is_active "$host" etcd-reboot.path
     says "$(host_run "$host" systemctl show -P Environment etcd-reboot)" 'Thu 04:00'
   done

@@ -449,7 +449,7 @@ def test_members(start_cluster, programs, upstream35):
 
 
 @pytest.mark.parametrize("is_upstream", [False, True])
-def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, start_cluster, programs, upstream35, processes, folder):
+def test_a_restore_on_one_host_grows_by_member_add(is_upstream, start_cluster, programs, upstream35, processes, folder):
     source = start_cluster(size=1, election_ms=500, is_upstream=is_upstream).members[0]
     pair = Pair(programs, upstream35, source.url)
     pair.succeed("put k saved")
@@ -462,7 +462,6 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
 
     # Our members, with the options of etcd.
     cluster = UpstreamCluster(programs / "etcd", processes, election_ms=1000)
-    everyone = ",".join(f"{one.name}=http://{one.peer_address}" for one in cluster.members)
 
     def restore(one):
         peer = f"--initial-advertise-peer-urls http://{one.peer_address} --initial-cluster-token new"
@@ -470,14 +469,12 @@ def test_a_restore_on_each_host_is_refused_with_steps_that_work(is_upstream, sta
 
     for member in cluster.members:
         for flag, remedy in [
-            (f"--initial-cluster {everyone}", "member add"),
             ("", f"Add --initial-cluster {member.name}=http://{member.peer_address}\n"),
             (f"--initial-cluster {member.name}=http://127.0.0.1:1", "Use --initial-advertise-peer-urls http://127.0.0.1:1\n"),
             ("--initial-cluster other=http://127.0.0.1:1", "Give --name"),
         ]:
             refused = pair.run(pair.ours, f"{restore(member)} {flag}")
             assert refused.returncode == 1 and remedy in refused.stderr and not member.directory.exists()
-            assert ("On every host" in refused.stderr) == (everyone in flag)
     for path in ("./x--key-file", "'a --peers'"):
         assert path.strip("'") in pair.run(pair.ours, f"snapshot status {path}").stderr
     first, *others = cluster.members

@@ -52,8 +52,6 @@ def take(cluster, page, url, directory):
             page.open('about:blank')
             page.open(url + place)
             page.wait('document.querySelectorAll(".row").length > 0', 60)
-            if '/app/features' in place:
-                page.click('#v2-recorded-list li:first-child summary')
             # Long enough for plots.
             time.sleep(40 if name == 'console' else 5)
             page.screenshot(f'{directory}/{name}.png')

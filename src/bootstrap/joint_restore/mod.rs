@@ -21,7 +21,7 @@ use super::open_directory;
 use super::peer_url::has_listener;
 use crate::backoff::Backoff;
 use crate::cluster::{Address, ClusterId, MemberSpec, Permit, peer_address};
-use crate::config::MemberConfig;
+use crate::config::{MemberConfig, has_snapshot};
 use crate::host::{Failure, systemd};
 use crate::membership::api::TAKEOVER_PATH;
 use crate::membership::client::{RetryPolicy, find_member_list};
@@ -119,7 +119,9 @@ impl JointRestore {
         if ballot.format != FORMAT {
             return Err(unreadable(&"a later release has written it"));
         }
-        if ballot.phase != RestorePhase::Done && !config.force_new_cluster {
+        // A host that was stopped before it received the data joins again, and its options may name no peer URL.
+        let lacks_url = config.peer.advertised.is_loopback() && !has_snapshot(&config.data_dir);
+        if (ballot.phase != RestorePhase::Done || lacks_url) && !config.force_new_cluster {
             let (own, members) = (&ballot.own.name, &ballot.inputs.members);
             if config.name != *own && config.name_chosen && members.contains_key(&config.name) {
                 return Err(Failure::Directory(format!(

@@ -189,7 +189,9 @@ impl Parser<'_> {
             match (inner, &value.value) {
                 (Some(_), Value::Null | Value::Map(_)) => self.read_mapping(value, inner)?,
                 (Some(_), _) => return Err(self.error(key, &format!("{name} is not a mapping"))),
-                (None, Value::Null | Value::Map(_)) if name == "discovery-config" && section.is_none() => {
+                (None, Value::Null | Value::Map(_))
+                    if name == "discovery-config" && section.is_none() =>
+                {
                     self.read_discovery(value)?
                 }
                 (None, _) => self.set(key, &name, section, value)?,

@@ -10,7 +10,7 @@ use crate::access::{Need, Principal};
 use crate::fleet::report::{
     self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
 };
-use crate::http::auth::caller::is_via_proxy;
+use crate::http::auth::caller::{CertifiedAdministrator, is_via_proxy};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::auth::own_host::read_instance;
@@ -132,6 +132,14 @@ fn find_proof<B>(source: &Source, request: &Request<B>) -> Result<Proof, ReportR
     Ok(match request.extensions().get::<EnrolledHost>() {
         Some(host) => Proof::Enrolment(host.identity.key),
         None if source.certificate().is_some() => Proof::Certificate,
+        // Without `client-cert-auth`, the source has no certificate although the port has verified one.
+        None if request
+            .extensions()
+            .get::<CertifiedAdministrator>()
+            .is_some() =>
+        {
+            Proof::Certificate
+        }
         None => Proof::None,
     })
 }

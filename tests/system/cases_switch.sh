@@ -296,7 +296,9 @@ case_rpm_switch() {
   succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 2)"
   is value print_old_key
   succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd
-    mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora; sed s,default/%p,etcd/etcd.conf, /lib/systemd/system/etcd.service >fedora/unit'
+    mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora
+    printf "%s\n" [Service] Type=notify User=etcd EnvironmentFile=-/etc/etcd/etcd.conf "ExecStart=/bin/bash -c /usr/bin/etcd" \
+      [Install] WantedBy=multi-user.target >fedora/unit'
 
   succeeds 'systemctl stop etcd; mv /var/lib/etcd /var/lib/kept; rm /var/lib/dpkg/info/etcd-server.postrm; dpkg -P etcd-server etcd-client
     mv /var/lib/kept /var/lib/etcd; mv /var/lib/etcd/default /var/lib/etcd/default.etcd; mkdir /etc/etcd

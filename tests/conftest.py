@@ -17,6 +17,7 @@ def pytest_addoption(parser):
     parser.addoption("--programs", type=Path, help="folder with etcd and etcdctl of oxetcd")
     parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3.4")
     parser.addoption("--upstream35", type=Path, help="folder with etcd and etcdctl of etcd 3.5")
+    parser.addoption("--kubernetes", type=Path, help="folder with kube-apiserver and kubeadm of Kubernetes 1.34")
     parser.addoption("--against-upstream", action="store_true", help="use etcd 3 as every server, to try a new test")
     parser.addoption("--seed", type=int, default=random.randrange(1 << 31), help="repeats choices, though not timing")
 

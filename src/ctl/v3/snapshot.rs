@@ -37,14 +37,14 @@ pub(super) fn command() -> Command {
         .subcommands([
             describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file.")),
             describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
-                .arg(file("Backup, or snapshot of etcd 3.4 or 3.5.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.6.")),
             describe(
                 "snapshot restore etcd.snap --data-dir /var/lib/etcd",
                 "Create the data directory of a member of a new cluster. Restore the same file on each host of --initial-cluster.",
                 1,
             )
             .args([
-                file("Backup, or snapshot of etcd 3.4 or 3.5."),
+                file("Backup, or snapshot of etcd 3.4 to 3.6."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
                 args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
                 args::option("initial-cluster", "NAME=URL,...", "All members with their peer URLs; needed with --name."),

@@ -18,9 +18,11 @@ from fixture.processes import TIMEOUT
 def main(files, url, selector, *texts):
     with tempfile.TemporaryDirectory() as home, contextlib.closing(start_browser(Path(files), Path(home), url)) as page:
         page.open(url)
-        for text in texts:
-            page.wait_text(selector, text, TIMEOUT)
-        assert not page.problems(), page.problems()
+        try:
+            for text in texts:
+                page.wait_text(selector, text, TIMEOUT)
+        finally:
+            assert not page.problems(), page.problems()
 
 
 if __name__ == "__main__":

@@ -82,7 +82,9 @@ site_apply() { site_ci "etcdctl apply site.yaml --wait --timeout 240s $*"; }
 site_browse() {
   local name=admin$RANDOM
   host_run "$1" etcdctl host add "$name" --role root --browser --dir "/root/$name" >/dev/null
-  python3 tests/system/browse.py "$(host_disk "$1")/root/$name" "https://$(host_address "$1"):4001/#$2" "${@:3}"
+  # Chromium cancels its requests when an interface changes, and other cases add and remove some outside the hosts.
+  nsenter --net="/run/netns/$HOSTS_BRIDGE-h6" \
+    python3 tests/system/browse.py "$(host_disk "$1")/root/$name" "https://$(host_address "$1"):4001/#$2" "${@:3}"
   host_run "$1" etcdctl host forget "$name" >/dev/null
 }
 

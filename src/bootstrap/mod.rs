@@ -9,6 +9,7 @@
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `joint_restore`: the first start after a restore on each host.
+//! - `staged_restore`: a restore that arrives as the folder `member`.
 //! - `name`: the name of a member with data.
 //! - `defragment`: a new snapshot in the directory of a stopped member.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
@@ -27,6 +28,7 @@ mod migration;
 mod name;
 mod peer_url;
 pub mod plan;
+mod staged_restore;
 mod survey;
 mod takeover;
 
@@ -68,6 +70,7 @@ pub use heal::heal;
 pub use join::{SeatRequest, request_seat};
 pub(crate) use joint_restore::{JointRestore, RestoreInputs};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
+pub(crate) use staged_restore::{install_restore, stage_restore, to_installed};
 pub(crate) use survey::{can_authenticate, listen_time};
 pub(crate) use takeover::{Forecast, Takeover};
 

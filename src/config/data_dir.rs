@@ -16,6 +16,12 @@ const ETCD_FOLDER: &str = "member";
 /// The directory of our files within a data directory of etcd.
 pub(crate) const OWN_FOLDER: &str = "oxetcd";
 
+/// The directory of a restore that takes the place of [`OWN_FOLDER`] at the next start.
+pub(crate) const STAGED_FOLDER: &str = "member/oxetcd-restore";
+
+/// The beginning of the name of an [`OWN_FOLDER`] that a restore has replaced.
+pub(crate) const REPLACED_PREFIX: &str = "oxetcd.before-";
+
 /// The file by which a directory of ours permits the variables of etcd 3.
 pub(crate) const ETCD3_MARKER: &str = "etcd3-options";
 
@@ -86,13 +92,24 @@ fn list(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
-/// Tells whether an entry is etcd's folder `member` under another name, or the folder with the certificates of its `auto-tls`.
+/// Tells whether an entry is etcd's folder `member` or ours under another name, or the folder with the certificates of its `auto-tls`.
 fn is_leftover(entry: DirEntry) -> bool {
-    entry.file_name() == "fixtures" || entry.path().join("snap/db").is_file()
+    let name = entry.file_name();
+    name == "fixtures"
+        || name.to_string_lossy().starts_with(REPLACED_PREFIX)
+        || entry.path().join("snap/db").is_file()
 }
 
 fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLocation {
     let nested = |directory: &Path, is_of_etcd: bool| {
+        let staged = directory.join(STAGED_FOLDER);
+        if staged.is_dir() {
+            return Some(DataLocation {
+                own: staged,
+                is_nested: true,
+                etcd_files: None,
+            });
+        }
         let (member, own) = (directory.join(ETCD_FOLDER), directory.join(OWN_FOLDER));
         let etcd_files = member.is_dir().then(|| EtcdFiles {
             data_dir: directory.to_owned(),

@@ -29,7 +29,8 @@ pub mod nearest {
 
 pub(crate) use action::{Action, read_action, read_released_action};
 pub(crate) use data_dir::{
-    EtcdFiles, OWN_FOLDER, UNIT_DATA_DIR, has_snapshot, is_of_earlier_release, locate_data,
+    EtcdFiles, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER, UNIT_DATA_DIR, has_snapshot,
+    is_of_earlier_release, locate_data,
 };
 pub(crate) use errors::ConfigError;
 pub(crate) use obstacles::read_despite_errors;

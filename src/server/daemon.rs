@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
+use crate::bootstrap::{install_restore, to_installed};
 pub use crate::compat::server::run_daemon as run;
 use crate::config::{Action, ConfigError, MemberConfig, OptionId, Ready};
 use crate::consensus::{AppliedState, Role};
@@ -42,12 +43,12 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The errors of [`Server::start`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
 /// the runtime or the signal handlers cannot be set up.
 pub(crate) fn run_until_signal(
-    config: MemberConfig,
+    mut config: MemberConfig,
     logging: Logging,
     read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
     systemd::check_environment_files()?;
-    other_etcd::check(&config.data_dir)?;
+    other_etcd::check(&to_installed(&config.data_dir))?;
     let owned = config.etcd_files.as_ref().map(|files| &files.data_dir);
     match switch_to_owner(owned.unwrap_or(&config.data_dir)) {
         Ok(None) => {}
@@ -60,6 +61,7 @@ pub(crate) fn run_until_signal(
             config.data_dir.display()
         ),
     }
+    install_restore(&mut config)?;
     // Before other threads are started.
     let sockets = Sockets::inherited()?;
     let runtime = tokio::runtime::Runtime::new()

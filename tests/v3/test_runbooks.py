@@ -100,6 +100,7 @@ def test_the_recovery_guide_with_a_snapshot_of_etcd_and_peer_tls(programs, proce
         site.restore(member, SNAPSHOT, "--initial-cluster-token=new", f"--bump-revision={10**15}", "--mark-compacted", *member.options)
         assert member.options[1].is_dir()
     start(*site.members)
+    assert all(os.listdir(member.directory) == ["oxetcd"] for member in site.members)
     (state,) = {(header["cluster_id"], int(header["revision"])) for header in map(read_header, site.members)}
     assert state[1] > 10**15 and site.list_names(site.members[2]) == ["m0", "m1", "m2"]
     saved = json.loads(run(programs / "etcdctl", "-o", "json", "snapshot", "status", SNAPSHOT))["keys"]
@@ -167,6 +168,29 @@ def test_old_members_that_still_run_do_not_mix_in(programs, processes, folder, b
     assert read_header(second)["cluster_id"] != cluster == read_header(old)["cluster_id"]
 
 
+def test_a_runbook_may_move_only_the_folder_member(programs, processes, folder, backup):
+    site = Site(programs, processes, size=1)
+    (member,) = site.members
+    start(member)
+    # The old files are directly in the data directory at first, and then in its folder oxetcd.
+    for scratch in (folder / "first", folder / "second"):
+        site.ctl(member, "v3", "put", "k", "unwanted")
+        member.stop()
+        run(programs / "etcdutl", "snapshot", "restore", backup, "--data-dir", scratch)
+        run("rm", "-rf", member.directory / "member")
+        run("cp", "-r", scratch / "member", member.directory)
+        start(member)
+        assert site.read(member) == "saved"
+    assert len(list(member.directory.glob("oxetcd.before-*/member"))) == 1
+    site.ctl(member, "v3", "put", "k", "later")
+    member.stop()
+    run("cp", "-r", scratch / "member", member.directory)
+    assert "has already run on the restore" in start_failing(member)
+    shutil.rmtree(member.directory / "member")
+    start(member)
+    assert site.read(member) == "later"
+
+
 def test_an_invalid_list_restores_nothing(programs, processes):
     site = Site(programs, processes, size=1)
     (member,) = site.members
@@ -224,7 +248,7 @@ def test_the_api_variable_selects_etcds_forms_where_ours_fail(programs, processe
     assert run(*remote, "snapshot", "save", folder / "s") == f"Snapshot saved at {folder}/s\n"
     assert "TOTAL KEYS" in run(*base, "--write-out=table", "snapshot", "status", folder / "s")
     run(*base, "--data-dir", folder / "d", "snapshot", "restore", folder / "s", "--initial-cluster-token", "t")
-    assert os.listdir(folder / "d") == ["oxetcd"]
+    assert sorted(os.listdir(folder / "d")) == ["member", "oxetcd"]
     assert "IS LEARNER" in run(*local, "member", "list", "-w", "table")
     added = run(*remote, "member", "add", "b", "--learner", "--peer-urls", f"https://127.0.0.1:{member.client_port}").split()[1]
     assert "removed from" in run(*remote, "member", "remove", added)

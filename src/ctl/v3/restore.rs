@@ -12,7 +12,7 @@ use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
 use crate::backup::{self, Backup};
-use crate::bootstrap::RestoreInputs;
+use crate::bootstrap::{RestoreInputs, stage_restore};
 use crate::config::values::initial_cluster::split_members;
 use crate::config::values::urls::parse_peer_url;
 use crate::config::{OWN_FOLDER, is_same_place};
@@ -49,7 +49,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let shown = data_dir.display();
         return Err(Exit::usage(format!(
-            "data-dir \"{shown}\" not empty: move it away, or choose another"
+            "data-dir \"{shown}\" not empty: move all of it away, not only its folder member, or choose another"
         )));
     }
     // A member that starts there reads etcd's variables, as after a takeover.
@@ -77,7 +77,8 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         backup.keep_etcd_membership();
         Ok((backup, joint))
     })?;
-    // A folder `member` would look like the data of etcd.
+    stage_restore(&data_dir).map_err(snapshot::cannot_write(&data_dir))?;
+    // A folder `member/wal` would look like the data of etcd.
     if let Some(wal_dir) = args::text(matches, "wal-dir").map(Path::new)
         && !wal_dir.ends_with("member/wal")
         && let Err(error) = fs::DirBuilder::new()

@@ -172,6 +172,13 @@ def test_a_runbook_may_move_only_the_folder_member(programs, processes, folder, 
     site = Site(programs, processes, size=1)
     (member,) = site.members
     start(member)
+    member.stop()
+    # In our own form of a restore, it is a file without keys.
+    run(programs / "etcdctl", "snapshot", "restore", backup, "--data-dir", folder / "own", "--name", member.name)
+    run("mv", folder / "own/member", member.directory)
+    assert "only the file 'member'" in start_failing(member)
+    (member.directory / "member").unlink()
+    start(member)
     # The old files are directly in the data directory at first, and then in its folder oxetcd.
     for scratch in (folder / "first", folder / "second"):
         site.ctl(member, "v3", "put", "k", "unwanted")

@@ -103,6 +103,14 @@ impl DataDir {
         let lock = Self::lock(path)?;
         aside::finish(path, &list(path)?)?;
         let disk = RealDisk::new(path);
+        // It would pass for an interrupted `-force-new-cluster`, which goes on with the old data.
+        if Identity::is_misplaced(&disk) {
+            return Err(StorageError::Foreign {
+                directory: path.display().to_string(),
+                what: "old data, and of a restore only the file 'member': all its files are needed"
+                    .into(),
+            });
+        }
         let successor = Successor::load(&disk)?;
         let member = match load_member(&disk) {
             // Nothing of the old member is needed any more.

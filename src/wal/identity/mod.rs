@@ -90,6 +90,18 @@ impl Identity {
         FILE.peek(disk, Self::parse)
     }
 
+    /// Returns whether the member file is that of a restore, while its copy is that of another member, which has run.
+    pub(super) fn is_misplaced<D: Disk>(disk: &D) -> bool {
+        let copy = TwoCopies {
+            names: [MEMBER_FILE_COPY; 2],
+            ..FILE
+        };
+        let both = Self::peek(disk).zip(copy.peek(disk, Self::parse));
+        both.is_some_and(|(new, old)| {
+            new.founding == Founding::Forced && new.boots == 0 && old.boots > 0 && new.id != old.id
+        })
+    }
+
     /// Replace the member file durably.
     ///
     /// # Errors

@@ -14,6 +14,8 @@ pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(),
         && args::variable("ETCDCTL_API").is_some_and(|api| api == "3")
         // 5 reports the state of the cluster, after the output.
         && !matches!(own.code, 0 | 5)
+        // Without a quorum, etcd's form would save a stale backup, or repeat a removal.
+        && !own.is_decided_by_cluster()
         && VERBS.iter().any(|verb| arguments.iter().any(|word| word == *verb))
         && !wants_json(arguments.to_vec());
     if !is_wanted {

@@ -106,6 +106,11 @@ impl Exit {
         }
     }
 
+    /// Returns whether a member has accepted the caller, and responded with an error of the API.
+    pub(super) fn is_decided_by_cluster(&self) -> bool {
+        self.api.is_some() && !self.is_unauthorized
+    }
+
     /// Returns the line without `Error:`, for use inside another message.
     pub(super) fn reason(&self) -> &str {
         self.message.strip_prefix(PREFIX).unwrap_or(&self.message)

@@ -267,6 +267,16 @@ def test_the_api_variable_selects_etcds_forms_where_ours_fail(programs, processe
     run(*local, "get", "member", status=4)
 
 
+def test_the_api_variable_saves_no_stale_backup(programs, processes, folder):
+    site = Site(programs, processes, size=2)
+    first, second = site.members
+    start(first, second)
+    second.kill()
+    ctl = ["env", "ETCDCTL_DEFAULT_API=2", "ETCDCTL_API=3", programs / "etcdctl", f"--endpoints=unix://{site.socket(first)}"]
+    assert "without a quorum" in run(*ctl, "snapshot", "save", folder / "s", status=4)
+    assert not (folder / "s").exists()
+
+
 def test_a_renamed_member_keeps_its_id_its_drain_and_its_turn(programs, processes):
     site = Site(programs, processes)
     start(*site.members)

@@ -159,10 +159,10 @@ case_takeover() {
     within 20 host_run h2 "systemctl show -P StatusText etcd | grep -w $name"
   done
   await_writes h1 h3
+  for name in h1 h3; do guide "$name" moving-from-etcd/stop; done
   install h3
   await_writes h2 h3
   within 20 host_run h2 'systemctl show -P StatusText etcd | grep "not joined: h1 "'
-  guide h1 moving-from-etcd/stop
   install h1
   await_writes h1 h2 h3
   takeover_each check_patroni

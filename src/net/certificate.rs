@@ -18,10 +18,10 @@ pub(super) enum Usage {
     Client,
 }
 
-/// The common name of the subject of a certificate that was verified; none if it has none.
+/// The common name of the subject of a certificate that was verified; none if it has none. Of several it is the last, as in etcd.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
-    let name = certificate.subject().iter_common_name().next()?;
+    let name = certificate.subject().iter_common_name().last()?;
     name.as_str().ok().map(str::to_owned)
 }
 
@@ -192,6 +192,18 @@ mod tests {
         let server = parameters("server").signed_by(&other, &issuer);
         assert!(can_verify(own.der()) && can_verify(&certificate(Some("alone"))));
         assert!(!can_verify(server.expect("a certificate").der()));
+    }
+
+    #[test]
+    fn the_last_of_several_common_names_counts() {
+        let mut parameters = CertificateParams::default();
+        let subject = &mut parameters.distinguished_name;
+        subject.push(DnType::CommonName, "Users");
+        // The same type by its number, since rcgen would replace the first.
+        subject.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "alice");
+        let key = KeyPair::generate().expect("a key");
+        let own = parameters.self_signed(&key).expect("a certificate");
+        assert_eq!(common_name(own.der()).as_deref(), Some("alice"));
     }
 
     #[test]

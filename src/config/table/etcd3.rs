@@ -123,7 +123,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("listen-metrics-urls", Honoured("`https` has the certificate and the CA of the client port.")),
     value("advertise-client-urls", Honoured("The member list has all of them. Redirects use the first that is not on loopback.")),
     value("initial-advertise-peer-urls", Honoured("Members use one: the lowest that is not on loopback.")),
-    value("initial-cluster", Honoured("A static list, which forms a cluster once all its hosts run.")),
+    value("initial-cluster", Honoured("A static list, which forms a cluster once a majority runs.")),
     value("initial-cluster-state", Honoured("With `existing`, the host never founds a cluster.")),
     value("trusted-ca-file", Honoured("Clients need a certificate of this CA, also without `client-cert-auth`.")),
     switch("client-cert-auth", Honoured("The common name of a certificate is its user. Requires a CA.")),

@@ -149,3 +149,24 @@ def test_a_standby_has_v2_keys_at_its_socket(programs, processes):
         host.start("-enable-v2=false", f"-peers=127.0.0.1:{first.peer_port}").wait_until_served()
     assert json.loads(request(standby.as_root(), "GET", "/health")[1])["standby"]
     assert standby.ctl("set", "/a", "1") == "1\n"
+
+
+def test_a_standby_does_not_lend_its_certificate(programs, processes):
+    site = Site(programs, processes, "https")
+    # A cluster that is founded with etcd's options has no standbys.
+    site.member.start(*site.files, "-cluster-active-size=3").wait_until_served().stop()
+    site.start("--client-cert-auth")
+    hosts = {name: Host(site.fleet, name) for name in ("n2", "n3", "n4")}
+    standby = hosts["n4"]
+    for name, host in hosts.items():
+        urls = [f"--{kind}-client-urls=https://127.0.0.1:{host.port}" for kind in ("listen", "advertise")]
+        urls += [f"--{kind}-peer-urls=http://127.0.0.1:{host.peer_port}" for kind in ("listen", "initial-advertise")]
+        own = ["--config=", f"--name={name}", f"--data-dir={host.data}", f"--unix-socket={host.socket}"]
+        processes.start(name, programs / "etcd", *own, *urls, *site.files, f"-peers=127.0.0.1:{site.member.peer_port}")
+        host.wait_until_served()
+    assert json.loads(request(standby.as_root(), "GET", "/health")[1])["standby"]
+    wait_for(lambda: request(standby.as_root(), "POST", "/v3/kv/range", {"key": "YQ=="})[0] == 200, "the standby forwards")
+    assert site.administer(site.url) == ALLOWED
+    # After a redirect, callers show their own certificate.
+    assert site.administer(f"https://127.0.0.1:{standby.port}") == [307, 307, 403, False]
+    assert site.administer("http://localhost", "--unix-socket", standby.socket) == [307, 307, 403, False]

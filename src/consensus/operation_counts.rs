@@ -1,6 +1,6 @@
 //! The numbers and durations of v3 operations, as etcd's metrics have them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::metrics::{Histogram, Number, Sample};
 use crate::store::mvcc::{Op, OpResult, Operation};
@@ -14,6 +14,40 @@ const TIMED: [&str; 6] = [
     "LeaseGrant",
     "LeaseRevoke",
 ];
+
+/// The number of puts that share one measurement.
+const PUTS_PER_MEASUREMENT: u8 = 16;
+
+/// A timer of operations. Puts are frequent and alike, so most repeat the last measurement and read no clock.
+#[derive(Debug, Default)]
+pub(super) struct ApplyTimer {
+    puts_to_skip: u8,
+    last_put: Duration,
+}
+
+impl ApplyTimer {
+    /// Returns the time, if the operation is to be measured.
+    pub(super) fn start(&mut self, operation: &Operation) -> Option<Instant> {
+        if self.puts_to_skip > 0 && matches!(operation, Operation::Kv(Op::Put(_))) {
+            self.puts_to_skip -= 1;
+            return None;
+        }
+        Some(Instant::now())
+    }
+
+    /// Returns the duration to record for the operation.
+    pub(super) fn stop(&mut self, operation: &Operation, started: Option<Instant>) -> Duration {
+        let Some(started) = started else {
+            return self.last_put;
+        };
+        let took = started.elapsed();
+        if matches!(operation, Operation::Kv(Op::Put(_))) {
+            self.puts_to_skip = PUTS_PER_MEASUREMENT - 1;
+            self.last_put = took;
+        }
+        took
+    }
+}
 
 /// The v3 operations of one member.
 #[derive(Debug, Default)]

@@ -186,7 +186,7 @@ pub(super) static ETCD_TABLE: &[Metric] = &[
     row("etcd_mvcc_txn_total", Counter, Count, &[], "Transactions that ran more than one operation."),
     row("etcd_mvcc_hash_duration_seconds", Histogram, Seconds, &[], "Time to read the hash of the store."),
     row("etcd_mvcc_hash_rev_duration_seconds", Histogram, Seconds, &[], "Time to hash the v3 keys."),
-    row("etcd_server_apply_duration_seconds", Histogram, Seconds, &["op", "success", "version"], "Time to apply an operation on v3 keys or leases."),
+    row("etcd_server_apply_duration_seconds", Histogram, Seconds, &["op", "success", "version"], "Time to apply a v3 operation. All puts count; 1 in 16 is timed."),
     row("etcd_server_client_requests_total", Counter, Count, &["client_api_version", "type"], "Calls of the v3 API, by the version that the client names."),
     row("etcd_server_health_success", Counter, Count, &[], "Requests for /health that passed."),
     row("etcd_server_health_failures", Counter, Count, &[], "Requests for /health that failed."),

@@ -1,7 +1,6 @@
 //! Applies committed entries to the store, then delivers responses to pending writes and events to watches.
 
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::time::Instant;
 
 use raft::eraftpb::{self, EntryType};
 use raft::{RawNode, StateRole};
@@ -14,6 +13,7 @@ use crate::consensus::change_logger::ChangeLogger;
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
 use crate::consensus::metrics::Metrics;
+use crate::consensus::operation_counts::ApplyTimer;
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::PendingWrites;
@@ -37,6 +37,7 @@ pub(crate) struct Applier {
     replayed_index: u64,
     logger: ChangeLogger,
     metrics: Arc<Metrics>,
+    timer: ApplyTimer,
 }
 
 /// The outcome of applying a batch of entries.
@@ -74,6 +75,7 @@ impl Applier {
             replayed_index,
             logger: ChangeLogger::default(),
             metrics,
+            timer: ApplyTimer::default(),
         }
     }
 
@@ -277,11 +279,13 @@ impl Applier {
                 if matches!(command.operation, Operation::Maintain) {
                     self.watches.retain_before_sweep(store.keyspace());
                 }
-                let (started, keys) = (Instant::now(), store.keyspace().count());
+                let started = self.timer.start(&command.operation);
+                let keys = store.keyspace().count();
                 let result = store.apply_v3_entry(*stamp, *id, logged.term, command, author);
                 let counts = &self.metrics.operations;
                 if let Some(result) = &result {
-                    counts.add_duration(&command.operation, result.is_ok(), started.elapsed());
+                    let took = self.timer.stop(&command.operation, started);
+                    counts.add_duration(&command.operation, result.is_ok(), took);
                     if let Ok(Reply::Kv(result)) = result {
                         counts.count(result);
                     } else {

@@ -76,7 +76,10 @@ fn a_member_has_every_metric_of_the_table() {
     });
     let page = get(ports[leader], "/metrics").expect("an answer");
     assert!(page.head.contains("text/plain; version=0.0.4"), "{page:?}");
-    assert!(names(&page.body).is_superset(&expected), "{page:?}");
+    // Only metrics with etcd's names may be missing from the documented table.
+    let mut found = names(&page.body);
+    found.retain(|name| expected.contains(name) || name.starts_with("oxetcd_"));
+    assert_eq!(found, expected);
     for (name, least) in [
         ("etcd_server_has_leader", 1.0),
         ("etcd_server_is_leader", 1.0),

@@ -68,4 +68,9 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install
           apt-get update -q
+      # For kube-apiserver.
+      - if: contains(matrix.steps, 'v3')
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run --install ${{ matrix.steps }}

@@ -56,12 +56,12 @@ start_jobs_before() {
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
       cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
   fi
-  if [ "$1" = v3 ] && is_selected format; then
+  if [ "$1" = discovery ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    start_job clippy cargo clippy --quiet --all-targets -- -D warnings
+    niceness=0 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
   fi
-  if [ "$1" = v3 ] && is_selected rustdoc; then
-    start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
+  if [ "$1" = discovery ] && is_selected rustdoc; then
+    niceness=0 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
   fi
   if [ "$1" = faults ] && is_selected packages; then
     await_release
@@ -69,7 +69,12 @@ start_jobs_before() {
     niceness=0 start_job packages packaging/build --fast --programs "$programs"
     start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
     # shellcheck disable=SC2016 # Expanded once the package exists.
-    niceness=0 start_job_after packages system sh -c 'SYSTEM_DEB=$(ls target/package/oxetcd_*.deb) && export SYSTEM_DEB && exec tests/system/run'
+    niceness=0 start_job_after packages system sh -c 'SYSTEM_DEB=$(ls target/package/oxetcd_*.deb) && export SYSTEM_DEB SYSTEM_LANES=3 && exec tests/system/run'
+  fi
+  if [ "$1" = cloudinit ] && is_selected v3; then
+    await_release
+    # More workers than cores, since most tests wait.
+    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 4 --dist loadfile --durations 10
   fi
   # After the last use of the debug programs, which this moves away.
   if [ "$1" = dependencies ] && is_selected install; then
@@ -114,14 +119,6 @@ define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
 step_cloudinit() {
   await_release
   counted tests/system/cloudinit "$programs/etcd-cloudinit"
-}
-
-define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
-  'the pytest suites: v3 with real clients and under faults, and fleets'
-step_v3() {
-  await_release
-  # More workers than cores, since most tests wait.
-  counted tests/v3/run --programs "$programs" --numprocesses 4 --dist loadfile --durations 10
 }
 
 define discovery root 'iproute2 curl python3' 'discovery in network namespaces'
@@ -187,6 +184,13 @@ step_dependencies() {
     echo "skipped: the database of advisories is not reachable"
     skipped=$((skipped + 1))
   fi
+}
+
+define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
+  'the pytest suites: v3 with real clients and under faults, and fleets'
+step_v3() {
+  await_release
+  count_job v3
 }
 
 define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm chromium libnss3-tools prometheus" \

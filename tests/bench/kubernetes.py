@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Measures three members beside etcd 3.5 through Kubernetes' API server, in about five minutes.
+"""Measures three members beside etcd 3.5 through Kubernetes' API server, in about six minutes.
 
 Fails above half of etcd's CPU time, or above its memory or 99th percentile.
 With --steady it runs oxetcd alone under a light load, and fails if memory or disk usage grow.

@@ -37,6 +37,12 @@ const KEYS_MAX = 10;
 const TIMEOUT = 10_000;
 const PAUSE = 500;
 
+/** The time before a failed request is repeated, in milliseconds. */
+const RETRY_PAUSE = 1500;
+
+/** @type {(error: unknown) => boolean} */
+const isRefusal = (error) => error instanceof ApiError && error.status >= 400 && error.status < 500;
+
 /** @type {(value: ByteString) => Bytes} */
 const toBytes = (value) => (typeof value === 'string' ? fromText(value) : atob(value.base64));
 
@@ -130,7 +136,7 @@ export class RecordedChanges {
     this.#part('older').hidden = true;
   }
 
-  /** Reads the list again, after any request that is under way. */
+  /** Reads the list again, after any request that is under way, until the member sends or refuses it. */
   async load() {
     this.#isOutdated = true;
     if (this.#isReading) return;
@@ -138,13 +144,20 @@ export class RecordedChanges {
     while (this.#isOutdated && this.#key) {
       this.#isOutdated = false;
       const resets = this.#resets;
+      let pause = PAUSE;
       try {
         const page = await this.#read();
-        if (page && resets === this.#resets) this.#draw(page);
+        if (resets === this.#resets) {
+          if (page) this.#draw(page);
+          else this.#part('section').hidden = true;
+        }
       } catch (error) {
-        if (resets === this.#resets) this.#note(`The changes cannot be read: ${messageOf(error)}`);
+        if (resets === this.#resets) {
+          this.#note(`The changes cannot be read: ${messageOf(error)}`);
+          if (!isRefusal(error)) [this.#isOutdated, pause] = [true, RETRY_PAUSE];
+        }
       }
-      await new Promise((resolve) => { setTimeout(resolve, PAUSE); });
+      await new Promise((resolve) => { setTimeout(resolve, pause); });
     }
     this.#isReading = false;
   }

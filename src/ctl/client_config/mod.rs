@@ -362,10 +362,10 @@ fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
 
 /// Rewrites an endpoint as etcd's client reads it: a URL's path is ignored, and that of a socket may be relative.
 pub(super) fn normalize_endpoint(url: &str) -> String {
+    // `unix:4001` is a host and a port.
     if let Some(path) = url.strip_prefix("unix:")
-// `unix:4001` is a host and a port.
-&& path.parse::<u16>().is_err()
-&& let Ok(path) = std::path::absolute(path.strip_prefix("//").unwrap_or(path))
+        && path.parse::<u16>().is_err()
+        && let Ok(path) = std::path::absolute(path.strip_prefix("//").unwrap_or(path))
     {
         return format!("unix://{}", path.display());
     }

@@ -58,6 +58,8 @@ pub(crate) struct OperationCounts {
     transactions: Number,
     /// The failed and the successful ones, in the order of [`TIMED`].
     durations: [[Histogram; 2]; TIMED.len()],
+    /// The failed and the successful calls of Range.
+    range_durations: [Histogram; 2],
 }
 
 impl OperationCounts {
@@ -99,12 +101,24 @@ impl OperationCounts {
         durations[usize::from(is_success)].add(took);
     }
 
+    /// Records the time that it took to read a range.
+    pub(crate) fn add_range_duration(&self, is_success: bool, took: Duration) {
+        self.range_durations[usize::from(is_success)].add(took);
+    }
+
     /// Adds the counts to a sample.
     pub(crate) fn sample(&self, sample: &mut Sample) {
         sample.set("etcd_mvcc_range_total", self.ranges.get());
         sample.set("etcd_mvcc_put_total", self.puts.get());
         sample.set("etcd_mvcc_delete_total", self.deletes.get());
         sample.set("etcd_mvcc_txn_total", self.transactions.get());
+        for (success, durations) in ["false", "true"].into_iter().zip(&self.range_durations) {
+            sample.set_durations_for(
+                "etcd_server_range_duration_seconds",
+                [success],
+                durations.read(),
+            );
+        }
         for (name, [failed, succeeded]) in TIMED.into_iter().zip(&self.durations) {
             for (success, durations) in [("false", failed.read()), ("true", succeeded.read())] {
                 if durations.count() > 0 {

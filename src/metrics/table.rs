@@ -187,6 +187,7 @@ pub(super) static ETCD_TABLE: &[Metric] = &[
     row("etcd_mvcc_hash_duration_seconds", Histogram, Seconds, &[], "Time to read the hash of the store."),
     row("etcd_mvcc_hash_rev_duration_seconds", Histogram, Seconds, &[], "Time to hash the v3 keys."),
     row("etcd_server_apply_duration_seconds", Histogram, Seconds, &["op", "success", "version"], "Time to apply a v3 operation. All puts count; 1 in 16 is timed."),
+    row("etcd_server_range_duration_seconds", Histogram, Seconds, &["success"], "Time to read the keys for a call of Range."),
     row("etcd_server_client_requests_total", Counter, Count, &["client_api_version", "type"], "Calls of the v3 API, by the version that the client names."),
     row("etcd_server_health_success", Counter, Count, &[], "Requests for /health that passed."),
     row("etcd_server_health_failures", Counter, Count, &[], "Requests for /health that failed."),
@@ -249,12 +250,15 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_end_with_unit_and_type() {
-        let all = || TABLE.iter().chain(HOOK_TABLE);
+        let all = || TABLE.iter().chain(HOOK_TABLE).chain(ETCD_TABLE);
         let names: BTreeSet<&str> = all().map(|metric| metric.name).collect();
         assert_eq!(names.len(), all().count());
         for metric in all() {
             let name = metric.name.strip_suffix("_total");
-            assert_eq!(name.is_some(), metric.kind == Counter, "{}", metric.name);
+            // Some of etcd's names break this rule.
+            if !ETCD_TABLE.contains(metric) {
+                assert_eq!(name.is_some(), metric.kind == Counter, "{}", metric.name);
+            }
             let name = name.unwrap_or(metric.name);
             let unit = [Seconds, Bytes]
                 .into_iter()

@@ -81,6 +81,15 @@ def test_counters_rise_as_in_etcd(start_cluster, upstream35, processes):
         assert ours == count_calls(etcd.members[0], upstream35 / "etcdctl")
 
 
+def test_each_range_is_timed(start_cluster, upstream35):
+    member = start_cluster(size=1).members[0]
+    name = 'etcd_server_range_duration_seconds_count{success="true"}'
+    before = scrape(member)[name]
+    for line in ["put a 1", "get a", "get b --consistency s"]:
+        run(upstream35 / "etcdctl", "--endpoints", member.url, *line.split())
+    assert scrape(member)[name] == before + 2
+
+
 def test_a_paused_leader_and_a_lost_peer_are_counted(start_cluster):
     cluster = start_cluster(size=2)
     leader, follower = cluster.leader(), cluster.follower()

@@ -1,6 +1,6 @@
 //! Ranges, writes, transactions and compaction.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{Header, Service, V3Error};
 use crate::access::Principal;
@@ -25,8 +25,14 @@ impl Service {
                 self.barrier().await?;
             }
             return self.inspect(|applied| {
-                let result = applied.store.read_v3_for(caller, &op)?;
-                applied.metrics.operations.count(&result);
+                let counts = &applied.metrics.operations;
+                let started = Instant::now();
+                let result = applied.store.read_v3_for(caller, &op);
+                if matches!(op, Op::Range(_)) {
+                    counts.add_range_duration(result.is_ok(), started.elapsed());
+                }
+                let result = result?;
+                counts.count(&result);
                 Ok(result)
             });
         }

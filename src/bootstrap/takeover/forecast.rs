@@ -69,8 +69,12 @@ impl Forecast {
             return self.refuse(no_data);
         };
         let path = &files.data_dir;
-        let content = match Directory::read_live(path, &files.wal_dir, HistoryLimits::from(config))
-        {
+        let content = match Directory::read_live(
+            path,
+            &files.wal_dir,
+            HistoryLimits::from(config),
+            config.etcd3.limits.learners,
+        ) {
             Ok(Some(content)) => content,
             Ok(None) => return self.refuse(no_data),
             Err(error) => {

@@ -366,7 +366,11 @@ fn read_etcd(
         let status = format!("reading the data of etcd in {}", files.data_dir.display());
         info!("{status}");
         systemd::status(&status);
-        let content = directory.read(HistoryLimits::from(config), config.quota_bytes)?;
+        let content = directory.read(
+            HistoryLimits::from(config),
+            config.quota_bytes,
+            config.etcd3.limits.learners,
+        )?;
         Ok(Some((directory, content, checksum)))
     };
     let path = files.data_dir.display();

@@ -82,10 +82,10 @@ mod tests {
         assert_eq!(record.state.phase, Phase::Serving);
         // The hashes must stay the same in later releases.
         let etcd = Directory::open(&recorded, &recorded.join("member/wal"));
-        let content = etcd
-            .expect("not in use")
-            .expect("a log")
-            .read(HistoryLimits::default(), None);
+        let content =
+            etcd.expect("not in use")
+                .expect("a log")
+                .read(HistoryLimits::default(), None, 1);
         assert_eq!(record.state.data, content.expect("intact").summary);
         let directory = tempfile::tempdir().expect("a directory");
         record.save(directory.path()).expect("saved");

@@ -7,10 +7,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::files::{Unreadable, list_files, open_log, read_newest_snapshot, unreadable};
 use super::message::V3Request;
-use super::replay::{Replay, Undecodable, sets_password};
+use super::replay::{DisputedTxn, Replay, Undecodable, sets_password};
 use super::tree::Tree;
 use super::v2::{Admissions, CLIENT_KEYS, Member, describe_clash, is_v3_request};
 use crate::store::encoding::hash;
@@ -138,10 +139,12 @@ impl Directory {
         path: &Path,
         log_folder: &Path,
         limits: HistoryLimits,
+        learners_max: u64,
     ) -> Result<Option<Content>, Error> {
         let read = || {
             let directory = Self::open_files(path, log_folder, true)?;
-            (directory.map(|directory| directory.read_content(limits, Some(0)))).transpose()
+            (directory.map(|directory| directory.read_content(limits, Some(0), learners_max)))
+                .transpose()
         };
         for _ in 1..FAILED_ATTEMPTS {
             let result = read();
@@ -203,13 +206,23 @@ impl Directory {
     /// # Errors
     ///
     /// [`Error::Unreadable`], [`Error::Damaged`] and [`Error::Unsupported`].
-    pub(crate) fn read(&self, limits: HistoryLimits, quota: Option<u64>) -> Result<Content, Error> {
-        let content = self.read_content(limits, quota)?;
+    pub(crate) fn read(
+        &self,
+        limits: HistoryLimits,
+        quota: Option<u64>,
+        learners_max: u64,
+    ) -> Result<Content, Error> {
+        let content = self.read_content(limits, quota, learners_max)?;
         refuse_any(&content.obstacles)?;
         Ok(content)
     }
 
-    fn read_content(&self, limits: HistoryLimits, quota: Option<u64>) -> Result<Content, Error> {
+    fn read_content(
+        &self,
+        limits: HistoryLimits,
+        quota: Option<u64>,
+        learners_max: u64,
+    ) -> Result<Content, Error> {
         let history_bytes = limit_history(quota, 0);
         let mut log = self.read_log()?;
         let is_recorded = |at: Position| log.snapshots.contains(&at) && at.index <= log.committed;
@@ -236,10 +249,11 @@ impl Directory {
             applied,
             member_ids: std::mem::take(&mut database.member_ids),
             is_authoritative: is_v3_only,
+            learners_max: Some(learners_max),
         };
         let mut replay =
             Replay::new(database, limits).map_err(|error| damaged(error.to_string()))?;
-        let (mut password_term, mut v2_entries) = (0, Vec::new());
+        let (mut password_term, mut v2_entries, mut disputed) = (0, Vec::new(), Vec::new());
         for &Position { term, index } in &entries {
             let entry = log
                 .read_entry(index)
@@ -254,7 +268,8 @@ impl Directory {
             }
             if index > applied {
                 let applied = request.and_then(|request| replay.apply(request, history_bytes));
-                applied.map_err(|error| damaged(format!("entry {index}: {error}")))?;
+                disputed
+                    .extend(applied.map_err(|error| damaged(format!("entry {index}: {error}")))?);
             }
         }
         let clashes = tree.apply_entries(&v2_entries, &admissions);
@@ -282,6 +297,7 @@ impl Directory {
             members,
         };
         let mut obstacles = list_obstacles(&tree, &origin, summary.member);
+        obstacles.extend(self.check_disputed(&disputed, &tree));
         for key in clashes {
             obstacles.push(format!(
                 "{}; in etcd, remove one of them",
@@ -299,6 +315,33 @@ impl Directory {
         let (_, refused) = content.add_v2_keys(WallTime::default());
         content.obstacles.extend(refused);
         Ok(content)
+    }
+
+    /// Returns the obstacle that such transactions are from etcd 3.6 on. Earlier data has always been taken over, and gets warnings.
+    fn check_disputed(&self, disputed: &[DisputedTxn], tree: &Tree) -> Option<String> {
+        // A running etcd saves the results when it stops.
+        let first = disputed.first().filter(|_| !self.is_in_use())?;
+        if tree.version() >= Some((3, 6)) {
+            return Some(format!(
+                "{first}; start etcd, wait until it serves, and stop it cleanly. If the other members already serve as oxetcd, \
+                 move the folder 'member' away instead, and join them with initial-cluster-state=existing"
+            ));
+        }
+        for txn in disputed {
+            let outcome = if txn.is_applied {
+                "applied"
+            } else {
+                "left out"
+            };
+            warn!("{txn}; it is {outcome}, so check these keys");
+        }
+        None
+    }
+
+    /// Returns whether an etcd has the database open. One that is starting waits for the lock, which is released at once.
+    fn is_in_use(&self) -> bool {
+        File::open(self.path.join(DATABASE))
+            .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 
     fn read_log(&self) -> Result<Log<File>, Error> {

@@ -1,10 +1,10 @@
 //! The v3 state of etcd in a store: its database, and the requests of its log, applied as etcd applies them at a restart.
 
-use tracing::warn;
+use std::collections::BTreeSet;
 
 use super::access;
 use super::message::{AccessChange, Sender, V3Change, V3Request};
-use crate::access::ranges::{Grants, Permission, Rights};
+use crate::access::ranges::{Grants, KeyRange, Permission, Rights};
 use crate::grpc::to_op;
 use crate::proto::{AlarmAction, AlarmRequest, OpRequest, RequestOp};
 use crate::store::mvcc::{self, Compare, KeyValue, Op, Operation, Revision, Txn};
@@ -19,6 +19,25 @@ pub(crate) struct Replay {
     grants: Grants,
     /// The revision at which etcd is compacted. The store may be compacted at a later one.
     compacted: Revision,
+}
+
+/// A transaction that earlier patch releases of etcd apply, and later ones deny. The data names no patch release.
+pub(super) struct DisputedTxn {
+    user: String,
+    /// The keys that it can write; of a range, the first.
+    keys: BTreeSet<String>,
+    pub(super) is_applied: bool,
+}
+
+impl std::fmt::Display for DisputedTxn {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            formatter,
+            "etcd stopped before it saved the result of a transaction of the user {:?} on the keys {:?}, which its earlier patch \
+             releases permit and its later ones deny",
+            self.user, self.keys
+        )
+    }
 }
 
 /// A request whose effect is not known.
@@ -36,6 +55,21 @@ pub(super) fn sets_password(request: &V3Request) -> bool {
         request.access,
         Some(AccessChange::AddUser(_) | AccessChange::ChangePassword(_))
     )
+}
+
+/// Returns the ranges that any branch of a transaction writes, at any depth.
+fn list_written_ranges(txn: &Txn) -> Vec<KeyRange> {
+    let list = |op: &Op| match op {
+        Op::Range(_) => Vec::new(),
+        Op::Put(put) => vec![KeyRange::single(put.key.clone())],
+        Op::Delete(delete) => vec![delete.range.clone()],
+        Op::Txn(nested) => list_written_ranges(nested),
+    };
+    txn.success
+        .iter()
+        .chain(&txn.failure)
+        .flat_map(list)
+        .collect()
 }
 
 impl Replay {
@@ -76,7 +110,7 @@ impl Replay {
     }
 
     /// Applies a request, and keeps up to `history_bytes` of old versions. The log also has the requests that etcd refused, which
-    /// are refused again.
+    /// are refused again. Returns a transaction whose effect depends on the patch release.
     ///
     /// # Errors
     ///
@@ -85,7 +119,7 @@ impl Replay {
         &mut self,
         request: V3Request,
         history_bytes: u64,
-    ) -> Result<(), Undecodable> {
+    ) -> Result<Option<DisputedTxn>, Undecodable> {
         let sender = request.sender.unwrap_or_default();
         if let Some(change) = request.access
             && access::is_administrator(&self.origin.access, &sender)
@@ -95,10 +129,10 @@ impl Replay {
         }
         let kv = |request| to_op(request).map_err(|_| Undecodable::Invalid);
         let operation = match request.change {
-            None => return Ok(()),
+            None => return Ok(None),
             Some(V3Change::Alarm(alarm)) => {
                 self.change_alarm(&alarm);
-                return Ok(());
+                return Ok(None);
             }
             Some(V3Change::Put(put)) => Operation::Kv(kv(OpRequest::RequestPut(put))?),
             Some(V3Change::Delete(delete)) => {
@@ -119,26 +153,43 @@ impl Replay {
             },
             Some(V3Change::Revoke(revoke)) => Operation::Revoke(revoke.id),
         };
-        if self.permits(&sender, &operation) {
-            self.store.replay_v3(&operation, &mut self.compacted);
-            self.store.limit_v3_history(history_bytes);
-        }
-        Ok(())
-    }
-
-    /// Returns whether neither an alarm nor access control stops an operation.
-    fn permits(&self, sender: &Sender, operation: &Operation) -> bool {
         let has_alarm = |kind| self.origin.list_alarmed(kind).next().is_some();
         if has_alarm(CORRUPT) || has_alarm(NOSPACE) && operation.needs_space() {
-            return false;
+            return Ok(None);
         }
-        let rights = access::rights(&self.origin.access, &self.grants, sender);
+        let rights = access::rights(&self.origin.access, &self.grants, &sender);
+        let mut is_applied = self.permits(&sender, &rights, &operation);
+        let mut disputed = None;
+        if !is_applied
+            && let Operation::Kv(Op::Txn(txn)) = &operation
+            && self.permits_in_early_releases(&rights, txn)
+        {
+            // No acknowledged write is dropped, except a nested one of keys that its user may not write.
+            let written = list_written_ranges(txn);
+            is_applied = (written.iter()).all(|range| rights.permits(Permission::Write, range));
+            let to_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            disputed = Some(DisputedTxn {
+                user: to_text(&sender.user),
+                keys: written.iter().map(|range| to_text(&range.key)).collect(),
+                is_applied,
+            });
+        }
+        if !is_applied {
+            return Ok(disputed);
+        }
+        let before = self.store.keyspace().revision();
+        self.store.replay_v3(&operation, &mut self.compacted);
+        self.store.limit_v3_history(history_bytes);
+        Ok(disputed.filter(|_| self.store.keyspace().revision() != before))
+    }
+
+    /// Returns whether all patch releases of etcd permit an operation.
+    fn permits(&self, sender: &Sender, rights: &Rights<'_>, operation: &Operation) -> bool {
         match operation {
-            Operation::Kv(Op::Txn(txn)) => self.permits_txn(&rights, txn, false),
-            Operation::Kv(op) => self.store.permits(&rights, op),
+            Operation::Kv(op) => self.store.permits(rights, op),
             Operation::Revoke(id) => {
                 access::is_administrator(&self.origin.access, sender)
-                    || self.store.permits_lease(&rights, Permission::Write, *id)
+                    || self.store.permits_lease(rights, Permission::Write, *id)
             }
             Operation::Compact(_)
             | Operation::Grant { .. }
@@ -149,25 +200,13 @@ impl Replay {
         }
     }
 
-    /// Authorizes a transaction. Patch releases of etcd differ, and the data does not name one. Like the earlier ones, this asks only
-    /// for the key of a put and ignores nested reads, so that no acknowledged write is dropped. Like the later ones, it checks nested
-    /// writes, which could otherwise change any key.
-    fn permits_txn(&self, rights: &Rights<'_>, txn: &Txn, is_nested: bool) -> bool {
-        let may_read = |one: &Compare| is_nested || rights.permits(Permission::Read, &one.range);
+    /// Authorizes a transaction like etcd 3.6.0, which checks only the key of a put, and nothing that is nested.
+    fn permits_in_early_releases(&self, rights: &Rights<'_>, txn: &Txn) -> bool {
+        let may_read = |one: &Compare| rights.permits(Permission::Read, &one.range);
         let may_run = |op: &Op| match op {
-            Op::Range(_) => true,
             Op::Put(put) => rights.permits_key(Permission::Write, &put.key),
-            Op::Delete(delete) if is_nested => rights.permits(Permission::Write, &delete.range),
-            Op::Delete(_) => self.store.permits(rights, op),
-            Op::Txn(nested) => {
-                let is_permitted = self.permits_txn(rights, nested, true);
-                if !is_permitted {
-                    warn!(
-                        "a nested transaction in etcd's log writes keys that its user may not write, and is left out"
-                    );
-                }
-                is_permitted
-            }
+            Op::Range(_) | Op::Delete(_) => self.store.permits(rights, op),
+            Op::Txn(_) => true,
         };
         txn.compare.iter().all(may_read) && txn.success.iter().chain(&txn.failure).all(may_run)
     }

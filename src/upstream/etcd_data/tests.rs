@@ -25,7 +25,7 @@ fn the_log_is_applied_after_the_database() {
     let directory = Directory::open(&recorded(""), &recorded("member/wal"));
     let directory = directory.expect("not in use").expect("a log");
     let content = directory
-        .read(HistoryLimits::default(), None)
+        .read(HistoryLimits::default(), None, 1)
         .expect("intact");
     let store = content.to_store(WallTime::default()).expect("valid");
     let (keyspace, access) = (store.keyspace(), store.access());

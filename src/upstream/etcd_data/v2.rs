@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::message::{ConfChange, V2Request, WrappedV2};
 use super::tree::{Change, Condition, Tree, Write};
@@ -49,7 +50,7 @@ struct Attributes {
     is_promote: bool,
 }
 
-/// The evidence in a database of which learners etcd has accepted. The log also has the refused ones, and not `max-learners`.
+/// The evidence of which learners etcd has accepted. The log also has the refused ones.
 #[derive(Default)]
 pub(crate) struct Admissions {
     /// The last entry that the database contains.
@@ -57,18 +58,28 @@ pub(crate) struct Admissions {
     pub(super) member_ids: BTreeSet<u64>,
     /// Whether etcd takes its members from the database, as from 3.6 on.
     pub(super) is_authoritative: bool,
+    /// The option `max-learners`, if it is known. It decides the entries after `applied`, as at a restart of etcd 3.6.
+    pub(super) learners_max: Option<u64>,
 }
 
 impl Admissions {
-    /// Returns whether etcd had room for the learner `id` at the entry `index`.
-    fn has_room(&self, id: u64, index: u64, others: &[Member]) -> bool {
+    /// Returns whether etcd had room for the learner `id` at the entry `index`, which follows the state in `tree`.
+    fn has_room(&self, id: u64, index: u64, tree: &Tree) -> bool {
         if self.member_ids.contains(&id) {
-            true
-        } else if self.is_authoritative {
-            // The outcome of a later entry is unknown, and may have been acknowledged.
-            index > self.applied
-        } else {
-            !others.iter().any(|other| other.is_learner)
+            return true;
+        }
+        let learners = tree.members().iter().filter(|one| one.is_learner).count() as u64;
+        let limit = self.learners_max.filter(|_| tree.version() >= Some((3, 6)));
+        match limit {
+            _ if index <= self.applied && (self.is_authoritative || limit.is_some()) => false,
+            Some(limit) if learners >= limit => {
+                warn!(
+                    "the learner {id:x} at the end of etcd's log is left out, since max-learners is {limit}"
+                );
+                false
+            }
+            Some(_) => true,
+            None => learners == 0,
         }
     }
 }
@@ -162,7 +173,7 @@ impl Tree {
         let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|one| one.id == id);
         let mut taken = others.iter().flat_map(|other| &other.peer_urls);
         let is_free = !taken.any(|url| urls.contains(url));
-        let has_room = !asked.is_learner || admissions.has_room(id, entry.index, &others);
+        let has_room = !asked.is_learner || admissions.has_room(id, entry.index, self);
         let directory = format!("/0/members/{id:x}");
         let write = |peer_urls, is_learner| {
             let attributes = Attributes {

@@ -2,8 +2,10 @@
 
 import contextlib
 import os
+import signal
 import socket
 import subprocess
+import threading
 
 import pytest
 from fixture.processes import TIMEOUT, run, wait_for
@@ -91,10 +93,11 @@ def test_the_status_says_when_nobody_serves_and_when_to_stop_etcd(start_etcd):
     first, second, third, last = cluster.members
     first.kill()
     with follow_status(first) as wait_for_status:
-        assert "SERVED" not in wait_for_status("1 of 4 voters")
+        status = wait_for_status("the next switch ends etcd's quorum: stop all remaining etcds together")
+        assert "1 of 4 voters" in status and "SERVED" not in status
         second.kill()
         cluster.start_ours(second)
-        wait_for_status("NO CLIENT IS SERVED, since etcd has no quorum either: switch 1 more voter now")
+        wait_for_status("NO CLIENT IS SERVED, since etcd has no quorum either: switch 1 more voter now, and stop all remaining etcds")
         third.kill()
         cluster.start_ours(third)
         wait_for_status(f"not joined: {last.name} (if etcd still runs there, stop it now")
@@ -105,6 +108,13 @@ def test_the_status_says_when_nobody_serves_and_when_to_stop_etcd(start_etcd):
 def test_an_even_number_of_voters_gets_a_warning(start_etcd):
     obstacles, output = beside(start_etcd(size=2).members[0])
     assert not obstacles and "warning: with 1 of 2 voters switched, neither etcd nor oxetcd has a quorum" in output
+
+
+def test_a_slow_member_is_no_obstacle(start_etcd):
+    member, slow = start_etcd(size=2).members
+    slow.process.send_signal(signal.SIGSTOP)
+    threading.Timer(2, slow.process.send_signal, [signal.SIGCONT]).start()
+    assert beside(member)[0] == []
 
 
 def list_names(member):

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::path::Path;
+use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 
@@ -20,6 +21,9 @@ use crate::wal::{DataDir, SEGMENT_BYTES};
 
 /// The disk space besides a snapshot of the keys: etcd's newest history, and the first segments of the log.
 const EXTRA_DISK_BYTES: u64 = (64 << 20) + 2 * SEGMENT_BYTES;
+
+/// The timeout of a question to another member. It is asked only once, and must not count as down because it is busy.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The facts, warnings and obstacles of a switch on this host, one line each.
 #[derive(Default)]
@@ -105,7 +109,9 @@ impl Forecast {
         let Some(peers) = peers else {
             return self.warn("the other members are not asked until the options and the files for peers can be used");
         };
-        let survey = Survey::default().repeat(peers, &own, &config.peers).await;
+        let survey = Survey::default()
+            .repeat(peers, &own, &config.peers, MEMBER_TIMEOUT)
+            .await;
         self.check_members(config, &own, &survey);
     }
 

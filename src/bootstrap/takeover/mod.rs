@@ -43,6 +43,9 @@ use crate::wal::{DataDir, Note};
 /// for three rounds once etcd has lost its quorum.
 const SURVEY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 
+/// The timeout of one question. A round takes this long if a host is down, and clients have no cluster meanwhile.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The time after a refusal to join, which an operator has to resolve.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -136,7 +139,9 @@ impl Takeover {
         let (mut backoff, mut warned) = (SURVEY_BACKOFF, None);
         while self.record.state.phase != Phase::Founding {
             let own = &self.record.state;
-            survey = survey.repeat(&access.pages, own, &config.peers).await;
+            survey = survey
+                .repeat(&access.pages, own, &config.peers, SURVEY_TIMEOUT)
+                .await;
             if let Some(difference) = survey.describe_differing_copies(own)
                 && warned.as_ref() != Some(&difference)
             {

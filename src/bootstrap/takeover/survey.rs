@@ -17,9 +17,6 @@ use crate::plural::counted;
 use crate::transport::http;
 use crate::upstream::etcd_data::Member;
 
-/// The timeout of one request. A round takes this long if a host is down, and clients have no cluster meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The responses of one round.
 #[derive(Default)]
 pub(super) struct Survey {
@@ -52,6 +49,7 @@ impl Survey {
         tls: &Connector,
         own: &State,
         configured: &[Address],
+        timeout: Duration,
     ) -> Self {
         let states = self.confirmed.iter().map(|(_, state)| state).chain([own]);
         let members = states.flat_map(|state| &state.data.members);
@@ -64,7 +62,7 @@ impl Survey {
                 addresses.push(address);
             }
         }
-        let responses = join_all(addresses.iter().map(|address| ask(tls, address))).await;
+        let responses = join_all(addresses.iter().map(|address| ask(tls, address, timeout))).await;
         let mut survey = Self::default();
         for (address, response) in addresses.into_iter().zip(responses) {
             match response {
@@ -162,13 +160,22 @@ impl Survey {
                 None | Some(Missing::RunsEtcd | Missing::Handshake(_))
             )
         });
-        let may_serve = may_run_etcd.count() >= majority;
-        let outage = match majority.saturating_sub(confirmed.len()) {
-            _ if may_serve || newest.data.members.is_empty() => String::new(),
+        let etcds = may_run_etcd.count();
+        let advice = match majority.saturating_sub(confirmed.len()) {
+            _ if etcds > majority || newest.data.members.is_empty() => String::new(),
+            // An etcd without a leader cancels its watches, also during the 7 s that it takes to stop while it has any.
+            _ if etcds == majority => String::from(
+                "; the next switch ends etcd's quorum: stop all remaining etcds together, kill them after 1 s, and switch their hosts",
+            ),
             0 => String::from("; no client is served meanwhile"),
             lacking => format!(
-                "; NO CLIENT IS SERVED, since etcd has no quorum either: switch {} now",
-                counted(lacking, "more voter", "more voters")
+                "; NO CLIENT IS SERVED, since etcd has no quorum either: switch {} now{}",
+                counted(lacking, "more voter", "more voters"),
+                if etcds > 0 {
+                    ", and stop all remaining etcds"
+                } else {
+                    ""
+                }
             ),
         };
         let missing = missing.iter().map(|member| {
@@ -185,7 +192,7 @@ impl Survey {
             None => String::from("a majority"),
         };
         format!(
-            "taking over from etcd, waiting for {awaited}: {} of {} voters run oxetcd{}{outage}",
+            "taking over from etcd, waiting for {awaited}: {} of {} voters run oxetcd{}{advice}",
             confirmed.len(),
             newest.voters().count(),
             missing.collect::<String>()
@@ -228,11 +235,11 @@ fn is_tls_failure(failure: &http::Failure) -> bool {
 }
 
 /// Returns the state of the host at `address`.
-async fn ask(tls: &Connector, address: &Address) -> Result<State, Missing> {
+async fn ask(tls: &Connector, address: &Address, timeout: Duration) -> Result<State, Missing> {
     let get = async |path| {
         let mut request = Request::new(Full::default());
         *request.uri_mut() = Uri::from_static(path);
-        http::request(tls, address, request, TIMEOUT).await
+        http::request(tls, address, request, timeout).await
     };
     let response = match get(TAKEOVER_PATH).await {
         Err(failure) if address.tls && is_tls_failure(&failure) => {

@@ -88,7 +88,7 @@ case_debian() {
 
   succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
   guide h1 moving-from-etcd/export >/dev/null
-  guide h1 moving-from-etcd/stop
+  succeeds 'systemctl stop etcd'
   guide h1 moving-from-etcd/back >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'

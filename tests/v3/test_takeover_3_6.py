@@ -1,7 +1,9 @@
 """Recorded data of etcd 3.6, which Debian does not package. The judge is what that etcd served."""
 
+import fcntl
 import json
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -82,3 +84,39 @@ def test_a_later_version_is_refused_before_anything_changes(member, field):
     assert member.process.wait(TIMEOUT) == DATA_ERROR
     assert "'etcdctl downgrade enable 3.6'" in member.cluster.read_our_log(member)
     assert hash_files(member.directory) == files and not (member.directory / "oxetcd").exists()
+
+
+def test_an_unsaved_transaction_that_patch_releases_decide_differently_is_an_obstacle(member):
+    cluster, database = member.cluster, member.directory / "member/snap/db"
+    shutil.copytree(RECORDED / "3.6-killed/member", member.directory / "member")
+    shutil.copy(RECORDED / "3.6-killed/earlier.db", database)
+    obstacle = 'a transaction of the user "ann" on the keys {"denied"}'
+
+    def dry_run():
+        command = [cluster.ours, "-dry-run", "--", *cluster.to_options(member)]
+        output = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT).stdout
+        assert "at revision" in output
+        return output
+
+    assert obstacle in dry_run()
+    with open(database, "rb") as file:
+        # The lock of a running etcd, which saves the result when it stops.
+        fcntl.flock(file, fcntl.LOCK_EX)
+        assert obstacle not in dry_run()
+    cluster.start_ours(member)
+    assert member.process.wait(TIMEOUT) == DATA_ERROR
+    assert obstacle in cluster.read_our_log(member) and "stop it cleanly" in cluster.read_our_log(member)
+    assert not (member.directory / "oxetcd").exists()
+    shutil.copy(RECORDED / "3.6-killed/member/snap/db", database)
+    cluster.login = ("root", "pw")
+    cluster.switch(member)
+    assert [decode(kv["key"]) for kv in read_state(member.gateway)["keys"]] == ["last"]
+
+
+@pytest.mark.parametrize(("options", "count"), [([], 1), (["--max-learners=2"], 2)])
+def test_max_learners_decides_an_unsaved_learner(member, options, count):
+    shutil.copytree(RECORDED / "3.6-killed/member", member.directory / "member")
+    member.options, member.cluster.login = options, ("root", "pw")
+    member.cluster.switch(member)
+    assert sum(is_learner for _, _, is_learner in list_members(member).values()) == count
+    assert ("is left out, since max-learners is 1" in member.cluster.read_our_log(member)) == (count == 1)

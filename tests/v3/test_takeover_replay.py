@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import re
 import urllib.parse
 
 import pytest
@@ -106,6 +107,39 @@ def test_a_log_of_random_requests_gives_the_state_of_etcd(start_etcd, choices):
         assert ours == (read_state(member.gateway), read_history(member.gateway), read_rights(member, passwords))
         member.kill()
     assert ours[0] == live
+
+
+def test_unsaved_transactions_that_later_patch_releases_deny_get_warnings(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    root, database = member.gateway, member.directory / "member/snap/db"
+    root.call("auth/role/add", {"name": "w"})
+    root.call("auth/role/grant", {"name": "w", "perm": {"permType": "WRITE", "key": encode("a"), "range_end": encode("x")}})
+    root.call("auth/user/add", {"name": "ann", "password": "pw"})
+    root.call("auth/user/grant", {"user": "ann", "role": "w"})
+    root.call("lease/grant", {"ID": 7, "TTL": 900})
+    root.call("kv/put", {"key": encode("z"), "lease": 7})
+    cluster.enable_access_control()
+    member.stop()
+    early = database.read_bytes()
+    cluster.go_back(member)
+
+    def put(key, **fields):
+        return {"request_put": {"key": encode(key), **fields}}
+
+    def nest(*operations):
+        return {"request_txn": {"success": operations}}
+
+    ann, read = Gateway(member.v3_port, login=("ann", "pw")), {"request_range": {"key": encode("z")}}
+    for operation in put("a"), put("b", prev_kv=True), put("c", lease=7), nest(read, put("d")), put("x"), nest(put("y")):
+        ann.try_call("kv/txn", {"success": [operation]})
+    ann.try_call("kv/txn", {"failure": [put("e", prev_kv=True)]})
+    member.kill()
+    database.write_bytes(early)
+    cluster.switch(member)
+    warnings = re.findall(r'user "ann" on the keys \{"(.)"\}.*it is (applied|left out)', cluster.read_our_log(member))
+    assert warnings == [("b", "applied"), ("c", "applied"), ("d", "applied"), ("y", "left out")]
+    assert [kv["key"] for kv in read_state(member.gateway)["keys"]] == list(map(encode, "abcdz"))
 
 
 def send_random_v2_request(member, choices):

@@ -16,8 +16,8 @@ pub(in crate::ctl) fn warn_of_restored(hosts: &Hosts) {
     let tokens = hosts.revoked_tokens.iter().map(ToString::to_string);
     stderr::line(format_args!(
         "warning: later revocations are lost, so hosts and tokens that were revoked after this backup are valid again: start \
-         the member with -tls managed and the current secret, and revoke them again. The enrolled keys below are accepted if \
-         they prove that they were given a current CA; etcdctl doctor names the others.\n{}",
+         the member with managed TLS and the current secret, and revoke them again. The hosts below have access, unless \
+         they have missed a change of the secret; etcdctl doctor names those.\n{}",
         format_hosts(&Vec::from_iter(listed), &Vec::from_iter(tokens)).trim_end()
     ));
 }

@@ -80,7 +80,7 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
             describe_tls(member, tls.failures.last(member), error)
         }
         Cause::NoMembers(403) if member.tls => plain(
-            "access is refused (status 403); with -tls managed, a client needs a current certificate from etcdctl host add"
+            "access is refused (status 403); with managed TLS, the certificate is missing, expired or revoked: get one with etcdctl host add"
                 .to_owned(),
         ),
         Cause::Timeout(_) | Cause::Api(_) | Cause::Status(_) => plain(cause.to_string()),

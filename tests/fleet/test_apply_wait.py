@@ -61,6 +61,12 @@ def test_a_halt_fails_later_jobs_and_undoes_none_of_them(site, host):
     assert site.ctl("undo", change, "--wait").endswith("n1: applied\n") and host.read() == "first"
 
 
+def test_a_corrected_file_ends_a_halt(site, host, member):
+    assert "the rollout is halted" in site.ctl("apply", site.write(FIRST | {"value": "bad"}), "--wait", status=5)
+    assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("n1: applied\n")
+    assert host.read() == "good" and "halted" not in member.ctl("rollout", "status")
+
+
 def test_a_template_is_rendered_and_checked_before_it_is_written(site, host):
     site.write({"value": "second", "template": "x=" + TEMPLATE})
     assert "+x=second" in host_diff(site, host) and "second" not in host_diff(site, host, "--no-values")

@@ -161,7 +161,10 @@ pub fn wait_for_witness(cluster: &Cluster, number: usize) {
             read.ok().map(|()| u64::from_le_bytes(field))
         };
         let last = *blocks.last().expect("a header") as u64;
-        read(last + 24).is_some_and(|end| 0 < end && end < last && read(end) == Some(0))
+        // A number in an ordinary record can look like an end, but only a witness follows a gap.
+        let mut gap = (last.saturating_sub(1024)..last).step_by(8);
+        gap.all(|at| read(at) == Some(0))
+            && read(last + 24).is_some_and(|end| 0 < end && end < last && read(end) == Some(0))
     });
 }
 

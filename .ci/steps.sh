@@ -56,11 +56,11 @@ start_jobs_before() {
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
       cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
   fi
-  if [ "$1" = discovery ] && is_selected format; then
+  if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
     niceness=0 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
   fi
-  if [ "$1" = discovery ] && is_selected rustdoc; then
+  if [ "$1" = instructions ] && is_selected rustdoc; then
     niceness=0 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
   fi
   if [ "$1" = faults ] && is_selected packages; then
@@ -71,7 +71,7 @@ start_jobs_before() {
     # shellcheck disable=SC2016 # Expanded once the package exists.
     niceness=0 start_job_after packages system sh -c 'SYSTEM_DEB=$(ls target/package/oxetcd_*.deb) && export SYSTEM_DEB SYSTEM_LANES=3 && exec tests/system/run'
   fi
-  if [ "$1" = cloudinit ] && is_selected v3; then
+  if [ "$1" = discovery ] && is_selected v3; then
     await_release
     # More workers than cores, since most tests wait.
     niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 4 --dist loadfile --durations 10
@@ -99,7 +99,8 @@ define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the
 step_test_all() { run_cargo_test --include-ignored --skip every_seed_holds; }
 
 run_cargo_test() {
-  counted cargo test --quiet --no-fail-fast -- "$@"
+  # Behind the release build, whose one thread all later suites wait for.
+  counted nice cargo test --quiet --no-fail-fast -- "$@"
 }
 
 define instructions any 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
@@ -112,13 +113,6 @@ define faults any 'python3 strace' 'members under faults and load'
 step_faults() {
   await_release
   counted tests/faults/run --programs "$programs"
-}
-
-# It calls cargo, so it runs before the job `clippy` takes cargo's lock.
-define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
-step_cloudinit() {
-  await_release
-  counted tests/system/cloudinit "$programs/etcd-cloudinit"
 }
 
 define discovery root 'iproute2 curl python3' 'discovery in network namespaces'
@@ -173,6 +167,13 @@ step_rustdoc() { count_job rustdoc; }
 
 define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
 step_api() { counted tests/api/run; }
+
+# It calls cargo, so it runs after the jobs `clippy` and `rustdoc`, which hold cargo's lock.
+define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
+step_cloudinit() {
+  await_release
+  counted tests/system/cloudinit "$programs/etcd-cloudinit"
+}
 
 define dependencies any cargo-deny 'licenses, bans, sources and advisories'
 step_dependencies() {

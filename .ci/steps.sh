@@ -128,14 +128,6 @@ step_clients() {
   counted env PROGRAMS="$programs" tests/clients/run
 }
 
-define console any 'python3 chromium' 'the console in Chromium'
-step_console() {
-  await_release
-  counted env PROGRAMS="$programs" tests/console/run
-  counted env PROGRAMS="$programs" tests/console/v3
-  counted env PROGRAMS="$programs" tests/console/hosts
-}
-
 define docs any 'python3 curl openssl' 'the links and commands in README.md and docs/'
 step_docs() {
   counted tests/docs/links
@@ -203,6 +195,15 @@ step_packages() {
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   count_job system
   count_job lintian
+}
+
+# After the suites that add network interfaces, at which Chromium cancels its requests.
+define console any 'python3 chromium' 'the console in Chromium'
+step_console() {
+  await_release
+  counted env PROGRAMS="$programs" tests/console/run
+  counted env PROGRAMS="$programs" tests/console/v3
+  counted env PROGRAMS="$programs" tests/console/hosts
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'

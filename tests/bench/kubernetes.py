@@ -138,7 +138,7 @@ def main():
     report += f"\n\n{describe_run(args)}"
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "kubernetes.py --steady 30" if args.steady else "kubernetes.py", report)
+        page.replace(ROOT / "docs", "kubernetes.py --steady 60" if args.steady else "kubernetes.py", report)
     if misses:
         sys.exit(f"above the limit: {'; '.join(misses)}")
 

@@ -3,13 +3,22 @@
 import contextlib
 import json
 
+import pytest
 from console.certificate import start_browser
 from fixture.fleet import Fleet
+from fixture.namespaces import enter_private_network
 from fixture.processes import TIMEOUT
 
 
-def test_the_console_opens_with_the_exported_certificate(programs, processes):
+@pytest.fixture
+def fleet(programs, processes):
+    """A fleet in a network of its own: Chromium cancels its requests when another test adds an interface."""
     fleet = Fleet(programs, processes, 1)
+    with enter_private_network():
+        yield fleet
+
+
+def test_the_console_opens_with_the_exported_certificate(fleet):
     member = fleet.start_member(fleet.members[0]).wait_until_served()
     member.ctl("set", "/greeting", "hello")
     files, home = fleet.add_client("alice", "root", "--browser"), fleet.folder / "home"

@@ -171,7 +171,7 @@ host_container() {
 host_init() {
   local container process
   container=$(cat "$HOSTS_STATE/$1/container" 2>/dev/null) || return 0
-  for process in $(pgrep -P "$container" 2>/dev/null); do
+  for process in $(cat "/proc/$container/task/$container/children" 2>/dev/null); do
     if [ "$(awk '/^NSpid:/ { print $NF }' "/proc/$process/status" 2>/dev/null)" = 1 ]; then
       echo "$process"
       return

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import socket
 from http.client import HTTPException
 
@@ -100,6 +101,28 @@ def test_statuses_reach_the_view(fleet, worker):
     announcer.terminate()
     wait_for_host(member, "w1", lambda host: ("db", "not running") in list_states(host))
     lock.terminate()
+
+
+@pytest.mark.parametrize("kind", ["by-state", "by-event"])
+def test_a_hook_that_starts_is_no_problem(programs, processes, kind):
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.members[0].start().wait_until_served()
+    hooks, state = fleet.folder / "hooks.d", fleet.folder / "state"
+    for folder in (hooks, state):
+        folder.mkdir(0o755)
+    (hooks / "app.yaml").write_text("key: /app\ncommand: [/bin/true]\n" + "once: true\n" * (kind == "by-state"))
+    # So that the first status, which lasts for a second, is written before the keys are read.
+    member.process.send_signal(signal.SIGSTOP)
+    start_ctl(member, "hook", "hook", "run", "--dir", hooks, "--state-dir", state, "app")
+    wait_for((state / "app.status").exists, "the hook writes its status")
+    member.process.send_signal(signal.SIGCONT)
+
+    def is_up_to_date():
+        found = [one for one in json.loads(member.diagnose("--state-dir", state)) if one["check"] in ("hooks", "hosts")]
+        assert "problem" not in [one["level"] for one in found], found
+        return [one["level"] for one in found] == ["ok", "ok"]
+
+    wait_for(is_up_to_date, "doctor finds the hook up to date")
 
 
 def test_only_root_sets_a_status(fleet, worker):

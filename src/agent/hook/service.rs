@@ -230,6 +230,7 @@ impl Service {
         let key = plan.subject().label();
         self.notify.update(name, |status| {
             (status.key, status.index, status.held) = (key, None, None);
+            status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);

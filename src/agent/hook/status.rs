@@ -15,6 +15,9 @@ pub(super) const EXTENSION: &str = ".status";
 /// The number of hooks that a summary names; it counts the others.
 const NAMED_MAX: usize = 4;
 
+/// The seconds that a hook may take to reach its keys before that is a problem.
+const STARTING_FOR: u64 = 10;
+
 /// Statuses by the names of their hooks.
 pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 
@@ -27,6 +30,9 @@ pub(crate) struct HookStatus {
     /// The labels of the keys that hold its templates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
+    /// When it was started or reloaded. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) started_at: Option<u64>,
     /// The index up to which changes are handled; none before the cluster was reached.
     pub(crate) index: Option<u64>,
     /// Whether the keys are not being watched, so that changes may be unknown.
@@ -197,6 +203,14 @@ impl HookStatus {
         }
     }
 
+    /// Returns whether it has just been started, and waits for its keys without an error.
+    pub(crate) fn is_starting(&self, now: u64) -> bool {
+        let age = self.started_at.and_then(|start| now.checked_sub(start));
+        self.condition() == Condition::Waiting
+            && self.cut_off_by.is_none()
+            && age.is_some_and(|age| age < STARTING_FOR)
+    }
+
     /// Returns whether its process was killed, has crashed, or has ended with an error.
     pub(crate) fn is_dead(&self) -> bool {
         self.should_run && self.process.is_none()
@@ -302,6 +316,8 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             .map_or(Level::Ok, |_| Level::Warning);
         let item = if hook.is_dead() {
             Item::new(name, DEAD, Level::Problem)
+        } else if hook.is_starting(now()) {
+            Item::new(name, condition.name(), Level::Warning)
         } else {
             Item::new(name, condition.name(), condition.level().max(least))
         };
@@ -473,6 +489,15 @@ mod tests {
         };
         let hooks = Statuses::from([(String::from("x"), stopped)]);
         assert_eq!(summarize(&hooks, 9), "1 stopped (x: exit 1, 3 tries)");
+    }
+
+    #[test]
+    fn a_start_ends_with_an_error_or_after_ten_seconds() {
+        let mut status = hook(|hook| (hook.index, hook.started_at) = (None, Some(100)));
+        let seen = [99, 100, 109, 110].map(|now| status.is_starting(now));
+        assert_eq!(seen, [false, true, true, false]);
+        status.block("connection refused");
+        assert!(!status.is_starting(100));
     }
 
     #[test]

@@ -54,6 +54,10 @@ fn hooks(state: &Path, rollouts: &RolloutSurvey) -> Checked {
 /// Returns the severity of a hook's condition, and the remedy if its status does not name one.
 fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
     let (level, remedy) = match hook.condition() {
+        Condition::Waiting if hook.is_starting(status::now()) => (
+            Level::Warning,
+            "a hook has just started: check again in a few seconds",
+        ),
         Condition::Waiting => (
             Level::Problem,
             "endpoints, certificates and user of the hooks are set in /etc/etcd/client.conf",

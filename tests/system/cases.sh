@@ -33,12 +33,20 @@ install() {
     { cat "$HOSTS_STATE/$1/apt" >&2; fail "the package was not installed on $1"; }
 }
 
-# install_on_disk HOST: install the package on a new disk that is not booted.
+# install_on_disk HOST: install the package on a new disk that is not booted. A run does that once for each image and
+# package; further disks are copies.
 install_on_disk() {
+  local saved
+  saved=$SYSTEM_DISKS/$({ echo "${HOSTS_BASE-}"; cat "$SYSTEM_DEB"; } | cksum | tr ' ' -)
+  if [ -e "$saved" ]; then
+    host_make "$1" "$saved"
+    return
+  fi
   host_make "$1"
   cp "$SYSTEM_DEB" "$(host_disk "$1")/root/oxetcd.deb"
   chroot "$(host_disk "$1")" dpkg -i /root/oxetcd.deb >"$HOSTS_STATE/$1/apt" 2>&1 ||
     { cat "$HOSTS_STATE/$1/apt" >&2; fail "the package was not installed on $1"; }
+  host_save "$1" "$saved"
 }
 
 # user_data HOST: store the cloud-config on stdin where cloud-init stores it.

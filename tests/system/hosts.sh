@@ -88,7 +88,8 @@ host_disk() { echo "$HOSTS_STATE/$1/root"; }
 # host_address NAME: print its address, which follows from the number at the end of its name.
 host_address() { echo "$HOSTS_NET.$((10 + ${1##*[!0-9]}))"; }
 
-# host_make NAME: create its disk and network without booting it. A name is letters and a number from 0 to 99.
+# host_make NAME [FOLDER]: create its disk and network without booting it. A name is letters and a number from 0 to 99.
+# The disk starts with the changes that host_save has put into FOLDER.
 host_make() {
   local name=$1 base disk folder=$HOSTS_STATE/$1
   base=${HOSTS_BASE:-$(hosts_base)} || return 1
@@ -96,6 +97,7 @@ host_make() {
   mkdir -p "$folder"
   mount -t tmpfs -o mode=0755,size=2g "oxetcd-$name" "$folder"
   mkdir "$folder/upper" "$folder/work" "$disk"
+  [ -z "${2-}" ] || cp -aT "$2" "$folder/upper"
   mount -t overlay -o "lowerdir=$base,upperdir=$folder/upper,workdir=$folder/work" "oxetcd-$name" "$disk"
   echo "$name" >"$disk/etc/hostname"
   printf '127.0.0.1 localhost\n%s %s\n' "$(host_address "$name")" "$name" >"$disk/etc/hosts"
@@ -111,6 +113,12 @@ host_make() {
     ln -sfn /dev/null "$disk/etc/systemd/system/$unit"
   done
   host_plug "$name"
+}
+
+# host_save NAME FOLDER: save the changes to its disk, unless another lane does so first.
+host_save() {
+  cp -a "$HOSTS_STATE/$1/upper" "$2.$HOSTS_BRIDGE"
+  mv -T "$2.$HOSTS_BRIDGE" "$2" 2>/dev/null || rm -r "$2.$HOSTS_BRIDGE"
 }
 
 # host_plug NAME: create its network namespace and connect it to the bridge.
@@ -169,15 +177,18 @@ host_container() {
 
 # host_init NAME: print the id of its PID 1; nothing if it does not run.
 host_init() {
-  local container process
-  container=$(cat "$HOSTS_STATE/$1/container" 2>/dev/null) || return 0
-  for process in $(cat "/proc/$container/task/$container/children" 2>/dev/null); do
-    if [ "$(awk '/^NSpid:/ { print $NF }' "/proc/$process/status" 2>/dev/null)" = 1 ]; then
+  # With builtins alone, since each command in a host needs it.
+  local container process children= status is_init=$'NSpid:[0-9\t]*\t1\n'
+  read -r container <"$HOSTS_STATE/$1/container" || return 0
+  read -r children <"/proc/$container/task/$container/children" || true
+  for process in $children; do
+    read -r -d '' status <"/proc/$process/status" || true
+    if [[ ${status-} =~ $is_init ]]; then
       echo "$process"
       return
     fi
   done
-}
+} 2>/dev/null
 
 # host_run NAME COMMAND...: run a command in it; a single word is a command line for its shell.
 host_run() {

@@ -186,6 +186,15 @@ step_v3() {
   count_job v3
 }
 
+define console any 'python3 chromium' 'the console in Chromium'
+step_console() {
+  local suite network=()
+  await_release
+  # Chromium cancels its requests whenever a booted host adds a network interface.
+  ! is_selected packages || network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -)
+  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
+}
+
 define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm chromium libnss3-tools prometheus" \
   'the packages, on booted hosts'
 step_packages() {
@@ -195,15 +204,6 @@ step_packages() {
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   count_job system
   count_job lintian
-}
-
-# After the suites that add network interfaces, at which Chromium cancels its requests.
-define console any 'python3 chromium' 'the console in Chromium'
-step_console() {
-  await_release
-  counted env PROGRAMS="$programs" tests/console/run
-  counted env PROGRAMS="$programs" tests/console/v3
-  counted env PROGRAMS="$programs" tests/console/hosts
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use super::errors::ConfigError;
 use super::sources::layer::Layer;
-use super::sources::{Dialect, credentials, env, flags, read_layers};
+use super::sources::{Dialect, FileFaults, credentials, env, flags, read_layers};
 use super::table::{ETCD_OPTIONS, OptionId};
 use super::validate::etcd3::Translation;
 use super::validate::member::MemberConfig;
@@ -56,7 +56,7 @@ pub(crate) fn read_action(
     }
     let hostname = env::hostname();
     let unseen = read_unseen(&flags, variables)?;
-    let given = stale::read_layers(flags, variables, hostname.as_deref())?;
+    let given = stale::read_layers(flags, variables, hostname.as_deref(), &mut FileFaults::Fail)?;
     translate([given, unseen], variables, hostname.as_deref())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn read_released_action(
         return Ok(action);
     }
     let unseen = read_unseen(&flags, variables)?;
-    let given = read_layers(flags, variables, Dialect::Released)?;
+    let given = read_layers(flags, variables, Dialect::Released, &mut FileFaults::Fail)?;
     to_action(
         [given, unseen],
         &[],

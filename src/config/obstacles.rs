@@ -9,29 +9,34 @@ use super::origin::Source;
 use super::sources::daemon_args::{self, DAEMON_ARGS};
 use super::sources::env::{self, Variables};
 use super::sources::layer::Layer;
-use super::sources::{Dialect, flags};
+use super::sources::{ConfigObstacles, Dialect, FileFaults, flags};
 use super::stale;
 use super::table::ETCD_OPTIONS;
 
-/// Reads the configuration as a start does, leaves out the options that are refused, and adds their `errors`.
+/// Reads the configuration as a start does, leaves out the options and files that are refused, and adds them to `found`.
 ///
 /// # Errors
 ///
-/// Returns the first error whose cause cannot be left out, such as a file that is not valid.
+/// Returns the first error whose cause cannot be left out.
 pub(crate) fn read_despite_errors(
     arguments: Vec<OsString>,
     mut variables: Variables,
-    errors: &mut Vec<ConfigError>,
+    found: &mut ConfigObstacles,
 ) -> Result<Action, ConfigError> {
-    let mut flags = read_known_flags(arguments, errors)?;
+    let mut flags = read_known_flags(arguments, &mut found.errors)?;
     let words = variables.get(DAEMON_ARGS).and_then(|text| text.to_str());
     if let Some(words) = words.and_then(daemon_args::split) {
-        flags.extend_below(daemon_args::label(read_known_flags(words, errors)?));
+        flags.extend_below(daemon_args::label(read_known_flags(
+            words,
+            &mut found.errors,
+        )?));
         variables.remove(DAEMON_ARGS);
     }
     let hostname = env::hostname();
     let mut given = loop {
-        let error = match stale::read_layers(flags.clone(), &variables, hostname.as_deref()) {
+        let faults = &mut FileFaults::List(found);
+        let error = match stale::read_layers(flags.clone(), &variables, hostname.as_deref(), faults)
+        {
             Ok(given) => break given,
             Err(error) => error,
         };
@@ -41,18 +46,44 @@ pub(crate) fn read_despite_errors(
         if !is_removed {
             return Err(error);
         }
-        errors.push(error);
+        found.errors.push(error);
     };
-    loop {
-        let layers = [given.clone(), Layer::default()];
-        let error = match translate(layers, &variables, hostname.as_deref()) {
-            Ok(action) => return Ok(action),
-            Err(error) => error,
-        };
-        if !find_source(&error).is_some_and(|source| given.remove_source(source)) {
-            return Err(error);
+    let validate = |given: &Layer| {
+        translate(
+            [given.clone(), Layer::default()],
+            &variables,
+            hostname.as_deref(),
+        )
+    };
+    let error = match validate_despite_errors(&mut given, &validate, &mut found.errors) {
+        Ok(action) => return Ok(action),
+        Err(error) => error,
+    };
+    // The error names a default, which is valid by itself. Its cause is the option without which the rest can be checked.
+    for source in given.sources() {
+        let (mut rest, mut errors) = (given.clone(), vec![error.clone()]);
+        rest.remove_source(source);
+        if let Ok(action) = validate_despite_errors(&mut rest, &validate, &mut errors) {
+            found.errors.extend(errors);
+            return Ok(action);
         }
-        errors.push(error);
+    }
+    Err(error)
+}
+
+/// Removes each option that an error names from `given`, until the rest is valid.
+fn validate_despite_errors(
+    given: &mut Layer,
+    validate: &dyn Fn(&Layer) -> Result<Action, ConfigError>,
+    errors: &mut Vec<ConfigError>,
+) -> Result<Action, ConfigError> {
+    loop {
+        match validate(given) {
+            Err(error) if find_source(&error).is_some_and(|it| given.remove_source(it)) => {
+                errors.push(error)
+            }
+            result => return result,
+        }
     }
 }
 

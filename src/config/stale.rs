@@ -9,7 +9,7 @@ use super::origin::Source;
 use super::sources::daemon_args::DAEMON_ARGS;
 use super::sources::env::Variables;
 use super::sources::layer::Layer;
-use super::sources::{self, Dialect, preview_layers, protection};
+use super::sources::{self, Dialect, FileFaults, preview_layers, protection};
 use super::table::{OptionId, etcd2, etcd3};
 
 /// Merges the flags with the other sources, in the dialect that the data directory permits.
@@ -21,6 +21,7 @@ pub(super) fn read_layers(
     flags: Layer,
     variables: &Variables,
     hostname: Option<&str>,
+    faults: &mut FileFaults<'_>,
 ) -> Result<Layer, ConfigError> {
     let preview = preview_layers(flags.clone(), variables);
     let text = |id| preview.find(id).map(|(_, text)| text);
@@ -33,7 +34,7 @@ pub(super) fn read_layers(
     };
     let directory = text(OptionId::DataDir).map_or_else(by_name, PathBuf::from);
     if !is_of_earlier_release(&directory) {
-        return sources::read_layers(flags, variables, Dialect::Etcd3);
+        return sources::read_layers(flags, variables, Dialect::Etcd3, faults);
     }
     let is_restored = directory.join(RESTORED_MARKER).exists();
     let (marker, directory) = (directory.join(ETCD3_MARKER), directory.display());
@@ -54,12 +55,17 @@ pub(super) fn read_layers(
         what: format!("is a security option, which is never ignored, but {advice}"),
         expected: "that file, or the option to be removed",
     };
-    match sources::read_layers(flags.clone(), variables, Dialect::Released) {
+    match sources::read_layers(
+        flags.clone(),
+        variables,
+        Dialect::Released,
+        &mut FileFaults::Fail,
+    ) {
         Ok(mut layer) => {
             // The member whose backup this is may have used them.
             if is_restored
                 && let Some((source, value)) = find_lost_protection(
-                    sources::read_layers(flags, variables, Dialect::Etcd3)?,
+                    sources::read_layers(flags, variables, Dialect::Etcd3, &mut FileFaults::Fail)?,
                     layer.clone(),
                 )
             {

@@ -60,6 +60,37 @@ def test_all_obstacles_are_listed_at_once(start_etcd, theirs):
                   "ETCD_FORCE_NEW_CLUSTER", "ETCD_CLIENT_CERT_AUHT", "raise quota-backend-bytes")
 
 
+def test_a_faulty_file_hides_no_other_obstacle(start_etcd, folder):
+    cluster = start_etcd(size=2, election_ms=500)
+    member, down = cluster.members
+    down.kill()
+    options, file = cluster.to_options(member), folder / "options"
+    tls = ["--cert-file", folder / "absent.crt", "--key-file", folder / "absent.key"]
+
+    def check(words, *texts):
+        assert_listed(dry_run(cluster, "--", *words)[0], f"{down.peer_address}) does not respond", *texts)
+
+    check([*options, *tls, "--config", file, "--tls-min-version=SSL"], "cannot read the configuration file", '"SSL"', "absent.")
+    file.write_text('ETCD_CERT_FIEL=a\nETCD_CORS="b\nkey_fiel = "c"\nsnapshot_count = []\n')
+    check([*options, *tls, "--config", file], *(f"{file}:{line}:" for line in range(1, 5)), "absent.")
+    valid = "".join(f"{flag[2:]}: {value}\n" for flag, value in zip(options[::2], options[1::2], strict=True))
+    file.write_text("cert-fiel: a\ncors: {b: c}\ntrusted-ca-file: d\ntls-min-version: SSL\n" + valid)
+    check(["--config-file", file], *(f"{file}:{line}:" for line in range(1, 5)))
+    check(["--data-dir", member.directory, "--heartbeat-interval=900", "--tls-min-version=SSL"], "twice the heartbeat", '"SSL"')
+
+
+def test_data_that_cannot_be_read_hides_no_other_obstacle(start_etcd, folder):
+    cluster = start_etcd()
+    member, down = cluster.leader(), cluster.follower()
+    down.kill()
+    (folder / "bad/member/wal").mkdir(parents=True)
+    (folder / "bad/member/wal/0000000000000000-0000000000000000.wal").write_text("no log")
+    for name, obstacle in ("bad", "the data of etcd in"), ("typo", "there is no data"):
+        obstacles, output = dry_run(cluster, "--", *cluster.to_options(member), "--data-dir", folder / name, f"--quota-backend-bytes={2**50}")
+        assert_listed(obstacles, obstacle, f"{down.peer_address}) does not respond")
+        assert "cannot hold the quota" in output and "0 of 3 voters" in output
+
+
 def test_a_directory_without_data_is_an_obstacle(programs, folder):
     done = subprocess.run([programs / "etcd", "-dry-run", "--", "--data-dir", folder / "typo"], capture_output=True, text=True, check=False)
     assert done.returncode == 1 and "obstacle: there is no data of etcd" in done.stdout

@@ -8,7 +8,7 @@ use nix::unistd::{AccessFlags, access};
 
 use super::election::{Phase, State, Step, decide};
 use super::record::Record;
-use super::survey::{Missing, Survey, describe_member};
+use super::survey::{Missing, Survey, ask_for_members, describe_member, list_addresses};
 use super::{explain_divergence, explain_later_writes, is_superseded, names};
 use crate::config::MemberConfig;
 use crate::host::memory_limit::largest_quota;
@@ -64,28 +64,73 @@ impl Forecast {
         if config.force || config.force_new_cluster {
             self.refuse("-force or -force-new-cluster would give up etcd's data or its other members: remove it");
         }
-        let no_data = format!(
+        let content = self.read_data(config);
+        let path = config
+            .etcd_files
+            .as_ref()
+            .map_or(&config.data_dir, |files| &files.data_dir);
+        let bytes = content
+            .as_ref()
+            .map_or(0, |content| self.check_content(config, path, content));
+        if config.etcd_files.is_some() {
+            self.check_earlier_switch(config, path, content.as_ref());
+        }
+        self.check_resources(config, path, bytes, memory);
+        let (has_data, plain) = (content.is_some(), Connector::default());
+        let connector = peers.unwrap_or(&plain);
+        let data = match content {
+            Some(content) => Some(content.summary),
+            None => ask_for_members(connector, config, MEMBER_TIMEOUT).await,
+        };
+        let Some(data) = data else {
+            return self.warn("the members are not checked, since no etcd at a peer URL of the options lists this host");
+        };
+        if peers.is_none()
+            && data
+                .members
+                .iter()
+                .flat_map(list_addresses)
+                .any(|it| it.tls)
+        {
+            return self.warn("the other members are not asked until the options and the files for peers can be used");
+        }
+        let own = State {
+            data,
+            founder: None,
+            phase: Phase::Waiting,
+        };
+        let survey = Survey::default()
+            .repeat(connector, &own, &config.peers, MEMBER_TIMEOUT)
+            .await;
+        self.check_members(config, &own, &survey);
+        if has_data {
+            self.compare_copies(config, &own, &survey);
+        }
+    }
+
+    fn read_data(&mut self, config: &MemberConfig) -> Option<Content> {
+        let mut obstacle = format!(
             "there is no data of etcd for {}, so oxetcd would start without its keys: run this as root, check data-dir, and \
              let the user of the service read it",
             config.data_dir.display()
         );
-        let Some(files) = &config.etcd_files else {
-            return self.refuse(no_data);
-        };
-        let path = &files.data_dir;
-        let content = match Directory::read_live(
-            path,
-            &files.wal_dir,
-            HistoryLimits::from(config),
-            config.etcd3.limits.learners,
-        ) {
-            Ok(Some(content)) => content,
-            Ok(None) => return self.refuse(no_data),
-            Err(error) => {
-                self.warn("the members, the disk and the memory are not checked until the data can be read");
-                return self.refuse(format!("the data of etcd in {}: {error}", path.display()));
+        if let Some(files) = &config.etcd_files {
+            let (path, limits) = (&files.data_dir, HistoryLimits::from(config));
+            match Directory::read_live(path, &files.wal_dir, limits, config.etcd3.limits.learners) {
+                Ok(Some(content)) => return Some(content),
+                Ok(None) => {}
+                Err(error) => obstacle = format!("the data of etcd in {}: {error}", path.display()),
             }
-        };
+        }
+        self.refuse(obstacle);
+        self.warn(
+            "the keys and the space that they need are not checked until the data can be read",
+        );
+        None
+    }
+
+    /// Checks the data in `path`, and returns its size here in bytes.
+    fn check_content(&mut self, config: &MemberConfig, path: &Path, content: &Content) -> u64 {
         // With the v2 keys, unless one of them is an obstacle.
         let store = content
             .to_store(WallTime::default())
@@ -98,24 +143,6 @@ impl Forecast {
             content.summary.writes.revision,
             to_megabytes(bytes)
         ));
-        self.check_content(config, &content);
-        self.check_earlier_switch(config, path, &content);
-        self.check_resources(config, path, bytes, memory);
-        let own = State {
-            data: content.summary,
-            founder: None,
-            phase: Phase::Waiting,
-        };
-        let Some(peers) = peers else {
-            return self.warn("the other members are not asked until the options and the files for peers can be used");
-        };
-        let survey = Survey::default()
-            .repeat(peers, &own, &config.peers, MEMBER_TIMEOUT)
-            .await;
-        self.check_members(config, &own, &survey);
-    }
-
-    fn check_content(&mut self, config: &MemberConfig, content: &Content) {
         for obstacle in &content.obstacles {
             self.refuse(obstacle);
         }
@@ -129,13 +156,19 @@ impl Forecast {
         if let Some(change) = names::adopt(&mut config.clone(), &content.summary) {
             self.warn(change);
         }
+        bytes
     }
 
-    fn check_earlier_switch(&mut self, config: &MemberConfig, path: &Path, content: &Content) {
+    fn check_earlier_switch(
+        &mut self,
+        config: &MemberConfig,
+        path: &Path,
+        content: Option<&Content>,
+    ) {
         let own = config.data_dir.display();
         match Record::load(&config.data_dir) {
             Ok(Some(record)) if record.state.phase == Phase::Waiting => {}
-            Ok(Some(record)) if record.state.is_overtaken_by(&content.summary) => {
+            Ok(Some(record)) if content.is_some_and(|it| record.state.is_overtaken_by(&it.summary)) => {
                 self.refuse(explain_later_writes(config, path));
             }
             Ok(Some(_)) => self.warn(format!(
@@ -162,7 +195,9 @@ impl Forecast {
             path
         };
         let (shown, size) = (path.display(), to_megabytes(bytes));
-        if let Err(error) = access(path, AccessFlags::W_OK) {
+        if path.exists()
+            && let Err(error) = access(path, AccessFlags::W_OK)
+        {
             self.refuse(format!(
                 "cannot write to {shown}: {error}; give it to the user of the service"
             ));
@@ -249,7 +284,10 @@ impl Forecast {
                 voters / 2
             ));
         }
-        if let Step::Diverged(founder) = decide(own, &states) {
+    }
+
+    fn compare_copies(&mut self, config: &MemberConfig, own: &State, survey: &Survey) {
+        if let Step::Diverged(founder) = decide(own, &survey.states()) {
             self.refuse(explain_divergence(config, own, founder));
         }
         if let Some(difference) = survey.describe_differing_copies(own) {

@@ -7,15 +7,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http_body_util::Full;
 use hyper::{Request, Uri};
+use serde_json::Value;
 
 use super::election::{Phase, State, find_best};
 use crate::cluster::{Address, peer_address};
+use crate::config::MemberConfig;
 use crate::membership::api::TAKEOVER_PATH;
 use crate::net::ConnectError;
 use crate::net::tls::Connector;
 use crate::plural::counted;
 use crate::transport::http;
-use crate::upstream::etcd_data::Member;
+use crate::upstream::etcd_data::{Member, Summary};
 
 /// The responses of one round.
 #[derive(Default)]
@@ -234,13 +236,65 @@ fn is_tls_failure(failure: &http::Failure) -> bool {
         && connecting.is_none_or(|error| matches!(error, ConnectError::Tls(..)))
 }
 
+/// Asks a running etcd for the ids and the members that this host's data would name. The rest of the summary is empty.
+pub(super) async fn ask_for_members(
+    tls: &Connector,
+    config: &MemberConfig,
+    timeout: Duration,
+) -> Option<Summary> {
+    let own = &config.peer.advertised;
+    // On loopback it may be a default, and the port of another etcd.
+    let first = Some(own).filter(|own| !own.is_loopback());
+    for address in first.into_iter().chain(&config.peers) {
+        if let Ok(response) = fetch(tls, address, "/members", timeout).await
+            && let Some(summary) = parse_members(&response, config)
+        {
+            return Some(summary);
+        }
+    }
+    None
+}
+
+fn parse_members(response: &http::Answer, config: &MemberConfig) -> Option<Summary> {
+    let mut members = Vec::new();
+    for mut one in serde_json::from_slice::<Vec<Value>>(&response.body).ok()? {
+        members.push(Member {
+            id: one["id"].as_u64()?,
+            name: one["name"].as_str().unwrap_or_default().to_owned(),
+            peer_urls: serde_json::from_value(one["peerURLs"].take()).ok()?,
+            is_learner: one["isLearner"] == true,
+        });
+    }
+    let is_own = |address: &Address| address.is_same_endpoint(&config.peer.advertised);
+    let by_url = members
+        .iter()
+        .find(|one| list_addresses(one).iter().any(is_own));
+    let member = by_url
+        .or_else(|| members.iter().find(|one| one.name == config.name))?
+        .id;
+    let cluster = response.headers.get("x-etcd-cluster-id")?.to_str().ok()?;
+    Some(Summary {
+        cluster: u64::from_str_radix(cluster, 16).ok()?,
+        member,
+        members,
+        ..Summary::default()
+    })
+}
+
+async fn fetch(
+    tls: &Connector,
+    address: &Address,
+    path: &'static str,
+    timeout: Duration,
+) -> Result<http::Answer, http::Failure> {
+    let mut request = Request::new(Full::default());
+    *request.uri_mut() = Uri::from_static(path);
+    http::request(tls, address, request, timeout).await
+}
+
 /// Returns the state of the host at `address`.
 async fn ask(tls: &Connector, address: &Address, timeout: Duration) -> Result<State, Missing> {
-    let get = async |path| {
-        let mut request = Request::new(Full::default());
-        *request.uri_mut() = Uri::from_static(path);
-        http::request(tls, address, request, timeout).await
-    };
+    let get = |path| fetch(tls, address, path, timeout);
     let response = match get(TAKEOVER_PATH).await {
         Err(failure) if address.tls && is_tls_failure(&failure) => {
             return Err(Missing::Handshake(failure));
@@ -250,7 +304,7 @@ async fn ask(tls: &Connector, address: &Address, timeout: Duration) -> Result<St
     if response.status.is_success() {
         return Ok(serde_json::from_slice(&response.body)?);
     }
-    let version = serde_json::from_slice::<serde_json::Value>(&get("/version").await?.body);
+    let version = serde_json::from_slice::<Value>(&get("/version").await?.body);
     if version.is_ok_and(|version| version["etcdserver"].is_string()) {
         return Err(Missing::RunsEtcd);
     }

@@ -40,16 +40,16 @@ pub mod env {
 pub mod file {
     use super::{error::Error, layer::Layer};
     pub use crate::config::sources::file::SYSTEM_PATH;
-    use crate::config::sources::{Dialect, file};
+    use crate::config::sources::{Dialect, FileFaults, file};
 
     /// Reads the file at `path`.
     pub fn read(path: &str) -> Result<Layer, Error> {
-        Ok(file::read(path, Dialect::Released)?.into())
+        Ok(file::read(path, Dialect::Released, &mut FileFaults::Fail)?.into())
     }
 
     /// Reads the file at [`SYSTEM_PATH`]; an empty layer if it does not exist.
     pub fn read_system() -> Result<Layer, Error> {
-        Ok(file::read_system(Dialect::Released)?.into())
+        Ok(file::read_system(Dialect::Released, &mut FileFaults::Fail)?.into())
     }
 
     /// Parses `text`, the content of the file at `path`.

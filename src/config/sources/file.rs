@@ -7,12 +7,12 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::Dialect;
 use super::env;
 use super::layer::Layer;
 use super::protection;
 use super::unknown::Unknown;
 use super::variable_line;
+use super::{Dialect, FileFaults};
 use crate::config::errors::{ConfigError, FileError};
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
@@ -34,8 +34,12 @@ const WARNINGS_MAX: usize = 100;
 ///
 /// - [`ConfigError::File`]: the file cannot be read, is too long, or is not UTF-8.
 /// - Those of [`parse`].
-pub(crate) fn read(path: &str, dialect: Dialect) -> Result<Layer, ConfigError> {
-    parse_as(dialect, path, &read_text(path)?)
+pub(crate) fn read(
+    path: &str,
+    dialect: Dialect,
+    faults: &mut FileFaults<'_>,
+) -> Result<Layer, ConfigError> {
+    parse_as(dialect, path, &read_text(path)?, faults)
 }
 
 /// Reads the text of a configuration file.
@@ -55,11 +59,14 @@ pub(super) fn read_text(path: &str) -> Result<String, ConfigError> {
 /// # Errors
 ///
 /// The same as for [`read`].
-pub(crate) fn read_system(dialect: Dialect) -> Result<Layer, ConfigError> {
+pub(crate) fn read_system(
+    dialect: Dialect,
+    faults: &mut FileFaults<'_>,
+) -> Result<Layer, ConfigError> {
     // A broken link or a closed directory is an error: the file may ask for protection.
     match Path::new(SYSTEM_PATH).symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Layer::default()),
-        _ => read(SYSTEM_PATH, dialect),
+        _ => read(SYSTEM_PATH, dialect, faults),
     }
 }
 
@@ -70,12 +77,23 @@ pub(crate) fn read_system(dialect: Dialect) -> Result<Layer, ConfigError> {
 /// - [`ConfigError::Syntax`]: the text is not valid TOML.
 /// - [`ConfigError::Invalid`]: a value has the wrong type.
 pub(crate) fn parse(path: &str, text: &str) -> Result<Layer, ConfigError> {
-    parse_as(Dialect::Released, path, text)
+    parse_as(Dialect::Released, path, text, &mut FileFaults::Fail)
 }
 
-fn parse_as(dialect: Dialect, path: &str, text: &str) -> Result<Layer, ConfigError> {
+fn parse_as(
+    dialect: Dialect,
+    path: &str,
+    text: &str,
+    faults: &mut FileFaults<'_>,
+) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
-    let text = &read_variables(dialect, path, &variable_line::join_lines(text), &mut layer)?;
+    let text = &read_variables(
+        dialect,
+        path,
+        &variable_line::join_lines(text),
+        &mut layer,
+        faults,
+    )?;
     let table = DeTable::parse(text).map_err(|error| {
         let (line, column) = find_position(text, error.span().map_or(0, |span| span.start));
         let is_yaml = |line: &str| {
@@ -109,10 +127,10 @@ fn parse_as(dialect: Dialect, path: &str, text: &str) -> Result<Layer, ConfigErr
         match (section, value.get_ref()) {
             (Some(section), DeValue::Table(table)) => {
                 for (key, value) in table {
-                    parser.set(Some(section), key, value)?;
+                    faults.check(parser.set(Some(section), key, value))?;
                 }
             }
-            _ => parser.set(None, key, value)?,
+            _ => faults.check(parser.set(None, key, value))?,
         }
     }
     Ok(parser.layer)
@@ -125,6 +143,7 @@ fn read_variables(
     path: &str,
     text: &str,
     layer: &mut Layer,
+    faults: &mut FileFaults<'_>,
 ) -> Result<String, ConfigError> {
     let mut rest = String::with_capacity(text.len());
     for (index, line) in text.split_inclusive('\n').enumerate() {
@@ -139,8 +158,14 @@ fn read_variables(
         };
         rest.push('\n');
         let name = &excerpt(name);
-        let value =
-            value.map_err(|problem| line_error(path, index + 1, format!("{name}: {problem}")))?;
+        let value = match value {
+            Ok(value) => value,
+            Err(problem) => {
+                let error = line_error(path, index + 1, format!("{name}: {problem}"));
+                faults.check(Err(error))?;
+                continue;
+            }
+        };
         check_warnings(layer, path, index + 1)?;
         let source = Source::File {
             path: String::from(path),
@@ -158,7 +183,7 @@ fn read_variables(
         if let Some(honoured) = dialect.find_variable(name) {
             layer.set_etcd(honoured.name, source, value);
         } else if keys.is_empty() && !value.trim().is_empty() {
-            env::report_unknown(layer, dialect, &source, name, value)?;
+            faults.check(env::report_unknown(layer, dialect, &source, name, value))?;
         }
     }
     Ok(rest)

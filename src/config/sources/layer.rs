@@ -98,6 +98,12 @@ impl Layer {
         }
     }
 
+    /// Returns the source of each value.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &Source> {
+        let values = self.values.values().chain(self.etcd.values());
+        values.map(|(source, _)| source)
+    }
+
     /// Replaces the source of each value.
     pub(crate) fn relabel(&mut self, label: impl Fn(&Source) -> Source) {
         for (source, _) in self.values.values_mut().chain(self.etcd.values_mut()) {

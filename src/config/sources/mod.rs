@@ -6,6 +6,7 @@ pub(crate) mod daemon_args;
 mod dialect;
 pub(crate) mod env;
 pub(crate) mod file;
+mod file_faults;
 pub(crate) mod flags;
 pub(crate) mod layer;
 pub(crate) mod protection;
@@ -21,6 +22,7 @@ use super::origin::Source;
 use super::table::OptionId;
 use super::table::etcd3::DEFINING;
 pub(crate) use dialect::Dialect;
+pub(crate) use file_faults::{ConfigObstacles, FileFaults};
 use layer::Layer;
 
 /// Merges the flags with, from the highest precedence down: `DAEMON_ARGS`, the variables, the credentials, etcd's YAML
@@ -29,18 +31,21 @@ pub(crate) fn read_layers(
     mut given: Layer,
     variables: &env::Variables,
     dialect: Dialect,
+    faults: &mut FileFaults<'_>,
 ) -> Result<Layer, ConfigError> {
     if dialect == Dialect::Etcd3 {
         given.extend_below(daemon_args::read(variables)?);
     }
     given.extend_below(env::read_all(variables, dialect)?);
-    let mut file = read_file(&given, variables, dialect)?;
+    let file = read_file(&given, variables, dialect, faults);
+    let mut file = faults.check_file(file)?;
     prefer_data_dir_of_file(&mut given, &file);
     let yaml_file = given
         .find_etcd("config-file")
         .or(file.find_etcd("config-file"));
     if let Some((_, path)) = yaml_file.cloned() {
-        let mut both = yaml::read(&path, [&mut given, &mut file])?;
+        let read = yaml::read(&path, [&mut given, &mut file], faults);
+        let mut both = faults.check_file(read)?;
         both.extend_below(file);
         file = both;
     }
@@ -73,7 +78,7 @@ fn prefer_data_dir_of_file(given: &mut Layer, file: &Layer) {
 pub(crate) fn preview_layers(mut given: Layer, variables: &env::Variables) -> Layer {
     let lookup = |name: &str| variables.get(name).cloned();
     given.extend_below(env::read_as(Dialect::Etcd3, lookup).unwrap_or_default());
-    let file = read_file(&given, variables, Dialect::Etcd3);
+    let file = read_file(&given, variables, Dialect::Etcd3, &mut FileFaults::Fail);
     given.extend_below(file.unwrap_or_default());
     given
 }
@@ -83,10 +88,11 @@ fn read_file(
     given: &Layer,
     variables: &env::Variables,
     dialect: Dialect,
+    faults: &mut FileFaults<'_>,
 ) -> Result<Layer, ConfigError> {
-    let read_system = || match given.find_etcd("config-file") {
+    let read_system = |faults: &mut FileFaults<'_>| match given.find_etcd("config-file") {
         Some((_, path)) if Path::new(path) == Path::new(file::SYSTEM_PATH) => Ok(Layer::default()),
-        Some(_) | None => file::read_system(dialect),
+        Some(_) | None => file::read_system(dialect, faults),
     };
     let credential = credentials::directory(variables).map(|path| path.join(credentials::CONFIG));
     match (
@@ -94,11 +100,13 @@ fn read_file(
         credential.filter(|path| path.exists()),
     ) {
         (Some((_, "")), _) => Ok(Layer::default()),
-        (Some((_, path)), _) => file::read(path, dialect),
-        (None, None) => read_system(),
+        (Some((_, path)), _) => file::read(path, dialect, faults),
+        (None, None) => read_system(faults),
         (None, Some(path)) => {
-            let mut file = file::read(&path.to_string_lossy(), dialect)?;
-            file.extend_below(client_auth::retain(&read_system().unwrap_or_default()));
+            let mut file = file::read(&path.to_string_lossy(), dialect, faults)?;
+            file.extend_below(client_auth::retain(
+                &read_system(&mut FileFaults::Fail).unwrap_or_default(),
+            ));
             Ok(file)
         }
     }

@@ -3,7 +3,7 @@
 use super::dialect::find_similar;
 use super::layer::Layer;
 use super::unknown::Unknown;
-use super::{file, protection};
+use super::{FileFaults, file, protection};
 use crate::config::UNIT_DATA_DIR;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
@@ -41,13 +41,17 @@ const SECTION_KEYS: &[(&str, [&str; 2])] = &[
 /// # Errors
 ///
 /// The file cannot be read or is not valid, or it lacks protection that `others` ask for.
-pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigError> {
+pub(super) fn read(
+    path: &str,
+    others: [&mut Layer; 2],
+    faults: &mut FileFaults<'_>,
+) -> Result<Layer, ConfigError> {
     let mut parser = Parser {
         path,
         layer: Layer::default(),
         ignored: Vec::new(),
     };
-    parser.parse(&file::read_text(path)?)?;
+    parser.parse(&file::read_text(path)?, faults)?;
     let Parser {
         mut layer,
         mut ignored,
@@ -74,7 +78,7 @@ pub(super) fn read(path: &str, others: [&mut Layer; 2]) -> Result<Layer, ConfigE
                 expected: "it in that file, for most options below client-transport-security or peer-transport-security; \
                            or remove it",
             };
-            return Err(ConfigError::invalid(source, text, problem));
+            faults.check(Err(ConfigError::invalid(source, text, problem)))?;
         } else if is_about_other_hosts(option, &text, &layer) {
             layer.add_misspelled(format!(
                 "{source} is ignored, as by etcd with {path}; it belongs in that file"
@@ -133,7 +137,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn parse(&mut self, text: &str) -> Result<(), ConfigError> {
+    fn parse(&mut self, text: &str, faults: &mut FileFaults<'_>) -> Result<(), ConfigError> {
         let hint = if text.contains('\u{a0}') {
             " (the file has a non-breaking space)"
         } else if text.contains("\n\t") {
@@ -148,10 +152,8 @@ impl Parser<'_> {
             message: escape_controls(&error.cause) + hint,
         })?;
         if has_more {
-            return Err(self.error(
-                &root,
-                "more than one YAML document; etcd reads only the first",
-            ));
+            let message = "more than one YAML document; etcd reads only the first";
+            faults.check(Err(self.error(&root, message)))?;
         }
         if !root.is_map() && root.value != Value::Null {
             return Err(self.error(
@@ -164,11 +166,16 @@ impl Parser<'_> {
             self.layer
                 .add_misspelled(format!("{} has no options", self.path));
         }
-        self.read_mapping(&root, None)
+        self.read_mapping(&root, None, faults)
     }
 
     /// Reads the top level, or the section with this index.
-    fn read_mapping(&mut self, mapping: &Node, section: Option<usize>) -> Result<(), ConfigError> {
+    fn read_mapping(
+        &mut self,
+        mapping: &Node,
+        section: Option<usize>,
+        faults: &mut FileFaults<'_>,
+    ) -> Result<(), ConfigError> {
         // Merged keys come first, since the others override them.
         let (merged, own): (Vec<_>, Vec<_>) =
             (mapping.pairs().iter()).partition(|(key, _)| key.plain() == Some("<<"));
@@ -176,7 +183,7 @@ impl Parser<'_> {
             if !value.is_map() {
                 return Err(self.error(key, "<< must refer to one mapping"));
             }
-            self.read_mapping(value, section)?;
+            self.read_mapping(value, section, faults)?;
         }
         for (key, value) in own {
             let name = key
@@ -186,16 +193,17 @@ impl Parser<'_> {
             let inner = SECTIONS
                 .iter()
                 .position(|one| *one == name && section.is_none());
-            match (inner, &value.value) {
-                (Some(_), Value::Null | Value::Map(_)) => self.read_mapping(value, inner)?,
-                (Some(_), _) => return Err(self.error(key, &format!("{name} is not a mapping"))),
+            let read = match (inner, &value.value) {
+                (Some(_), Value::Null | Value::Map(_)) => self.read_mapping(value, inner, faults),
+                (Some(_), _) => Err(self.error(key, &format!("{name} is not a mapping"))),
                 (None, Value::Null | Value::Map(_))
                     if name == "discovery-config" && section.is_none() =>
                 {
-                    self.read_discovery(value)?
+                    self.read_discovery(value)
                 }
-                (None, _) => self.set(key, &name, section, value)?,
-            }
+                (None, _) => self.set(key, &name, section, value),
+            };
+            faults.check(read)?;
         }
         Ok(())
     }

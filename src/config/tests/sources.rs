@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use crate::cluster::Settings;
 
-use crate::config::sources::{Dialect, env, file, flags};
+use crate::config::sources::{Dialect, FileFaults, env, file, flags};
 use crate::config::table::deprecated;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Form, Kind, Section};
 use crate::config::validate::{Merged, print};
@@ -144,7 +144,12 @@ fn an_error_about_a_file_names_the_line() {
         assert!(error.starts_with(start), "{error}");
         assert!(!error.contains('\n'), "{error}");
     }
-    let missing = file::read("/nowhere/etcd.conf", Dialect::Released).expect_err("missing");
+    let missing = file::read(
+        "/nowhere/etcd.conf",
+        Dialect::Released,
+        &mut FileFaults::Fail,
+    )
+    .expect_err("missing");
     let error = missing.to_string();
     assert!(
         error.starts_with("cannot read the configuration file \"/nowhere/etcd.conf\": "),

@@ -101,10 +101,11 @@ impl Launch {
     ///
     /// # Errors
     ///
-    /// The directory or the user cannot be used.
-    pub(super) fn enter(&self) -> Result<(), Failure> {
-        std::env::set_current_dir(&self.directory)
-            .map_err(|error| format!("cannot enter {}: {error}", self.directory.display()))?;
+    /// The user cannot be used.
+    pub(super) fn enter(&self, forecast: &mut Forecast) -> Result<(), Failure> {
+        if let Err(error) = std::env::set_current_dir(&self.directory) {
+            forecast.refuse(format!("cannot enter the working directory {}: {error}; create it for the user of the service", self.directory.display()));
+        }
         self.switch_user()
             .map_err(|error| format!("cannot continue as the user of etcd: {error}").into())
     }

@@ -15,6 +15,7 @@ use self::launch::Launch;
 use super::Tls;
 use super::tls::token_directory;
 use crate::bootstrap::Forecast;
+use crate::config::sources::ConfigObstacles;
 use crate::config::sources::env::Variables;
 use crate::config::{Action, MemberConfig, TlsPolicy, argv, read_action, read_despite_errors};
 use crate::host::owner::switch_to_owner;
@@ -90,10 +91,14 @@ fn check() -> Result<Forecast, Failure> {
     } else {
         Launch::from_arguments(options.options)
     };
-    launch.enter()?;
-    let config = check_options(&launch, &mut forecast);
-    let has_options = config.is_some();
-    let Some(config) = choose_data(config, &launch, &mut forecast) else {
+    launch.enter(&mut forecast)?;
+    let (config, is_whole) = check_options(&launch, &mut forecast);
+    if !is_whole {
+        forecast.warn(
+            "some options could not be read: what they set is not checked until that is corrected",
+        );
+    }
+    let Some(config) = choose_data(config, is_whole, &launch, &mut forecast) else {
         return Ok(forecast);
     };
     if let Some(files) = &config.etcd_files
@@ -113,47 +118,50 @@ fn check() -> Result<Forecast, Failure> {
         None => memory_limit::read(),
     };
     runtime.block_on(async {
-        let mut peers = None;
-        if has_options {
-            peers = check_tls(&config, &mut forecast);
+        // If options are missing, an absent certificate or directory means nothing.
+        let peers =
+            check_tls(&config, &mut forecast).filter(|_| is_whole || config.peer_tls.is_some());
+        if is_whole || config.client_tls.is_some() {
             check_clients(&config, &clients, &mut forecast);
         }
-        forecast
-            .check_takeover(&config, peers.as_ref(), memory)
-            .await;
+        if is_whole || config.etcd_files.is_some() {
+            forecast
+                .check_takeover(&config, peers.as_ref(), memory)
+                .await;
+        }
     });
     runtime.shutdown_background();
     Ok(forecast)
 }
 
-/// Returns the configuration without the options that are refused; none if it cannot be read.
-fn check_options(launch: &Launch, forecast: &mut Forecast) -> Option<MemberConfig> {
-    let mut errors = Vec::new();
+/// Returns the configuration without the options that are refused, and whether it has all the others.
+fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConfig>, bool) {
+    let mut found = ConfigObstacles::default();
     let read = read_despite_errors(
         launch.arguments.clone(),
         launch.variables.clone(),
-        &mut errors,
+        &mut found,
     );
-    for error in errors {
+    for error in found.errors {
         forecast.refuse(Failure::from(error));
     }
     match read {
         Ok(Action::Run { config, notes } | Action::Check { config, notes }) => {
             notes.iter().for_each(|note| forecast.warn(note));
-            return Some(*config);
+            return (Some(*config), !found.lacks_file);
         }
         Ok(Action::Help | Action::Version | Action::PrintConfig { .. }) => {
             forecast.refuse("with these options, etcd only prints a text: remove that flag");
         }
         Err(error) => forecast.refuse(Failure::from(error)),
     }
-    forecast.warn("the other options and the certificates are not checked until that is corrected");
-    None
+    (None, false)
 }
 
 /// Returns a configuration with the data of the running etcd, also if the options do not lead there.
 fn choose_data(
     config: Option<MemberConfig>,
+    is_whole: bool,
     launch: &Launch,
     forecast: &mut Forecast,
 ) -> Option<MemberConfig> {
@@ -161,7 +169,7 @@ fn choose_data(
         return config;
     };
     let files = &process.files;
-    if let Some(given) = &config {
+    if is_whole && let Some(given) = &config {
         if (given.etcd_files.as_ref()).is_some_and(|files| process.has_data_in(&files.data_dir)) {
             return config;
         }

@@ -56,7 +56,7 @@ pub(crate) struct Content {
 }
 
 /// The facts by which the members of a cluster compare their data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Summary {
     /// etcd's ids.

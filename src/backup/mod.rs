@@ -195,7 +195,7 @@ impl Backup {
 
     /// Does the same, or with `joint` makes the directory of one of several members.
     pub(crate) fn restore_among(
-        self,
+        &self,
         data_dir: &Path,
         name: &str,
         joint: Option<&RestoreInputs>,
@@ -209,7 +209,14 @@ impl Backup {
                 .to_owned(),
         };
         let is_of_etcd = self.origin.is_some();
-        bootstrap::restore_from(data_dir, spec, self.store, &self.meta, is_of_etcd, joint)
+        bootstrap::restore_from(
+            data_dir,
+            spec,
+            self.store.clone(),
+            &self.meta,
+            is_of_etcd,
+            joint,
+        )
     }
 }
 

@@ -57,7 +57,7 @@ pub enum StorageError {
         known: u32,
     },
     /// Another process uses it.
-    #[error("{directory} is in use by another etcd{}: stop that process, or set another -data-dir",
+    #[error("{directory} is in use by another etcd{}: stop that process, or set another --data-dir",
          .pid.map_or_else(String::new, |pid| format!(" (pid {pid})")))]
     InUse {
         /// The data directory.
@@ -66,7 +66,7 @@ pub enum StorageError {
         pid: Option<u32>,
     },
     /// The path of the data directory is that of another kind of file.
-    #[error("{path} is not a directory: set another -data-dir, or move the file away")]
+    #[error("{path} is not a directory: set another --data-dir, or move the file away")]
     NotADirectory {
         /// The path.
         path: String,
@@ -100,7 +100,7 @@ pub enum StorageError {
     },
     /// The directory contains files of another program.
     #[error(
-        "{directory} contains {what}. Nothing was changed. Set another -data-dir, or move the \
+        "{directory} contains {what}. Nothing was changed. Set another --data-dir, or move the \
          directory away"
     )]
     Foreign {

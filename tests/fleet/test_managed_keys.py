@@ -136,6 +136,8 @@ def test_a_backup_from_before_the_new_secret_locks_out_no_good_host(fleet):
     write_private(absent.data / "enrolment", json.dumps(absent.read_enrolment() | copied))
     refusal = "enrolment refused: the host w2 has no CA of the current secrets"
     fleet.restart_worker(absent, None).wait_for_status(refusal)
+    (busy,) = member.ctl("snapshot", "restore", backup, "--data-dir", member.data, status=1).splitlines()
+    assert busy.endswith("stop that process, or set another --data-dir")
     warnings = fleet.restore(backup)
     fleet.restart_worker(absent, None).wait_for_status(refusal)
     assert read(member, good)[0] == 200

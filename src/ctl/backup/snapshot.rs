@@ -309,6 +309,17 @@ pub(in crate::ctl) fn restore_as(
     }
     let (mut backup, joint) = open(file)?;
     let index = backup.summary().index;
+    let v3 = backup.v3_summary();
+    let v3_text = describe_v3(v3);
+    if let Some(count) = args::read_number(matches, "bump-revision") {
+        let bumped = backup.bump_revision(count);
+        bumped.map_err(|error| Exit::usage(format!("--bump-revision {count}: {error}")))?;
+    }
+    let mut progress = Progress::new();
+    progress.show("writing the data directory");
+    let cluster = backup.restore_among(data_dir, name, joint.as_ref());
+    progress.clear();
+    let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
     let restored = match backup.origin() {
         Some(origin) => {
             etcd_snapshot::warn_of_defects(origin);
@@ -325,17 +336,6 @@ pub(in crate::ctl) fn restore_as(
              a host that registered later counts towards at-once only from its next report",
         );
     }
-    let v3 = backup.v3_summary();
-    let v3_text = describe_v3(v3);
-    if let Some(count) = args::read_number(matches, "bump-revision") {
-        let bumped = backup.bump_revision(count);
-        bumped.map_err(|error| Exit::usage(format!("--bump-revision {count}: {error}")))?;
-    }
-    let mut progress = Progress::new();
-    progress.show("writing the data directory");
-    let cluster = backup.restore_among(data_dir, name, joint.as_ref());
-    progress.clear();
-    let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
     let json = json!({
         "etcdIndex": index,
         "dataDir": data_dir,

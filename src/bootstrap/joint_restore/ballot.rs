@@ -73,6 +73,19 @@ impl RestoreInputs {
 }
 
 impl RestoreBallot {
+    /// Returns the elected host that does not respond, if a majority has not joined it, so that it cannot have served.
+    ///
+    /// The others must not elect another: it may have founded a cluster, and would admit any empty host at a listed URL.
+    pub(super) fn find_lost_founder<'a>(&'a self, others: &[&'a Self]) -> Option<&'a str> {
+        let hosts = || others.iter().copied().chain([self]);
+        let pending = || {
+            hosts().filter(|host| host.phase != RestorePhase::Done && host.inputs == self.inputs)
+        };
+        let mut elected = pending().filter_map(|host| host.founder.as_ref());
+        let lost = elected.find(|vote| hosts().all(|host| host.own.name != vote.name))?;
+        (pending().count() > self.inputs.members.len() / 2).then_some(lost.name.as_str())
+    }
+
     /// Returns the next state of this waiting host, given those that the others have just shown.
     pub(super) fn vote(&self, others: &[&Self]) -> Self {
         let hosts = || others.iter().copied().chain([self]);

@@ -179,7 +179,8 @@ impl JointRestore {
                 self.advance(&directory, Some(founder), RestorePhase::Joining)?;
             }
             let founder = self.ballot.founder.clone();
-            let status = if self.ballot.phase == RestorePhase::Joining {
+            let others = Vec::from_iter(survey.restored.iter().map(|(_, host)| host));
+            let mut status = if self.ballot.phase == RestorePhase::Joining {
                 self.give_up_copy(&mut directory)?;
                 let cluster = founder.as_ref().and_then(|it| ClusterId::new(it.cluster));
                 let members = survey
@@ -205,7 +206,6 @@ impl JointRestore {
                     }
                 }
             } else {
-                let others = Vec::from_iter(survey.restored.iter().map(|(_, host)| host));
                 let next = self.ballot.vote(&others);
                 if next.phase == RestorePhase::Done {
                     return self.found(&directory, spec).map(|()| None);
@@ -213,6 +213,12 @@ impl JointRestore {
                 self.advance(&directory, next.founder, next.phase)?;
                 self.describe_wait(&survey)
             };
+            if let Some(name) = self.ballot.find_lost_founder(&others) {
+                status += &format!(
+                    ". Start etcd on {name}. If {name} is lost, do this on all other hosts: stop etcd, move the data directory \
+                     away, repeat the restore with the same file and flags, and start etcd. Do the same on {name} before it returns"
+                );
+            }
             if status != reported {
                 info!("{status}");
                 systemd::status(&status);

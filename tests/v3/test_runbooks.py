@@ -149,6 +149,33 @@ def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backu
     assert site.read(lost) == "later"
 
 
+def test_export_without_v2_warns_of_users(programs, processes, folder):
+    site = Site(programs, processes, size=1)
+    (member,) = site.members
+    start(member)
+    check_export_warns_of_users(programs, member, folder)
+
+
+@pytest.mark.parametrize("has_v2", ["false", "true"])
+def test_export_from_etcd_warns_of_v3_users(start_cluster, programs, folder, has_v2):
+    cluster = start_cluster(is_upstream=True, size=1, election_ms=500, options=[f"--enable-v2={has_v2}"])
+    check_export_warns_of_users(programs, cluster.members[0], folder)
+
+
+def check_export_warns_of_users(programs, member, folder):
+    def warns(*flags):
+        words = [programs / "etcdctl", "-C", member.url, "export", folder / "keys.json", *flags]
+        return "warning: users, roles" in subprocess.run(words, capture_output=True, text=True, check=True, timeout=TIMEOUT).stderr
+
+    member.gateway.put("/a", "1")
+    assert not warns()
+    member.gateway.call("auth/role/add", {"name": "web"})
+    assert warns()
+    member.gateway.call("auth/role/delete", {"role": "web"})
+    member.gateway.call("auth/user/add", {"name": "app", "options": {"no_password": True}})
+    assert warns() and warns("--api=v3") and warns("--local") and not warns("--prefix=/a")
+
+
 def test_different_restores_do_not_mix(programs, processes, backup):
     site = Site(programs, processes)
     odd, first, second = site.members

@@ -25,6 +25,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
 use crate::plural::counted;
+use crate::proto::{AuthRoleListRequest, AuthUserListRequest};
 use crate::upstream::data_dir::find_v3_keys;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
@@ -210,25 +211,43 @@ async fn check_rights(session: &Session, directory: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Returns whether the server has access control, users or roles, as far as it tells this caller.
-async fn has_access_rules(session: &Session) -> bool {
-    let get = async |path| -> Value {
-        let response = session.client.send(&Request::page(path)).await.ok();
-        response
-            .and_then(|response| serde_json::from_slice(&response.body).ok())
-            .unwrap_or_default()
-    };
+/// Returns whether the v2 API shows access control, users or roles, or does not tell this caller.
+async fn may_have_v2_users(session: &Session) -> bool {
     let is_custom = |role: &Value| {
-        !matches!(
-            role.get("role").unwrap_or(role).as_str(),
-            Some("root" | "guest")
-        )
+        let name = role.get("role").unwrap_or(role).as_str();
+        name.is_none_or(is_custom_role)
     };
-    get("/v2/auth/enable").await["enabled"] == true
-        || !get("/v2/auth/users").await["users"][0].is_null()
-        || get("/v2/auth/roles").await["roles"]
-            .as_array()
-            .is_some_and(|roles| roles.iter().any(is_custom))
+    for path in ["/v2/auth/enable", "/v2/auth/users", "/v2/auth/roles"] {
+        let Ok(response) = session.client.send(&Request::page(path)).await else {
+            return true;
+        };
+        let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        // A server without access control lacks the endpoints.
+        if !response.is_success() && response.status != 404
+            || json["enabled"] == true
+            || !json["users"][0].is_null()
+            || json["roles"]
+                .as_array()
+                .is_some_and(|roles| roles.iter().any(is_custom))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether the v3 API shows users or roles, or does not tell this caller.
+async fn may_have_v3_users(session: &Session) -> bool {
+    let users = session.client.call(&AuthUserListRequest {}).await;
+    if !users.is_ok_and(|list| list.users.is_empty()) {
+        return true;
+    }
+    let roles = session.client.call(&AuthRoleListRequest {}).await.ok();
+    roles.is_none_or(|list| list.roles.iter().any(|role| is_custom_role(role)))
+}
+
+fn is_custom_role(name: &str) -> bool {
+    !matches!(name, "root" | "guest")
 }
 
 /// The keys in a data directory, at `prefix` and below it; what could not be read is reported on stderr.
@@ -277,7 +296,11 @@ async fn read(
         match read_tree(session, &mut dump, prefix, local).await {
             Ok(listing) => {
                 has_tree = true;
-                omissions = check_tree(session, &dump.prefix, listing).await?;
+                match listing {
+                    Listing::Key => {}
+                    Listing::Directory => check_rights(session, &dump.prefix).await?,
+                    Listing::WithoutHidden => omissions.push(NO_HIDDEN_KEYS.to_owned()),
+                }
             }
             Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
             Err(Error::InvalidResponse { status: 404, .. }) if is_etcd_3 && apis.v3 => {}
@@ -316,7 +339,12 @@ async fn read(
             Exit::from,
         ));
     }
-    if !has_tree && dump.prefix == "/" && session.has_user() {
+    // In etcd 3, each API has its own users. Listing those of v3 needs a quorum, which `local` must not wait for.
+    let needs_v3_users = apis.v3 && (is_etcd_3 || !has_tree);
+    if dump.prefix == "/"
+        && (has_tree && may_have_v2_users(session).await
+            || needs_v3_users && (local || may_have_v3_users(session).await))
+    {
         omissions.push(dump::NO_USERS.to_owned());
     }
     Ok((dump, omissions))
@@ -393,20 +421,6 @@ async fn add_v3(
         dump.v3 = Some(keyspace);
     }
     Ok(())
-}
-
-/// Fails if the listing of `key` was incomplete for lack of rights. Returns a sentence for each other omission.
-async fn check_tree(session: &Session, key: &str, listing: Listing) -> Result<Vec<String>, Exit> {
-    let mut omissions = Vec::new();
-    match listing {
-        Listing::Key => {}
-        Listing::Directory => check_rights(session, key).await?,
-        Listing::WithoutHidden => omissions.push(NO_HIDDEN_KEYS.to_owned()),
-    }
-    if key == "/" && has_access_rules(session).await {
-        omissions.push(dump::NO_USERS.to_owned());
-    }
-    Ok(omissions)
 }
 
 /// Reads the tree at `prefix` into `dump`.

@@ -87,10 +87,11 @@ impl Address {
         self.host.starts_with('/')
     }
 
-    /// Its URL: `http://`, `https://` or `unix://`, and the address.
+    /// Its URL: `http://`, `https://`, `unix://` or `unixs://`, and the address.
     pub fn url(&self) -> String {
         if self.is_socket() {
-            return format!("unix://{}", self.host);
+            let scheme = if self.tls { "unixs" } else { "unix" };
+            return format!("{scheme}://{}", self.host);
         }
         let scheme = if self.tls { "https" } else { "http" };
         format!("{scheme}://{self}").replace('%', "%25")

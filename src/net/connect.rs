@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
@@ -57,7 +58,31 @@ impl From<ConnectError> for io::Error {
     }
 }
 
-/// Open a connection to `to`, a unix socket or a host, with TLS by `tls` if its URL is `https`.
+/// A connection of any kind. The released [`Stream`] has no variant for TLS over a unix socket.
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
+
+/// Opens a connection as [`connect`] does, with TLS also for a `unixs` URL.
+pub(crate) async fn open_duplex(
+    to: &Address,
+    tls: &Connector,
+    options: ConnectOptions,
+) -> Result<Box<dyn Duplex>, ConnectError> {
+    let stream = connect(to, tls, options).await?;
+    if !(to.is_socket() && to.tls) {
+        return Ok(Box::new(stream));
+    }
+    // As in etcd, the server's name is that of the file, without a port.
+    let file = to.host.rsplit('/').next().unwrap_or_default();
+    let name = file.rsplit_once(':').map_or(file, |(name, _)| name);
+    let secured = tls.connect(name, stream).await;
+    Ok(Box::new(
+        secured.map_err(|error| record_tls_failure(to, tls, &error))?,
+    ))
+}
+
+/// Opens a connection to `to`, a unix socket or a host, with TLS by `tls` if its URL is `https`.
 ///
 /// # Errors
 ///
@@ -87,9 +112,13 @@ pub(super) async fn start_tls(
     let stream = tls
         .connect(&to.host, stream)
         .await
-        .inspect_err(|error| tls.failures.record(to, error))
-        .map_err(|error| ConnectError::Tls(error.kind(), error.to_string()))?;
+        .map_err(|error| record_tls_failure(to, tls, &error))?;
     Ok(Stream::Tls(Box::new(stream)))
+}
+
+fn record_tls_failure(to: &Address, tls: &Connector, error: &io::Error) -> ConnectError {
+    tls.failures.record(to, error);
+    ConnectError::Tls(error.kind(), error.to_string())
 }
 
 /// Open a TCP connection without delayed writes, trying each address of the host. The name is looked up each

@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinHandle;
 
-use super::connect::{ConnectError, ConnectOptions, connect, start_tls};
+use super::connect::{ConnectError, ConnectOptions, Duplex, open_duplex, start_tls};
 use super::proxy::ProxyRule;
 use super::tls::Connector;
 use crate::cluster::Address;
@@ -66,9 +66,11 @@ impl Connection {
     ) -> Result<Self, ConnectError> {
         let failed = |error: String| ConnectError::System(io::ErrorKind::Other, error);
         let proxy = rule.select(server)?;
-        let stream = match &proxy {
-            Some(proxy) => start_tls(server, tls, proxy.connect(server, options).await?).await?,
-            None => connect(server, tls, options).await?,
+        let stream: Box<dyn Duplex> = match &proxy {
+            Some(proxy) => {
+                Box::new(start_tls(server, tls, proxy.connect(server, options).await?).await?)
+            }
+            None => open_duplex(server, tls, options).await?,
         };
         let host = if server.is_socket() {
             "localhost".to_owned()

@@ -34,6 +34,7 @@ mod validity;
 
 pub use certificate::{common_name, is_for_name};
 pub use connect::{ConnectError, ConnectOptions, connect, connect_tcp};
+pub(crate) use connect::{Duplex, open_duplex};
 pub use guarded::Guarded;
 pub(crate) use proxy::ProxyRule;
 pub use race::staggered_race;

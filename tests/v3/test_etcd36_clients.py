@@ -117,6 +117,21 @@ def test_endpoints_are_read_as_by_etcd(programs, upstream35, member, shared_proc
     assert as_etcd(programs, endpoint, "get", "form") == as_etcd(upstream35, endpoint, "get", "form") == f"form\n{form}\n"
 
 
+def test_tls_at_a_socket_verifies_the_name_of_its_file(programs, upstream35, processes, folder, monkeypatch):
+    monkeypatch.chdir(folder)
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key",
+        "-out", "cert", "-subj", "/CN=etcd", "-addext", "subjectAltName=DNS:localhost")
+    url = "unixs://localhost:1"
+    processes.start("etcd", "env", "-C", folder, upstream35 / "etcd", f"--listen-client-urls={url}",
+                    f"--advertise-client-urls={url}", "--listen-peer-urls=unix://peer:1", "--cert-file=cert", "--key-file=key")
+    wait_for(lambda: "serving client traffic" in processes.read_log("etcd"), "etcd serves")
+    for form in [url, "unixs:localhost:1", f"unixs://{folder}/localhost:1"]:
+        assert as_etcd(programs, form, "--cacert=cert", "put", "k", "v") == "OK\n"
+    assert as_etcd(programs, url, "--cacert=cert", "endpoint", "status", "--cluster").startswith(url)
+    (folder / "other").symlink_to("localhost:1")
+    assert "certificate is not valid" in as_etcd(programs, "unixs:other", "--cacert=cert", "get", "k", status=1)
+
+
 @pytest.fixture(scope="module")
 def secured(start_shared_cluster):
     cluster = start_shared_cluster(size=1)

@@ -21,8 +21,8 @@ use crate::client::sync::lock;
 use crate::client::{self, Client};
 use crate::cluster::Address;
 use crate::fleet::history::CLAIM_HEADER;
-use crate::net::connect;
 use crate::net::http::SendError;
+use crate::net::open_duplex;
 use crate::proto::MemberListRequest;
 
 /// The flow-control window of a connection and of a call, in bytes.
@@ -106,7 +106,7 @@ impl Transport {
 
     async fn open_channel(&self, member: &Address) -> Result<SendRequest<Full<Bytes>>, Failure> {
         let tls = lock(&self.tls).clone();
-        let stream = Box::pin(connect(member, &tls, self.options)).await;
+        let stream = Box::pin(open_duplex(member, &tls, self.options)).await;
         let stream = stream.map_err(|error| Failure::unsent(Cause::Connect(error)))?;
         let (sender, connection) = Builder::new(TokioExecutor::new())
             .initial_connection_window_size(WINDOW_BYTES)

@@ -15,7 +15,7 @@ pub(crate) fn parse_urls(text: &str) -> Result<Vec<Address>, InvalidValue> {
         match url.split_once("://") {
             Some(("unix" | "unixs", _)) => invalid(
                 problem("is not supported"),
-                "http and https URLs; -unix-socket sets a socket",
+                "http and https URLs; -unix-socket PATH serves clients at unix://PATH, without TLS",
             ),
             Some(_) => Address::parse(url).or_else(|error| invalid(problem(&error.what), EXPECTED)),
             None => invalid(problem("has no scheme"), EXPECTED),

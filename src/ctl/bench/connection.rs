@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::parse::{self, BODY_MAX, Body, Head};
 use crate::cluster::Address;
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, Stream, connect};
+use crate::net::{ConnectOptions, Duplex, open_duplex};
 
 /// Options for connecting.
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -18,7 +18,7 @@ const OPTIONS: ConnectOptions = ConnectOptions {
 
 /// A connection to a member, with its input buffer.
 pub(super) struct Connection {
-    stream: Stream,
+    stream: Box<dyn Duplex>,
     input: Vec<u8>,
     chunks: Vec<u8>,
     /// The member, as in the `Host` header.
@@ -40,10 +40,10 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// The error of [`connect`].
+    /// The error of [`open_duplex`].
     pub(super) async fn open(member: &Address, tls: &Connector) -> Result<Self, Error> {
         Ok(Self {
-            stream: connect(member, tls, OPTIONS).await?,
+            stream: open_duplex(member, tls, OPTIONS).await?,
             input: Vec::with_capacity(1280),
             chunks: Vec::new(),
             host: member.to_string(),

@@ -336,7 +336,7 @@ fn may_read(path: &Path) -> bool {
 /// Parses URLs that are separated by commas.
 fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
     let urls = split(text);
-    let is_socket = |url: &str| url.starts_with("unix://");
+    let is_socket = |url: &str| url.starts_with("unix://") || url.starts_with("unixs://");
     // Checked first, and not quoted: any of the parts may be a piece of the password.
     if urls.clone().any(|url| !is_socket(url) && url.contains('@')) {
         return Err(format!(
@@ -363,11 +363,11 @@ fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
 /// Rewrites an endpoint as etcd's client reads it: a URL's path is ignored, and that of a socket may be relative.
 pub(super) fn normalize_endpoint(url: &str) -> String {
     // `unix:4001` is a host and a port.
-    if let Some(path) = url.strip_prefix("unix:")
+    if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':')
         && path.parse::<u16>().is_err()
         && let Ok(path) = std::path::absolute(path.strip_prefix("//").unwrap_or(path))
     {
-        return format!("unix://{}", path.display());
+        return format!("{scheme}://{}", path.display());
     }
     match url.split_once("://") {
         // A password may have a slash, and is refused later.
@@ -382,6 +382,9 @@ pub(super) fn normalize_endpoint(url: &str) -> String {
 /// Parses the URL of a server. As in Go, any host may be in brackets, and a port without a host is on loopback.
 pub(super) fn parse_endpoint(url: &str, port: u16) -> Result<Address, InvalidAddress> {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    if scheme == "unixs://" {
+        return Ok(Address::parse_server(&format!("unix://{rest}"), port)?.with_tls(true));
+    }
     if rest.starts_with(':') {
         return Address::parse_server(&format!("{scheme}127.0.0.1{rest}"), port);
     }

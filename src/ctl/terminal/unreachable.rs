@@ -8,7 +8,7 @@ use crate::ctl::Exit;
 use crate::ctl::flag_name::{CA_FILE, CERT_FILE, KEY_FILE};
 use crate::net::explain::{Expired, TlsError};
 use crate::net::tls::Connector;
-use crate::net::{ConnectError, ConnectOptions, connect};
+use crate::net::{ConnectError, ConnectOptions, open_duplex};
 
 /// Settings of the probe for TLS.
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -109,8 +109,8 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
 /// Returns whether the server at a plain address responds to a TLS handshake.
 async fn serves_tls(member: &Address, tls: &Connector) -> bool {
     let secured = member.clone().with_tls(true);
-    match connect(&secured, tls, OPTIONS).await {
-        Ok(_) => !member.is_socket(),
+    match open_duplex(&secured, tls, OPTIONS).await {
+        Ok(_) => true,
         Err(ConnectError::Tls(..)) => !matches!(
             tls.failures.last(&secured),
             None | Some(TlsError::NotTls | TlsError::Other(_))

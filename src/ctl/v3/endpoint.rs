@@ -13,7 +13,7 @@ use super::report::{Report, format_size};
 use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, subcommand};
 use crate::client::Client;
 use crate::client::v3::Call;
-use crate::ctl::client_config::parse_endpoint;
+use crate::ctl::client_config::{normalize_endpoint, parse_endpoint};
 use crate::ctl::notation::quote;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::output;
@@ -144,7 +144,7 @@ async fn list(context: &Context, session: &Session, is_cluster: bool) -> Outcome
     let request = MemberListRequest { linearizable: true };
     let members = session.client.call(&request).await?.members;
     let urls = members.iter().flat_map(|member| &member.client_urls);
-    urls.map(|url| match parse_endpoint(url, PORT) {
+    urls.map(|url| match parse_endpoint(&normalize_endpoint(url), PORT) {
         Ok(address) => Ok(open(url, address)),
         Err(problem) => Err(Exit::refused(format!("a member's URL {url:?} {problem}")).into()),
     })

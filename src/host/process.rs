@@ -40,15 +40,23 @@ pub fn usage() -> ProcessUsage {
     let files = fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1));
     ProcessUsage {
         cpu: Duration::from_micros(u64::try_from(cpu).unwrap_or(0)),
-        memory: fs::read_to_string("/proc/self/status").map_or(0, |status| resident_bytes(&status)),
+        memory: fs::read_to_string("/proc/self/status")
+            .map_or(0, |status| parse_size(&status, "VmRSS:")),
         files: files as u64,
         files_max: getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft),
     }
 }
 
-/// The memory in `/proc/self/status`.
-fn resident_bytes(status: &str) -> u64 {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+/// Returns the size of the address space of this process and its limit, in bytes.
+pub(crate) fn read_address_space() -> Option<(u64, u64)> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let (limit, _) = getrlimit(Resource::RLIMIT_AS).ok()?;
+    Some((parse_size(&status, "VmSize:"), limit))
+}
+
+/// Returns a size in `/proc/self/status`, in bytes.
+fn parse_size(status: &str, field: &str) -> u64 {
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
     kilobytes
         .and_then(|number| number.trim().parse().ok())
@@ -80,7 +88,7 @@ mod tests {
         let space = disk_space(Path::new("/")).expect("a file system");
         assert!(space.size > 0 && space.free <= space.size, "{space:?}");
         assert_eq!(
-            resident_bytes("VmPeak:  9 kB\nVmRSS:\t  123 kB\n"),
+            parse_size("VmPeak:  9 kB\nVmRSS:\t  123 kB\n", "VmRSS:"),
             123 * 1024
         );
     }

@@ -5,6 +5,8 @@
 //! [`Number`], [`Histogram`] and [`Longest`] count where something happens, without a lock; a [`Sample`] holds all
 //! values at one moment.
 
+use std::sync::LazyLock;
+
 mod counted;
 mod histogram;
 pub(crate) mod rare;
@@ -15,3 +17,6 @@ pub use counted::{Longest, Number};
 pub use histogram::{Distribution, Histogram};
 pub use sample::{Format, Sample};
 pub use table::{HOOK_TABLE, Kind, Metric, TABLE, Unit};
+
+/// The durations of the writes to the log in this process, without their syncs. They are too frequent for [`rare`].
+pub(crate) static WAL_WRITES: LazyLock<Histogram> = LazyLock::new(Histogram::default);

@@ -200,6 +200,7 @@ pub(super) static ETCD_TABLE: &[Metric] = &[
     row("etcd_server_slow_read_indexes_total", Counter, Count, &[], "Linearizable reads that timed out with a leader."),
     row("etcd_server_snapshot_apply_in_progress_total", Gauge, Count, &[], "Snapshots of the leader that this member is storing."),
     row("etcd_disk_wal_write_bytes_total", Counter, Bytes, &[], "Bytes of entries written to the log."),
+    row("etcd_disk_wal_write_duration_seconds", Histogram, Seconds, &[], "Time of a write to the log, without its sync."),
     row("etcd_disk_backend_defrag_duration_seconds", Histogram, Seconds, &[], "Duration of a call of Defragment."),
     row("etcd_disk_backend_snapshot_duration_seconds", Histogram, Seconds, &[], "Time to send a snapshot to a v3 client."),
     row("etcd_disk_defrag_inflight", Gauge, Count, &[], "Calls of Defragment in progress."),
@@ -220,6 +221,8 @@ pub(super) static ETCD_TABLE: &[Metric] = &[
     row("etcd_network_snapshot_receive_total_duration_seconds", Histogram, Seconds, &["From"], "Time to receive a snapshot."),
     row("grpc_server_msg_received_total", Counter, Count, &["grpc_method", "grpc_service", "grpc_type"], "Request messages of the v3 API."),
     row("grpc_server_msg_sent_total", Counter, Count, &["grpc_method", "grpc_service", "grpc_type"], "Response messages of the v3 API."),
+    row("process_virtual_memory_bytes", Gauge, Bytes, &[], "Size of the address space of this process."),
+    row("process_virtual_memory_max_bytes", Gauge, Bytes, &[], "Limit of that size; 2^64 for none."),
     row("os_fd_used", Gauge, Count, &[], "Open file descriptors."),
     row("os_fd_limit", Gauge, Count, &[], "Limit of open file descriptors."),
 ];

@@ -2,6 +2,7 @@
 
 import json
 import re
+import resource
 import urllib.request
 
 from fixture.members import UpstreamCluster
@@ -88,6 +89,21 @@ def test_each_range_is_timed(start_cluster, upstream35):
     for line in ["put a 1", "get a", "get b --consistency s"]:
         run(upstream35 / "etcdctl", "--endpoints", member.url, *line.split())
     assert scrape(member)[name] == before + 2
+
+
+def test_writes_to_the_log_are_timed(start_cluster):
+    member = start_cluster(size=1).members[0]
+    before = scrape(member)
+    member.gateway.put("a", "1")
+    after = scrape(member)
+    for name in (f"etcd_disk_wal_write_duration_seconds_{part}" for part in ("count", "sum")):
+        assert after[name] > before[name]
+
+
+def test_the_address_space_is_measured(start_cluster):
+    values = scrape(start_cluster(size=1).members[0])
+    assert values["process_virtual_memory_bytes"] > values["process_resident_memory_bytes"]
+    assert values["process_virtual_memory_max_bytes"] == float(resource.getrlimit(resource.RLIMIT_AS)[0] % 2**64)
 
 
 def test_a_paused_leader_and_a_lost_peer_are_counted(start_cluster):

@@ -13,7 +13,7 @@ use crate::fleet::report::view::{Check, Host, Presence};
 use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
 use crate::http::{ApiState, ServerMetrics};
-use crate::metrics::{Format, Sample, rare};
+use crate::metrics::{Format, Sample, WAL_WRITES, rare};
 use crate::transport::stats::Reading;
 
 /// Returns the metrics of a member.
@@ -211,6 +211,7 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
     }
     for (name, histogram) in [
         ("etcd_disk_wal_fsync_duration_seconds", &metrics.log_writes),
+        ("etcd_disk_wal_write_duration_seconds", &*WAL_WRITES),
         ("oxetcd_apply_duration_seconds", &metrics.applies),
         ("oxetcd_snapshot_duration_seconds", &metrics.snapshots),
     ] {

@@ -113,9 +113,11 @@ impl ServerMetrics {
                 process::usage(),
                 process::disk_space(&data_dir),
                 memory_limit::read(),
+                process::read_address_space(),
             )
         });
-        let Ok(Ok((usage, space, memory))) = tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
+        let Ok(Ok((usage, space, memory, address_space))) =
+            tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
         else {
             return;
         };
@@ -125,6 +127,10 @@ impl ServerMetrics {
         sample.set("process_max_fds", usage.files_max);
         sample.set("os_fd_used", usage.files);
         sample.set("os_fd_limit", usage.files_max);
+        if let Some((size, limit)) = address_space {
+            sample.set("process_virtual_memory_bytes", size);
+            sample.set_fraction("process_virtual_memory_max_bytes", limit as f64);
+        }
         if let Some(memory) = memory {
             sample.set("oxetcd_memory_limit_bytes", memory);
         }

@@ -1,6 +1,7 @@
 //! The segment to which records are appended.
 
 use std::io;
+use std::time::Instant;
 
 use super::LogOptions;
 use super::preallocated::Preallocated;
@@ -8,6 +9,7 @@ use super::record::Binding;
 use super::recover::LastSegment;
 use super::segment::{FOLDER, SegmentHeader, length_for, segment_name};
 use super::state::State;
+use crate::metrics::WAL_WRITES;
 use crate::wal::disk::{Disk, DiskFile, is_full};
 use crate::wal::error::StorageError;
 
@@ -29,7 +31,9 @@ impl<F: DiskFile> Active<F> {
         at: u64,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
+        let started = Instant::now();
         let written = self.file.write_at(at, bytes);
+        WAL_WRITES.add(started.elapsed());
         written.map_err(|error| full_or_io(disk, "write", &self.name(), error))
     }
 

@@ -454,6 +454,8 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
             return terminal::output::print(&help.unwrap_or_default().to_string())
                 .map_or_else(Exit::from, |()| Exit::success());
         }
+        let tip = etcd::explain_missing_flag(error, name);
+        let text = tip.as_deref().unwrap_or(&text);
         return Exit::plain(etcd::parse_status(error, name), text.trim_end());
     }
     let message = unsupported_format(error).or_else(|| foreign_name(error, name));

@@ -109,6 +109,17 @@ def test_downgrade_names_the_way_back(programs, member):
     assert "export and import" in as_etcd(programs, member.url, "downgrade", "enable", "3.4", status=1)
 
 
+@pytest.mark.parametrize(("line", "advice"), [
+    ("etcdctl check perf", "etcd's own etcdctl"), ("etcdctl make-mirror --prefix a b", "etcd's own etcdctl"),
+    ("etcdctl defrag --data-dir d", "etcdutl defrag"), ("etcdctl -d a.invalid get k", "--endpoints"),
+    ("etcdutl hashkv --rev 1 db", "endpoint hashkv"), ("etcdutl migrate --data-dir d", "export and import"),
+    ("etcdutl completion bash", "etcdctl completion"),
+])
+def test_a_missing_command_names_what_to_use(programs, line, advice):
+    program, *words = line.split()
+    assert advice in run("env", "ETCDCTL_DEFAULT_API=3", programs / program, *words, status=1)
+
+
 @pytest.mark.parametrize("form", [":PORT", "http://:PORT", "http://127.0.0.1:PORT/v3/?a=b", "unix:socket", "unix://socket"])
 def test_endpoints_are_read_as_by_etcd(programs, upstream35, member, shared_processes, monkeypatch, form):
     monkeypatch.chdir(shared_processes.folder)

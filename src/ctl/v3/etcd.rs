@@ -186,6 +186,19 @@ pub(in crate::ctl) fn move_early_flags(
     })
 }
 
+/// Returns the message for a flag of etcd's program that the command `name` lacks here.
+pub(in crate::ctl) fn explain_missing_flag(error: &clap::Error, name: &str) -> Option<String> {
+    let flag = context(error, ContextKind::InvalidArg)?;
+    let tip = match (name, flag) {
+        ("defrag", "--data-dir") => "use 'etcdutl defrag --data-dir'",
+        (_, "-d") => "SRV discovery is not supported; name the members with --endpoints",
+        _ => return None,
+    };
+    Some(format!(
+        "error: unexpected argument '{flag}' found\n\n  tip: {tip}"
+    ))
+}
+
 /// Returns etcd's exit status for an error of the parser in the command `name`.
 pub(in crate::ctl) fn parse_status(error: &clap::Error, name: &str) -> u8 {
     let argument = context(error, ContextKind::InvalidArg).unwrap_or_default();

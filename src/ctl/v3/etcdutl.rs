@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
 
 use super::failure::Failure;
@@ -11,7 +11,7 @@ use super::{Context, Outcome, Printer, etcd, print_version_of, snapshot, subcomm
 use crate::config::{VERSION, argv};
 use crate::ctl::mode::Mode;
 use crate::ctl::terminal::output;
-use crate::ctl::{Exit, GlobalOptions, Output, global};
+use crate::ctl::{Exit, GlobalOptions, Output, context, global};
 use crate::host::stderr;
 use crate::net::tls::Connector;
 
@@ -77,8 +77,27 @@ pub(in crate::ctl) fn run(arguments: &[OsString]) -> Result<(), Exit> {
             text.trim_end(),
         ))
     } else {
+        let text = explain_missing_command(&error).unwrap_or(text);
         Err(Exit::plain(1, text.trim_end()))
     }
+}
+
+/// Returns the message for a command that only etcd's program has.
+fn explain_missing_command(error: &clap::Error) -> Option<String> {
+    let name = context(error, ContextKind::InvalidSubcommand)?;
+    let tip = match name {
+        "hashkv" => {
+            "use 'etcdctl endpoint hashkv' for a running member, or 'etcdutl snapshot status' for a backup"
+        }
+        "migrate" => {
+            "a member reads older data when it starts; to go from oxetcd to etcd, use etcdctl export and import"
+        }
+        "completion" => "use 'etcdctl completion'; etcdutl has none",
+        _ => return None,
+    };
+    Some(format!(
+        "error: unrecognized subcommand '{name}'\n\n  tip: {tip}"
+    ))
 }
 
 fn dispatch(matches: &ArgMatches) -> Outcome {

@@ -282,7 +282,7 @@ impl Parser {
         let words = words.map_err(|error| Exit::usage(error.to_string()))?;
         let error = match command.try_get_matches_from_mut(&words) {
             Ok(matches) => return Ok((matches, false)),
-            Err(error) => error,
+            Err(error) => explain_missing(error, &command, &words),
         };
         let (name, _) = command_path(&words);
         let mut exit = to_exit(self.mode, &error, &words);
@@ -460,6 +460,27 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     }
     let message = unsupported_format(error).or_else(|| foreign_name(error, name));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
+}
+
+/// Gives the error of a missing argument the usage of the help. clap's lists the options set by variables as if they were required.
+fn explain_missing(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
+    if error.kind() != ErrorKind::MissingRequiredArgument {
+        return error;
+    }
+    let mut command = root;
+    for word in words.iter().skip(1) {
+        command = command.find_subcommand(word).unwrap_or(command);
+    }
+    let usage = command.clone().render_usage();
+    error.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
+    if command.get_name() == "undo" {
+        let tip = "'etcdctl history' lists the changes with their IDs, the newest first";
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+    error
 }
 
 /// Returns the text of a part of an error.

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from fixture.gateway import encode
 from fixture.keys_file import DIFFERENT, PREFIX, Checkout
-from fixture.processes import TIMEOUT
+from fixture.processes import TIMEOUT, run
 
 EXPORT = ["export", "--format", "keys", PREFIX]
 NAMES = ["a", "a", "b", "a-b", "no", "null", "<<", "010", "ü x", "%2F?", "k: #"]
@@ -103,6 +103,11 @@ def test_undo_neither_overwrites_nor_empties_by_accident(site):
     assert f"1 changed (undo of {second})" in site.ctl("undo", second)
     assert "--force" in site.ctl("undo", first, status=4)
     assert site.read() == {"a": "1", "b": "1"}
+
+
+def test_undo_without_an_id_says_where_to_find_it(programs):
+    error = run("env", "ETCDCTL_CA_FILE=etcd.ca", programs / "etcdctl", "undo", status=1)
+    assert "'etcdctl history' lists" in error and "Usage: etcdctl undo [OPTIONS] <ID>\n" in error, error
 
 
 def test_export_refuses_only_what_apply_would_not_restore(site):

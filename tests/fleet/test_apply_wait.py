@@ -62,7 +62,9 @@ def test_a_halt_fails_later_jobs_and_undoes_none_of_them(site, host):
 
 
 def test_a_corrected_file_ends_a_halt(site, host, member):
-    assert "the rollout is halted" in site.ctl("apply", site.write(FIRST | {"value": "bad"}), "--wait", status=5)
+    done = site.attempt("apply", site.write(FIRST | {"value": "bad"}), "--wait")
+    assert done.returncode == 5 and "the rollout is halted" in done.stderr and "failed on n1" in done.stderr, done
+    assert (done.stdout + done.stderr).count("n1: rolled back") == 1, done
     assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("n1: applied\n")
     assert host.read() == "good" and "halted" not in member.ctl("rollout", "status")
 

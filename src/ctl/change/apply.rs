@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::file::KeysFileFlags;
 use super::report::ChangeReport;
-use super::{ChangeFlags, find_awaited};
+use super::{ChangeFlags, find_awaited, wait_for_hosts};
 use crate::ctl::rollout::{AwaitedRollouts, WaitOutcome};
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
@@ -67,12 +67,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let Some(rollouts) = rollouts else {
             return Ok(());
         };
-        let waited = rollouts.wait(session, limit).await.map_err(|mut exit| {
-            exit.message +=
-                "\nthe keys are applied, and only the wait has failed; see etcdctl rollout status";
-            exit
-        })?;
-        report.add("wait", &waited.format_hosts(), waited.to_json())?;
+        let waited = wait_for_hosts(
+            session,
+            &rollouts,
+            limit,
+            &mut report,
+            "the keys are applied",
+        )
+        .await?;
         let Err(mut exit) = waited.to_result() else {
             return Ok(());
         };

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::rollout::{AwaitedRollouts, find_overlapping};
+use self::report::ChangeReport;
+use super::rollout::{AwaitedRollouts, WaitReport, find_overlapping};
 use super::session::Session;
 use super::{Exit, GlobalOptions, global};
 use crate::api::Api;
@@ -63,4 +64,21 @@ async fn find_awaited(
             exit.message += "\nnothing was changed, since --wait found no rollout to follow";
             exit
         })
+}
+
+/// Waits for the hosts, and reports their states. An error ends with `done`, which says what was written.
+async fn wait_for_hosts(
+    session: &Session,
+    rollouts: &AwaitedRollouts,
+    limit: Option<Duration>,
+    report: &mut ChangeReport,
+    done: &str,
+) -> Result<WaitReport, Exit> {
+    let waited = rollouts.wait(session, limit).await.map_err(|mut exit| {
+        exit.message +=
+            &format!("\n{done}, and only the wait has failed; see etcdctl rollout status");
+        exit
+    })?;
+    report.add("wait", &waited.format_hosts(), waited.to_json())?;
+    Ok(waited)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::report::ChangeReport;
-use super::{ChangeFlags, find_awaited};
+use super::{ChangeFlags, find_awaited, wait_for_hosts};
 use crate::api::Api;
 use crate::ctl::rollout::AwaitedRollouts;
 use crate::ctl::session::{self, Session};
@@ -65,12 +65,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let Some(rollouts) = rollouts else {
             return Ok(());
         };
-        let waited = rollouts.wait(session, limit).await.map_err(|mut exit| {
-            exit.message +=
-                "\nthe change is undone, and only the wait has failed; see etcdctl rollout status";
-            exit
-        })?;
-        report.add("wait", &waited.format_hosts(), waited.to_json())?;
+        let waited = wait_for_hosts(
+            session,
+            &rollouts,
+            limit,
+            &mut report,
+            "the change is undone",
+        )
+        .await?;
         waited.to_result()
     });
     report.finish(outcome)

@@ -10,7 +10,7 @@ mod wait;
 use clap::{Arg, ArgMatches, Command};
 
 use self::explain::describe;
-pub(crate) use self::outcome::WaitOutcome;
+pub(crate) use self::outcome::{WaitOutcome, WaitReport};
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
 pub(crate) use self::wait::{AwaitedRollouts, find_overlapping};

@@ -54,12 +54,13 @@ impl WaitReport {
         }
     }
 
-    /// Composes the message of a failure, which ends with the remarks.
+    /// Composes the message of a failure, which ends with the remarks. After a list of the hosts, it repeats only those with a remedy.
     pub(super) async fn explain(
         &mut self,
         session: &Session,
         limit: Duration,
         remarks: Vec<String>,
+        has_host_list: bool,
     ) {
         let verdict = match self.outcome {
             WaitOutcome::Applied => return,
@@ -82,8 +83,11 @@ impl WaitReport {
             let hosts = rollout.hosts.iter();
             let hosts =
                 hosts.filter(|host| host.is_drained || self.targets.is_pending(rollout, host));
-            let notes =
-                hosts.map(|host| self.describe_host(rollout, host) + &self.advise(rollout, host));
+            let notes = hosts.filter_map(|host| {
+                let remedy = self.advise(rollout, host);
+                (!has_host_list || !remedy.is_empty())
+                    .then(|| self.describe_host(rollout, host) + &remedy)
+            });
             let notes = notes.chain(explain::list_notes(rollout));
             lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
         }

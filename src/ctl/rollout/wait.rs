@@ -9,8 +9,8 @@ use super::outcome::{WaitOutcome, WaitReport};
 use super::selection::RolloutSelection;
 use super::targets::WaitTargets;
 use crate::agent::hook::{Api, Subject, find_if_empty, has_keys};
-use crate::ctl::Exit;
 use crate::ctl::session::Session;
+use crate::ctl::{Exit, Output};
 use crate::fleet::rollout::{Group, ListedRollout, Overview, Phase, RolloutQuery};
 use crate::host::stderr;
 
@@ -68,7 +68,7 @@ pub(super) async fn run(
         has_rule,
     };
     awaited
-        .follow(session, overview, limit)
+        .follow(session, overview, limit, false)
         .await?
         .print(session.output)
 }
@@ -129,7 +129,7 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
 
 impl AwaitedRollouts {
     /// Waits until all hosts have applied the keys and their hook files as they are now, a halt or a later change prevents
-    /// that, or `limit` has passed.
+    /// that, or `limit` has passed. The caller prints [`WaitReport::format_hosts`].
     ///
     /// # Errors
     ///
@@ -140,7 +140,8 @@ impl AwaitedRollouts {
         limit: Option<Duration>,
     ) -> Result<WaitReport, Exit> {
         let overview = self.selection.filter(self.fetch(session, &[]).await?)?;
-        Box::pin(self.follow(session, overview, limit)).await
+        let has_host_list = session.output != Output::Json;
+        Box::pin(self.follow(session, overview, limit, has_host_list)).await
     }
 
     async fn follow(
@@ -148,6 +149,7 @@ impl AwaitedRollouts {
         session: &Session,
         mut overview: Overview,
         limit: Option<Duration>,
+        has_host_list: bool,
     ) -> Result<WaitReport, Exit> {
         let (start, limit) = (Instant::now(), limit.unwrap_or(TIMEOUT));
         let prefixes = self.selection.list_prefixes().into_iter();
@@ -191,7 +193,7 @@ impl AwaitedRollouts {
             }
         }
         let mut report = WaitReport::new(outcome, overview, targets);
-        report.explain(session, limit, remarks).await;
+        report.explain(session, limit, remarks, has_host_list).await;
         Ok(report)
     }
 

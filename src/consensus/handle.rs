@@ -39,6 +39,8 @@ pub struct Handle {
 pub(super) struct Shared {
     /// The v3 watches, which the driver advances.
     pub(super) watches: Arc<WatchIndex>,
+    /// The revision of the records of rollouts and drains, which the driver publishes.
+    pub(super) records_revision: watch::Sender<u64>,
     /// Has a receiver for each [`StopDelay`].
     stop_delays: watch::Sender<()>,
 }
@@ -158,6 +160,11 @@ impl Handle {
     /// Returns the index of the v3 watches, which the driver advances.
     pub(crate) fn watch_index(&self) -> &Arc<WatchIndex> {
         &self.shared.watches
+    }
+
+    /// Returns a receiver that is notified after a change of the records is applied.
+    pub(crate) fn watch_records(&self) -> watch::Receiver<u64> {
+        self.shared.records_revision.subscribe()
     }
 
     /// Waits until this member has applied everything that was committed in the cluster at the time of the

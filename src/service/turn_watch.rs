@@ -9,9 +9,8 @@ use tokio::time::{sleep, timeout};
 use super::Service;
 use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnQueue, TurnWatch};
 
-/// The interval at which the revision of the records is compared while hosts wait, and while none does.
-const BUSY_INTERVAL: Duration = Duration::from_millis(10);
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The shortest time between two evaluations. Each costs in proportion to the hosts, so a burst of steps shares one.
+const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
 /// The interval at which the queue is evaluated without a new revision, since announcements change none.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,7 +30,6 @@ struct TurnWatcher {
     watch: TurnWatch,
     /// The waiter that goes first, and since when.
     preceded: Option<(Obstacle, Instant)>,
-    is_new: bool,
     response: Option<oneshot::Sender<TurnNews>>,
 }
 
@@ -45,7 +43,6 @@ impl TurnWatcher {
     fn update(&mut self, queue: &TurnQueue<'_>, now: Instant) {
         let (group, known) = (self.watch.group.as_ref(), &self.watch.known);
         let (mut news, earlier) = (queue.news(&self.host, group), self.preceded.take());
-        self.is_new = false;
         if news.place == QueuePlace::Preceded
             && let Some(first) = queue.find_obstacle(&self.host, group)
         {
@@ -76,7 +73,6 @@ impl Service {
             host,
             watch,
             preceded: None,
-            is_new: true,
             response: Some(response),
         });
         self.turn_watchers.added.notify_one();
@@ -89,32 +85,33 @@ impl Service {
 
     /// Serves the watches. Never returns.
     pub(crate) async fn serve_turn_watches(self: Arc<Self>) {
-        let (mut revision, mut evaluated, mut has_waiters) = (0, Instant::now(), false);
+        let mut records = self.handle.watch_records();
         loop {
-            let (is_empty, has_new) = {
-                let mut all = self.turn_watchers.lock();
-                all.retain(|one| one.response.as_ref().is_some_and(|open| !open.is_closed()));
-                (all.is_empty(), all.iter().any(|one| one.is_new))
-            };
-            if is_empty {
-                self.turn_watchers.added.notified().await;
-                continue;
-            }
-            let is_due = has_waiters && evaluated.elapsed() >= RECHECK_INTERVAL;
-            if has_new || is_due || self.records_revision() != revision {
-                // The store is read after the lock, so that it is no older than what any watcher knows.
-                let mut all = self.turn_watchers.lock();
-                let store = self.applied().store.clone();
-                let announced = |directory: &str| store.list_announced(directory);
-                let queue = TurnQueue::new(store.records(), &announced);
-                (revision, evaluated, has_waiters) =
-                    (store.records().revision, Instant::now(), !queue.is_empty());
-                all.iter_mut().for_each(|one| one.update(&queue, evaluated));
-            }
-            sleep(BUSY_INTERVAL).await;
-            if !has_waiters {
-                let _ = timeout(IDLE_INTERVAL, self.turn_watchers.added.notified()).await;
+            records.mark_unchanged();
+            let has_waiters = self.update_turn_watchers();
+            sleep(EVALUATION_PAUSE).await;
+            tokio::select! {
+                // A notification that is left over would cause a second evaluation.
+                biased;
+                () = self.turn_watchers.added.notified() => {}
+                Ok(()) = records.changed() => {}
+                () = sleep(RECHECK_INTERVAL), if has_waiters => {}
             }
         }
+    }
+
+    /// Responds to the watches that have news. Returns whether any of them may be waiting for a turn.
+    fn update_turn_watchers(&self) -> bool {
+        let mut all = self.turn_watchers.lock();
+        all.retain(|one| one.response.as_ref().is_some_and(|open| !open.is_closed()));
+        if all.is_empty() {
+            return false;
+        }
+        // The store is read after the lock, so that it is no older than what any watcher knows.
+        let store = self.applied().store.clone();
+        let announced = |directory: &str| store.list_announced(directory);
+        let (queue, now) = (TurnQueue::new(store.records(), &announced), Instant::now());
+        all.iter_mut().for_each(|one| one.update(&queue, now));
+        !queue.is_empty()
     }
 }

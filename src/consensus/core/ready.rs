@@ -54,9 +54,13 @@ impl Core {
         self.applier.deliver();
     }
 
-    /// Wakes the v3 watches that the applied changes concern.
-    pub(in crate::consensus) fn wake_watches(&self) {
-        (self.applier).with_store(|store| self.applier.watches.advance(store));
+    /// Wakes the watches of v3 keys and of the records that the applied changes concern.
+    pub(in crate::consensus) fn wake_watches(&self, records: &tokio::sync::watch::Sender<u64>) {
+        let revision = self.applier.with_store(|store| {
+            self.applier.watches.advance(store);
+            store.records().revision
+        });
+        records.send_if_modified(|known| std::mem::replace(known, revision) != revision);
     }
 
     /// Turns the next `Ready` of the raft crate into work, and applies its committed entries.

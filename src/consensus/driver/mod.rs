@@ -50,6 +50,7 @@ pub(super) struct Driver<O> {
     pub(super) core: Core,
     pub(super) inputs: UnboundedReceiver<DriverInput>,
     pub(super) watches: Arc<WatchIndex>,
+    pub(super) records_revision: watch::Sender<u64>,
     /// Receives the results of the jobs the driver starts.
     pub(super) reports: InputSender,
     pub(super) wal: WalQueue,
@@ -274,7 +275,9 @@ impl<O: Outbox> Driver<O> {
                 now = self.deliver(applied, applying);
             }
             if has_new_state {
-                batch_wakeups(Waiter::Stream, || self.core.wake_watches());
+                batch_wakeups(Waiter::Stream, || {
+                    self.core.wake_watches(&self.records_revision)
+                });
             }
         }
     }

@@ -118,6 +118,7 @@ impl Start {
             core,
             inputs: self.received,
             watches: self.shared.watches.clone(),
+            records_revision: self.shared.records_revision.clone(),
             reports: inputs.clone(),
             wal,
             outbox,

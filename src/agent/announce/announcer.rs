@@ -42,6 +42,8 @@ pub(super) struct Announcer<'a, K> {
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
+    /// The cluster of the last successful update.
+    cluster_id: Option<String>,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
     /// The earliest time to react to a removal, so that a client that keeps removing the key causes no busy loop.
@@ -71,6 +73,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             drain,
             keyspace: None,
             claim: Claim::default(),
+            cluster_id: None,
             removal: None,
             next_reaction: Instant::now(),
             may_be_listed: false,
@@ -243,8 +246,23 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         } else {
             self.withdraw(&mut keyspace).await
         };
+        if result.is_ok() {
+            self.cluster_id = keyspace.cluster_id();
+        }
         self.keyspace = Some(keyspace);
         result
+    }
+
+    /// Reads the key. A restore brings back the write of a predecessor, which must not pass for that of a successor: the
+    /// service would stop while it is announced.
+    async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
+        let found = keyspace.read().await?;
+        let is_restored = self.cluster_id.is_some() && self.cluster_id != keyspace.cluster_id();
+        Ok(if is_restored && matches!(found, Found::Shared(_)) {
+            Found::Orphaned
+        } else {
+            found
+        })
     }
 
     async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
@@ -290,7 +308,8 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
         // The key may change between the read and the renewal.
         for _ in 0..2 {
-            match self.claim.keep(keyspace.read().await?) {
+            let found = self.read(keyspace).await?;
+            match self.claim.keep(found) {
                 None => return Ok(true),
                 Some(Action::Renew) if keyspace.renew().await? => return Ok(true),
                 Some(Action::Renew) => {}
@@ -302,9 +321,9 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
 
     async fn withdraw(&mut self, keyspace: &mut K) -> Result<Option<String>, AnnounceFailure> {
         self.removal = None;
-        let mut found = keyspace.read().await?;
+        let mut found = self.read(keyspace).await?;
         while self.claim.give_up(found) == Some(Action::Remove) && !keyspace.remove().await? {
-            found = keyspace.read().await?;
+            found = self.read(keyspace).await?;
         }
         keyspace.release().await;
         let left = self.claim.describe_left(self.entry.key, found);

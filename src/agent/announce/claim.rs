@@ -12,8 +12,8 @@ pub(crate) enum Found {
     Own,
     /// Another announcer wrote the same value, which expires in this many seconds.
     Shared(u64),
-    /// It has the same value and no TTL, so that no announcer would ever remove it.
-    Permanent,
+    /// It has the same value, and no announcer would remove it: it has no TTL, or is from a backup.
+    Orphaned,
 }
 
 /// A request that makes the key follow the service.
@@ -48,7 +48,7 @@ impl Claim {
     pub(crate) fn keep(&mut self, found: Found) -> Option<Action> {
         match found {
             Found::Own => Some(Action::Renew),
-            Found::Missing | Found::Different | Found::Permanent => Some(Action::Write),
+            Found::Missing | Found::Different | Found::Orphaned => Some(Action::Write),
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
                 // Its owner renews it after a third of the TTL, unless it has crashed.
@@ -60,14 +60,14 @@ impl Claim {
     /// Ends the claim, and returns the action that withdraws the key.
     pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
         self.is_made = false;
-        matches!(found, Found::Own | Found::Permanent).then_some(Action::Remove)
+        matches!(found, Found::Own | Found::Orphaned).then_some(Action::Remove)
     }
 
     /// Describes the key that stays after the claim has ended; none if it is gone.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {
-            Found::Missing | Found::Own | Found::Permanent => None,
+            Found::Missing | Found::Own | Found::Orphaned => None,
             Found::Different => Some(format!("left {key} as it is: it has another value")),
             Found::Shared(ttl) => {
                 // A countdown would add a line to the log at each read.
@@ -89,7 +89,7 @@ mod tests {
     fn the_write_of_another_announcer_is_left_alone() {
         for (found, kept, given_up) in [
             (Found::Own, Some(Action::Renew), Some(Action::Remove)),
-            (Found::Permanent, Some(Action::Write), Some(Action::Remove)),
+            (Found::Orphaned, Some(Action::Write), Some(Action::Remove)),
             (Found::Different, Some(Action::Write), None),
             (Found::Shared(30), None, None),
         ] {

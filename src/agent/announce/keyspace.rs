@@ -74,5 +74,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns a future that ends when the key is removed after the last read or write, with false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
+    /// Returns the id of the cluster that has responded last.
+    fn cluster_id(&self) -> Option<String>;
+
     fn client(&self) -> &Arc<Client>;
 }

@@ -102,7 +102,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             return Ok(Found::Different);
         }
         Ok(match (self.written, node.ttl) {
-            (_, None) => Found::Permanent,
+            (_, None) => Found::Orphaned,
             (Written::Unconfirmed, _) => Found::Own,
             (Written::At(index), _) if index == node.created_index => Found::Own,
             (Written::Never | Written::At(_), Some(ttl)) => {
@@ -171,6 +171,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             }
             false
         }
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        self.client.cluster_id()
     }
 
     fn client(&self) -> &Arc<Client> {

@@ -26,6 +26,7 @@ pub(super) struct Key<'a> {
     mod_revision: i64,
     /// The revision of the store at the last read or write.
     revision: i64,
+    cluster_id: Option<u64>,
 }
 
 impl Key<'_> {
@@ -42,6 +43,7 @@ impl Key<'_> {
 
     fn note(&mut self, header: Option<&ResponseHeader>) {
         self.revision = header.map_or(0, |header| header.revision);
+        self.cluster_id = header.map(|header| header.cluster_id);
     }
 }
 
@@ -59,6 +61,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             lease: None,
             mod_revision: 0,
             revision: 0,
+            cluster_id: None,
         }
     }
 
@@ -77,7 +80,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
         self.mod_revision = found.mod_revision;
         Ok(match found.lease {
-            0 => Found::Permanent,
+            0 => Found::Orphaned,
             id if Some(id) == self.lease => Found::Own,
             id => {
                 let left = self
@@ -156,6 +159,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             }
             false
         }
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        self.cluster_id.map(|id| format!("{id:x}"))
     }
 
     fn client(&self) -> &Arc<Client> {

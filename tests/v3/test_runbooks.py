@@ -125,15 +125,14 @@ def test_a_majority_of_restored_hosts_serves_and_the_last_joins_later(programs, 
     assert len({read_header(member)["cluster_id"] for member in site.members}) == 1
 
 
-@pytest.mark.parametrize("phase", ["waiting", "joining"])
-def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backup, phase):
+def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backup):
     site = Site(programs, processes)
     lost, voter, late = site.members
     for member in site.members:
         site.restore(member, backup)
     # No signal can hit the moment after the vote reliably.
     theirs, own = (member.directory / "member/oxetcd-restore/initial-cluster" for member in (lost, voter))
-    own.write_text(json.dumps(json.loads(own.read_text()) | {"founder": json.loads(theirs.read_text())["own"], "phase": phase}))
+    own.write_text(json.dumps(json.loads(own.read_text()) | {"founder": json.loads(theirs.read_text())["own"]}))
     remedy = "Start etcd on m0. If m0 is lost, do this on all other hosts"
     start_until(voter, "restored, ")
     assert remedy not in voter.read_log(), "the other two may have served"

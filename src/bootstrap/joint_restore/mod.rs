@@ -41,6 +41,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RESTORE_AGAIN: &str = "move the data directory away, and restore the same file with the same flags as on the other hosts";
 
+/// The remedy for a founder that is lost.
+const RESTORE_OTHERS: &str = "do this on all other hosts: stop etcd, move the data directory away, repeat the restore with the \
+                              same file and flags, and start etcd. Do the same on the lost host before it returns";
+
 /// The part of this host in a restore on several hosts, which may be long over.
 pub(crate) struct JointRestore {
     ballot: RestoreBallot,
@@ -197,6 +201,11 @@ impl JointRestore {
                     .await?
                 {
                     SeatRequest::Admitted(member) => {
+                        // It stays until the member is ready.
+                        let name = founder.as_ref().map_or("", |it| it.name.as_str());
+                        systemd::status(&format!(
+                            "restored, receiving the data. If {name} is lost before any host has served clients, {RESTORE_OTHERS}"
+                        ));
                         self.advance(&member.directory, founder, RestorePhase::Done)?;
                         return Ok(Some(Started::Member(member)));
                     }
@@ -214,10 +223,7 @@ impl JointRestore {
                 self.describe_wait(&survey)
             };
             if let Some(name) = self.ballot.find_lost_founder(&others) {
-                status += &format!(
-                    ". Start etcd on {name}. If {name} is lost, do this on all other hosts: stop etcd, move the data directory \
-                     away, repeat the restore with the same file and flags, and start etcd. Do the same on {name} before it returns"
-                );
+                status += &format!(". Start etcd on {name}. If {name} is lost, {RESTORE_OTHERS}");
             }
             if status != reported {
                 info!("{status}");

@@ -21,6 +21,8 @@ list_steps() {
 target=${CARGO_TARGET_DIR:-target}
 programs=$target/release
 hosts='debootstrap iproute2 systemd-container curl openssl python3'
+# These run many seeds, which takes forty times as long without optimization.
+seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned. With unwinding, which tests need, so that the simulation and the programs share one build.
@@ -54,7 +56,7 @@ start_jobs_before() {
   if [ "$1" = faults ] && is_selected simulation; then
     await_release
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
-      cargo test --quiet --release --test simulation -- --nocapture every_seed_holds
+      cargo test --quiet --release --test simulation -- --nocapture "${seed_tests[@]}"
   fi
   if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
@@ -96,7 +98,7 @@ define test any '' 'cargo test'
 step_test() { run_cargo_test; }
 
 define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
-step_test_all() { run_cargo_test --include-ignored --skip every_seed_holds; }
+step_test_all() { run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}"; }
 
 run_cargo_test() {
   # Behind the release build, whose one thread all later suites wait for.

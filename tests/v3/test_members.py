@@ -192,6 +192,7 @@ def add_voter(hosts, at):
     host = hosts.create_host("m3")
     added = hosts.add(at, host)
     hosts.start(host)
+    host.wait_until_voting()
     hosts.wait_until_listed(at, host, added)
     hosts.members.append(host)
     return host
@@ -374,6 +375,8 @@ def test_peer_urls_change_by_member_update_and_their_scheme_on_all_hosts_at_once
     hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes)
     at, named, moved = hosts.members
     hosts.start(*hosts.members)
+    for host in hosts.members:
+        host.wait_until_voting()
     ids = {host: hosts.list(at)[host.peer_url][0] for host in hosts.members}
 
     def update(host, urls):

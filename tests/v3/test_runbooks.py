@@ -64,6 +64,7 @@ def start(*members):
         member.start()
     for member in members:
         wait_for(member.is_serving, f"{member.name} serves")
+        member.wait_until_voting()
 
 
 def start_until(member, text):

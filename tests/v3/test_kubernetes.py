@@ -212,10 +212,10 @@ def test_writes_and_watches_go_on_after_a_leader_kill(server, namespace, control
             for name, path in itertools.product(names, paths):
                 create_despite_faults(server, path, name)
             then()
+        wait_for(control.is_cluster_healthy, "the killed member is back")
         for path, events in zip(paths, watches, strict=True):
             assert take_events(events, 6) == [("ADDED", name) for name in "abcdef"]
             assert [item["metadata"]["name"] for item in list_items(server, path)] == list("abcdef")
-    wait_for(control.is_cluster_healthy, "the killed member is back")
 
 
 def test_the_etcdctl_of_etcd_saves_a_backup_from_another_host(server, namespace, control, upstream35):

@@ -174,5 +174,6 @@ case_site() {
   site_guide alice changing-configuration/ci >/dev/null
   within 120 site_serves "says hello" h4 h5
   site_apply -m Unchanged >/dev/null
-  within 60 site_guide alice fleet/check
+  # doctor reports one slow write for up to 120 s.
+  within 150 site_guide alice fleet/check
 }

@@ -100,6 +100,8 @@ scenario_site_crashed_leader() {
   host_heal "$leader"
   host_start "$leader"
   within 120 has_voters "$leader" 3
+  # The next scenario logs in.
+  within 60 is_active "$leader" ssh
   site_check_no_outage ""
   is "$first $second" xargs -a "$(fleet_shared)/log"
 }
@@ -115,13 +117,15 @@ scenario_site_disaster() {
   site_remove_second_hook
   files=$(site_print_files h4 h5)
   page=$(site_page)
+  # After midnight, a daily backup could fail during the outage, which doctor would report.
+  for host in h1 h2 h3; do host_run "$host" systemctl stop etcd-backup.timer; done
   host_run h1 etcdctl set /secrets/other/password kept >/dev/null
   guide h6 backup/save
   backup=etcd-20260131T040000Z.snap=$(host_run h6 'ls ~/fleet/etcd-backup | tail -n 1')
   site_guide alice backup/status "$backup" >/dev/null
   host_run h1 'etcdctl rm --recursive /secrets/other && rm /var/lib/etcd-backup/*.snap'
   site_guide alice backup/import "$backup" /secrets/web=/secrets/other >/dev/null
-  is kept site_as alice 'etcdctl get /secrets/other/password'
+  is kept site_as alice 'etcdctl get --consistent /secrets/other/password'
 
   site_empty_members
   for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
@@ -141,7 +145,9 @@ scenario_site_disaster() {
   guide h6 backup/join
   within 120 site_has_hooks "up to date" 2
   within 60 site_serves "$page" h4 h5
-  within 60 site_guide alice backup/check
+  for host in h1 h2 h3; do host_run "$host" systemctl start etcd-backup.timer; done
+  # doctor reports one slow write for up to 120 s.
+  within 150 site_guide alice backup/check
   is "$files" site_print_files h4 h5
   says "$(host_run h2 etcdctl history /config/web)" 'First configuration'
 }

@@ -429,8 +429,8 @@ case_no_loop() {
   # A data directory with files of another program.
   host_run h1 'systemctl stop etcd && rm -rf /var/lib/etcd/* && install -d -o etcd -g etcd /var/lib/etcd/holiday'
   host_run h1 'systemctl start etcd' && fail "it started"
-  sleep 3
-  is failed host_run h1 'systemctl is-active etcd || true'
+  # A unit that waits for its restart is activating.
+  within 20 has_state h1 etcd failed
   is 65 host_run h1 systemctl show -P ExecMainStatus etcd
   is 0 host_run h1 systemctl show -P NRestarts etcd
   # An option that is not valid.

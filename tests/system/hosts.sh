@@ -115,10 +115,10 @@ host_make() {
   host_plug "$name"
 }
 
-# host_save NAME FOLDER: save the changes to its disk, unless another lane does so first.
+# host_save NAME FOLDER: save the changes to its disk, unless those of another host get there first.
 host_save() {
-  cp -a "$HOSTS_STATE/$1/upper" "$2.$HOSTS_BRIDGE"
-  mv -T "$2.$HOSTS_BRIDGE" "$2" 2>/dev/null || rm -r "$2.$HOSTS_BRIDGE"
+  cp -a "$HOSTS_STATE/$1/upper" "$2.$HOSTS_BRIDGE-$1"
+  mv -T "$2.$HOSTS_BRIDGE-$1" "$2" 2>/dev/null || rm -r "$2.$HOSTS_BRIDGE-$1"
 }
 
 # host_plug NAME: create its network namespace and connect it to the bridge.

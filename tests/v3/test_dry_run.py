@@ -70,9 +70,9 @@ def test_a_faulty_file_hides_no_other_obstacle(start_etcd, folder):
     def check(words, *texts):
         assert_listed(dry_run(cluster, "--", *words)[0], f"{down.peer_address}) does not respond", *texts)
 
-    check([*options, *tls, "--config", file, "--tls-min-version=SSL"], "cannot read the configuration file", '"SSL"', "absent.")
+    check([*options, *tls, "--config", file, "--tls-min-version=SSL"], "cannot read the configuration file", '"SSL"', "no https URL", "absent.crt")
     file.write_text('ETCD_CERT_FIEL=a\nETCD_CORS="b\nkey_fiel = "c"\nsnapshot_count = []\n')
-    check([*options, *tls, "--config", file], *(f"{file}:{line}:" for line in range(1, 5)), "absent.")
+    check([*options, *tls, "--config", file], *(f"{file}:{line}:" for line in range(1, 5)), "no https URL", "absent.crt")
     valid = "".join(f"{flag[2:]}: {value}\n" for flag, value in zip(options[::2], options[1::2], strict=True))
     file.write_text("cert-fiel: a\ncors: {b: c}\ntrusted-ca-file: d\ntls-min-version: SSL\n" + valid)
     check(["--config-file", file], *(f"{file}:{line}:" for line in range(1, 5)))

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -126,7 +127,7 @@ def test_a_majority_of_restored_hosts_serves_and_the_last_joins_later(programs, 
     assert len({read_header(member)["cluster_id"] for member in site.members}) == 1
 
 
-def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backup):
+def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, folder, backup):
     site = Site(programs, processes)
     lost, voter, late = site.members
     for member in site.members:
@@ -145,7 +146,12 @@ def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backu
     wait_for(late.is_serving, "the majority serves")
     site.ctl(late, "v3", "put", "k", "later")
     site.restore(lost, backup)
-    start(lost)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(folder / "notify"))
+        manager.settimeout(TIMEOUT)
+        lost.process = processes.start(lost.name, "env", f"NOTIFY_SOCKET={folder}/notify", site.program, *site.to_options(lost))
+        wait_for(lambda: b"receiving the data. If m1 is lost before" in manager.recv(4096), "an admitted host has the remedy")
+    wait_for(lost.is_serving, "the last host serves")
     assert site.read(lost) == "later"
 
 

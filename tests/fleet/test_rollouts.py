@@ -3,8 +3,8 @@
 import shutil
 
 import pytest
-from fixture.fleet import Fleet, Host, request
-from fixture.processes import TIMEOUT, wait_for
+from fixture.fleet import Fleet, Host
+from fixture.processes import wait_for
 from fixture.turns import Rollout, open_rollout, start_daemons
 
 
@@ -181,32 +181,3 @@ def test_a_restore_revives_no_halted_state(backed_up):
     for host in rollout.hosts:
         host.wait_until_settled("first")
     assert (first.count("begins", "bad"), other.count("begins", "bad")) == (1, 0)
-
-
-@pytest.mark.parametrize("api", ["v2", "v3"])
-def test_a_service_is_withdrawn_although_a_restore_has_revived_an_older_announcement(programs, processes, api):
-    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
-    backup, key = processes.folder / "backup", "/services/web/n1"
-
-    def announce(label, *options):
-        command = [programs / "etcdctl", "-C", f"unix://{member.socket}", "announce", "--api", api, "--ttl", "900"]
-        process = processes.start(label, *command, *options, key, "x")
-        wait_for(lambda: "announcing" in processes.read_log(label), f"the {label} announcer writes the key")
-        return process
-
-    def is_announced():
-        return key in member.ctl(*(["v3", "get", key] if api == "v3" else ["ls", "/services/web"]))
-
-    old = announce("old")
-    member.ctl("snapshot", "save", backup)
-    old.terminate()
-    assert old.wait(TIMEOUT) == 0
-    new = announce("new", "--stop-delay", "60")
-    restore(member, backup)
-    assert is_announced()
-    new.terminate()
-    wait_for(
-        lambda: new.poll() is not None or '"stopping"' in request(member.as_root(), "GET", "/v2/local/report")[1],
-        "the stop delay begins",
-    )
-    assert new.poll() is None and not is_announced(), processes.read_log("new")

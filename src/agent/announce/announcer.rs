@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::SECOND;
-use super::claim::{Action, Claim, Found};
+use super::claim::{Action, Claim, Found, Sighting};
 use super::health::Health;
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use crate::agent::drain::{DrainWatch, HostState};
@@ -42,8 +42,8 @@ pub(super) struct Announcer<'a, K> {
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
-    /// The cluster of the last successful update.
-    cluster_id: Option<String>,
+    /// The position of the last successful update.
+    sighting: Sighting,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
     /// The earliest time to react to a removal, so that a client that keeps removing the key causes no busy loop.
@@ -73,7 +73,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             drain,
             keyspace: None,
             claim: Claim::default(),
-            cluster_id: None,
+            sighting: Sighting::default(),
             removal: None,
             next_reaction: Instant::now(),
             may_be_listed: false,
@@ -247,7 +247,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             self.withdraw(&mut keyspace).await
         };
         if result.is_ok() {
-            self.cluster_id = keyspace.cluster_id();
+            self.sighting.advance(keyspace.sighting());
         }
         self.keyspace = Some(keyspace);
         result
@@ -257,12 +257,8 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     /// service would stop while it is announced.
     async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
         let found = keyspace.read().await?;
-        let is_restored = self.cluster_id.is_some() && self.cluster_id != keyspace.cluster_id();
-        Ok(if is_restored && matches!(found, Found::Shared(_)) {
-            Found::Orphaned
-        } else {
-            found
-        })
+        let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
+        Ok(if is_revived { Found::Orphaned } else { found })
     }
 
     async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
@@ -281,6 +277,9 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             keyspace.write().await?;
             self.settles_at = Some(Instant::now() + self.entry.stop_delay);
             self.claim.make();
+        } else if keyspace.sighting().is_restored_since(&self.sighting) {
+            // The watch of the old cluster fails, and would be missing until the next renewal.
+            self.removal = None;
         }
         self.removal
             .get_or_insert_with(|| Box::pin(keyspace.removal()));

@@ -16,6 +16,36 @@ pub(crate) enum Found {
     Orphaned,
 }
 
+/// The position of the store at a read or write of the key. In the v3 keyspace, its indices are revisions.
+#[derive(Debug, Default)]
+pub(super) struct Sighting {
+    pub(super) cluster_id: Option<String>,
+    pub(super) index: u64,
+    /// The index of the write that was [`Found::Shared`].
+    pub(super) shared_write: Option<u64>,
+}
+
+impl Sighting {
+    pub(super) fn is_restored_since(&self, earlier: &Self) -> bool {
+        earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
+    }
+
+    /// Returns whether a restore has brought the shared write back. That of a successor was there before, or follows the restore.
+    pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
+        // A restore makes the index jump. The earlier index is no bound for the backup: it may be that of an empty cluster.
+        let within_jump = earlier.index.midpoint(self.index);
+        self.is_restored_since(earlier)
+            && self.shared_write != earlier.shared_write
+            && self.shared_write.is_some_and(|write| write <= within_jump)
+    }
+
+    /// Moves on to a later sighting, but keeps the highest index.
+    pub(super) fn advance(&mut self, later: Self) {
+        let index = self.index.max(later.index);
+        *self = Self { index, ..later };
+    }
+}
+
 /// A request that makes the key follow the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::SECOND;
-use super::claim::Found;
+use super::claim::{Found, Sighting};
 use crate::api::Api;
 use crate::client::{Client, v3};
 
@@ -74,8 +74,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns a future that ends when the key is removed after the last read or write, with false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
-    /// Returns the id of the cluster that has responded last.
-    fn cluster_id(&self) -> Option<String>;
+    /// Returns the position of the last read or write.
+    fn sighting(&self) -> Sighting;
 
     fn client(&self) -> &Arc<Client>;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::claim::Found;
+use super::claim::{Found, Sighting};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use crate::client::watch::{Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
@@ -34,6 +34,7 @@ pub(super) struct Key<'a> {
     modified_index: Option<u64>,
     /// The index of the store at the last read or write.
     index: u64,
+    shared_write: Option<u64>,
 }
 
 impl Key<'_> {
@@ -78,6 +79,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             can_refresh: false,
             modified_index: None,
             index: 0,
+            shared_write: None,
         }
     }
 
@@ -89,12 +91,14 @@ impl<'a> Keyspace<'a> for Key<'a> {
         };
         let request = get.request(self.entry.key);
         let response = self.send(&request, &[NOT_FOUND, UNAUTHORIZED]).await?;
+        self.shared_write = None;
         if response.status == UNAUTHORIZED {
             // A user who may only write renews and removes whatever write has this value.
             self.modified_index = None;
             return Ok(Found::Own);
         }
         if !response.is_success() {
+            self.index = response.index.unwrap_or(self.index);
             return Ok(Found::Missing);
         }
         let node = self.note(&response)?;
@@ -106,6 +110,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             (Written::Unconfirmed, _) => Found::Own,
             (Written::At(index), _) if index == node.created_index => Found::Own,
             (Written::Never | Written::At(_), Some(ttl)) => {
+                self.shared_write = Some(node.created_index);
                 Found::Shared(ttl.try_into().unwrap_or(0))
             }
         })
@@ -120,7 +125,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         (self.written, self.can_refresh) = (Written::Unconfirmed, false);
         let response = self.send(&set.request(self.entry.key), &[]).await?;
         self.written = Written::At(self.note(&response)?.created_index);
-        self.can_refresh = response.is_oxetcd;
+        (self.can_refresh, self.shared_write) = (response.is_oxetcd, None);
         Ok(())
     }
 
@@ -141,6 +146,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
     }
 
     async fn remove(&mut self) -> Result<bool, AnnounceFailure> {
+        self.shared_write = None;
         let delete = Delete {
             prev_index: self.modified_index,
             prev_value: self.condition(),
@@ -173,8 +179,12 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
     }
 
-    fn cluster_id(&self) -> Option<String> {
-        self.client.cluster_id()
+    fn sighting(&self) -> Sighting {
+        Sighting {
+            cluster_id: self.client.cluster_id(),
+            index: self.index,
+            shared_write: self.shared_write,
+        }
     }
 
     fn client(&self) -> &Arc<Client> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Code;
 
-use super::claim::Found;
+use super::claim::{Found, Sighting};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use crate::client::v3::{Call, Error, Watch, WatchEvent};
 use crate::client::{Client, Fault};
@@ -27,6 +27,7 @@ pub(super) struct Key<'a> {
     /// The revision of the store at the last read or write.
     revision: i64,
     cluster_id: Option<u64>,
+    shared_write: Option<u64>,
 }
 
 impl Key<'_> {
@@ -44,6 +45,7 @@ impl Key<'_> {
     fn note(&mut self, header: Option<&ResponseHeader>) {
         self.revision = header.map_or(0, |header| header.revision);
         self.cluster_id = header.map(|header| header.cluster_id);
+        self.shared_write = None;
     }
 }
 
@@ -62,6 +64,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             mod_revision: 0,
             revision: 0,
             cluster_id: None,
+            shared_write: None,
         }
     }
 
@@ -83,6 +86,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             0 => Found::Orphaned,
             id if Some(id) == self.lease => Found::Own,
             id => {
+                self.shared_write = Some(found.mod_revision.cast_unsigned());
                 let left = self
                     .call(&LeaseTimeToLiveRequest { id, keys: false })
                     .await?;
@@ -116,6 +120,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
     }
 
     async fn remove(&mut self) -> Result<bool, AnnounceFailure> {
+        self.shared_write = None;
         let is_unchanged = Compare {
             target: CompareTarget::Mod as i32,
             key: self.key.clone(),
@@ -161,8 +166,12 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
     }
 
-    fn cluster_id(&self) -> Option<String> {
-        self.cluster_id.map(|id| format!("{id:x}"))
+    fn sighting(&self) -> Sighting {
+        Sighting {
+            cluster_id: self.cluster_id.map(|id| format!("{id:x}")),
+            index: self.revision.cast_unsigned(),
+            shared_write: self.shared_write,
+        }
     }
 
     fn client(&self) -> &Arc<Client> {

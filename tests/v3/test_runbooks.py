@@ -127,7 +127,17 @@ def test_a_majority_of_restored_hosts_serves_and_the_last_joins_later(programs, 
     assert len({read_header(member)["cluster_id"] for member in site.members}) == 1
 
 
-def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, folder, backup):
+def start_until_admitted(site, member):
+    """Start a restored host, and return the status that systemd gets at its admission."""
+    path = site.folder / f"{member.name}.notify"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(path))
+        manager.settimeout(TIMEOUT)
+        member.process = site.processes.start(member.name, "env", f"NOTIFY_SOCKET={path}", site.program, *site.to_options(member))
+        return wait_for(lambda: "receiving the data" in (status := manager.recv(4096).decode()) and status, "it is admitted")
+
+
+def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, backup):
     site = Site(programs, processes)
     lost, voter, late = site.members
     for member in site.members:
@@ -135,22 +145,19 @@ def test_the_status_has_the_remedy_for_a_lost_founder(programs, processes, folde
     # No signal can hit the moment after the vote reliably.
     theirs, own = (member.directory / "member/oxetcd-restore/initial-cluster" for member in (lost, voter))
     own.write_text(json.dumps(json.loads(own.read_text()) | {"founder": json.loads(theirs.read_text())["own"]}))
-    remedy = "Start etcd on m0. If m0 is lost, do this on all other hosts"
+    remedy = "Start etcd on m0. If m0 is lost and no host has served clients since the restore, do this on all other hosts"
     start_until(voter, "restored, ")
     assert remedy not in voter.read_log(), "the other two may have served"
     start_until(late, remedy)
     wait_for(lambda: remedy in voter.read_log(), "both hosts have the remedy")
     for member in voter, late:
         site.restore(member, backup)
-        member.start()
+    voter.start()
+    assert "If m1 is lost and no host has served" in start_until_admitted(site, late)
     wait_for(late.is_serving, "the majority serves")
     site.ctl(late, "v3", "put", "k", "later")
     site.restore(lost, backup)
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-        manager.bind(str(folder / "notify"))
-        manager.settimeout(TIMEOUT)
-        lost.process = processes.start(lost.name, "env", f"NOTIFY_SOCKET={folder}/notify", site.program, *site.to_options(lost))
-        wait_for(lambda: b"receiving the data. If m1 is lost before" in manager.recv(4096), "an admitted host has the remedy")
+    assert "restore with" not in start_until_admitted(site, lost), "another restore would lose the write"
     wait_for(lost.is_serving, "the last host serves")
     assert site.read(lost) == "later"
 

@@ -73,7 +73,7 @@ impl RestoreInputs {
 }
 
 impl RestoreBallot {
-    /// Returns the elected host that does not respond, if a majority has not joined it, so that it cannot have served.
+    /// Returns the elected host that does not respond, if a majority has not joined it, so that their cluster cannot serve.
     ///
     /// The others must not elect another: it may have founded a cluster, and would admit any empty host at a listed URL.
     pub(super) fn find_lost_founder<'a>(&'a self, others: &[&'a Self]) -> Option<&'a str> {
@@ -84,6 +84,14 @@ impl RestoreBallot {
         let mut elected = pending().filter_map(|host| host.founder.as_ref());
         let lost = elected.find(|vote| hosts().all(|host| host.own.name != vote.name))?;
         (pending().count() > self.inputs.members.len() / 2).then_some(lost.name.as_str())
+    }
+
+    /// Returns whether a majority is in the cluster without this host, so that it may have acknowledged writes.
+    pub(super) fn has_majority_joined(&self, others: &[&Self]) -> bool {
+        let joined = others
+            .iter()
+            .filter(|host| host.phase == RestorePhase::Done);
+        joined.count() > self.inputs.members.len() / 2
     }
 
     /// Returns the next state of this waiting host, given those that the others have just shown.

@@ -41,10 +41,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RESTORE_AGAIN: &str = "move the data directory away, and restore the same file with the same flags as on the other hosts";
 
-/// The remedy for a founder that is lost.
-const RESTORE_OTHERS: &str = "do this on all other hosts: stop etcd, move the data directory away, repeat the restore with the \
-                              same file and flags, and start etcd. Do the same on the lost host before it returns";
-
 /// The part of this host in a restore on several hosts, which may be long over.
 pub(crate) struct JointRestore {
     ballot: RestoreBallot,
@@ -202,10 +198,13 @@ impl JointRestore {
                 {
                     SeatRequest::Admitted(member) => {
                         // It stays until the member is ready.
-                        let name = founder.as_ref().map_or("", |it| it.name.as_str());
-                        systemd::status(&format!(
-                            "restored, receiving the data. If {name} is lost before any host has served clients, {RESTORE_OTHERS}"
-                        ));
+                        let mut status = String::from("restored, receiving the data");
+                        if let Some(founder) = &founder
+                            && !self.ballot.has_majority_joined(&others)
+                        {
+                            status += &format!(". {}", explain_lost_founder(&founder.name));
+                        }
+                        systemd::status(&status);
                         self.advance(&member.directory, founder, RestorePhase::Done)?;
                         return Ok(Some(Started::Member(member)));
                     }
@@ -223,7 +222,7 @@ impl JointRestore {
                 self.describe_wait(&survey)
             };
             if let Some(name) = self.ballot.find_lost_founder(&others) {
-                status += &format!(". Start etcd on {name}. If {name} is lost, {RESTORE_OTHERS}");
+                status += &format!(". Start etcd on {name}. {}", explain_lost_founder(name));
             }
             if status != reported {
                 info!("{status}");
@@ -376,6 +375,14 @@ impl JointRestore {
         }
         Ok(())
     }
+}
+
+/// Returns the remedy for a lost founder. It names its condition, since no ballot shows a start with `-force-new-cluster` there.
+fn explain_lost_founder(name: &str) -> String {
+    format!(
+        "If {name} is lost and no host has served clients since the restore, do this on all other hosts: stop etcd, move the data \
+         directory away, repeat the restore with the same file and flags, and start etcd. Do the same on {name} before it returns"
+    )
 }
 
 /// Stores a ballot durably, and returns its JSON.

@@ -91,6 +91,19 @@ def test_data_that_cannot_be_read_hides_no_other_obstacle(start_etcd, folder):
         assert "cannot hold the quota" in output and "0 of 3 voters" in output
 
 
+def test_a_lost_working_directory_hides_no_other_check(start_etcd, theirs, processes, folder):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.kill()
+    (folder / "lost").mkdir()
+    member.process = processes.start(member.name, theirs / "etcd", *cluster.to_options(member), cwd=folder / "lost")
+    wait_for(member.is_serving, "etcd serves")
+    (folder / "lost").rmdir()
+    obstacles, output = beside(member)
+    assert_listed(obstacles, "cannot enter the working directory")
+    assert "0 of 1 voter" in output
+
+
 def test_a_directory_without_data_is_an_obstacle(programs, folder):
     done = subprocess.run([programs / "etcd", "-dry-run", "--", "--data-dir", folder / "typo"], capture_output=True, text=True, check=False)
     assert done.returncode == 1 and "obstacle: there is no data of etcd" in done.stdout

@@ -93,15 +93,18 @@ impl UnitFiles {
             command.extend(substitute(&expand(&word, specifier)?, &variables)?);
         }
         let setting = |key: &str| settings.get(key).filter(|value| !value.is_empty());
-        let directory =
-            setting("WorkingDirectory").map_or("/", |path| path.trim_start_matches('-'));
+        let given = setting("WorkingDirectory").map_or("/", String::as_str);
+        let mut directory =
+            expand(given.trim_start_matches('-'), specifier).filter(|path| path != "~")?;
+        // The prefix makes the directory optional.
+        if given.starts_with('-') && !Path::new(&directory).is_dir() {
+            directory = String::from("/");
+        }
         let is_set = |name: &str| variables.contains_key(name);
         Some(NextStart {
             command,
             user: setting("User").cloned(),
-            directory: expand(directory, specifier)
-                .filter(|path| path != "~")?
-                .into(),
+            directory: directory.into(),
             skipped: check_skipped_in(&self.paths, &unit.files, &is_set).err(),
             variables,
         })
@@ -130,7 +133,7 @@ fn substitute(word: &str, variables: &BTreeMap<String, String>) -> Option<Vec<St
 mod tests {
     use super::*;
 
-    fn resolve(command: &str) -> Option<Vec<String>> {
+    fn resolve(command: &str) -> Option<NextStart> {
         let files = UnitFiles {
             name: String::from("db.service"),
             paths: Vec::new(),
@@ -138,14 +141,28 @@ mod tests {
                 "[Service]\nEnvironment=\"A=-x y\"\nExecStart={command}"
             )],
         };
-        files.resolve(&BTreeMap::new()).map(|start| start.command)
+        files.resolve(&BTreeMap::new())
     }
 
     #[test]
     fn commands_are_expanded_as_by_systemd() {
-        let command = resolve("/opt/etcd $A $UNSET \\\n --name=%p-${A}.").expect("decided");
+        let command = resolve("/opt/etcd $A $UNSET \\\n --name=%p-${A}.")
+            .expect("decided")
+            .command;
         assert_eq!(command, ["/opt/etcd", "-x", "y", "--name=db--x y."]);
-        assert_eq!(resolve("/bin/sh -c etcd"), None);
-        assert_eq!(resolve("/opt/etcd --key-file %d/key"), None);
+        assert!(resolve("/bin/sh -c etcd").is_none());
+        assert!(resolve("/opt/etcd --key-file %d/key").is_none());
+    }
+
+    #[test]
+    fn an_optional_working_directory_may_be_missing() {
+        for (given, used) in [
+            ("-/etc", "/etc"),
+            ("-/nowhere", "/"),
+            ("/nowhere", "/nowhere"),
+        ] {
+            let start = resolve(&format!("/opt/etcd\nWorkingDirectory={given}"));
+            assert_eq!(start.expect("decided").directory, Path::new(used));
+        }
     }
 }

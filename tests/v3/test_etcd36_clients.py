@@ -134,11 +134,14 @@ def test_tls_at_a_socket_verifies_the_name_of_its_file(programs, upstream35, pro
         "-out", "cert", "-subj", "/CN=etcd", "-addext", "subjectAltName=DNS:localhost")
     url = "unixs://localhost:1"
     processes.start("etcd", "env", "-C", folder, upstream35 / "etcd", f"--listen-client-urls={url}",
-                    f"--advertise-client-urls={url}", "--listen-peer-urls=unix://peer:1", "--cert-file=cert", "--key-file=key")
+                    f"--advertise-client-urls={url}", "--listen-peer-urls=unix://peer:1", "--cert-file=cert", "--key-file=key",
+                    "--trusted-ca-file=cert")
     wait_for(lambda: "serving client traffic" in processes.read_log("etcd"), "etcd serves")
+    assert "check --cert and --key" in as_etcd(programs, url, "--cacert=cert", "--command-timeout=2s", "get", "k", status=1)
+    tls = ["--cacert=cert", "--cert=cert", "--key=key"]
     for form in [url, "unixs:localhost:1", f"unixs://{folder}/localhost:1"]:
-        assert as_etcd(programs, form, "--cacert=cert", "put", "k", "v") == "OK\n"
-    assert as_etcd(programs, url, "--cacert=cert", "endpoint", "status", "--cluster").startswith(url)
+        assert as_etcd(programs, form, *tls, "put", "k", "v") == "OK\n"
+    assert as_etcd(programs, url, *tls, "endpoint", "status", "--cluster").startswith(url)
     (folder / "other").symlink_to("localhost:1")
     assert "certificate is not valid" in as_etcd(programs, "unixs:other", "--cacert=cert", "get", "k", status=1)
 

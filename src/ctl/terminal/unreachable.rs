@@ -76,6 +76,10 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         Cause::Connect(error @ (ConnectError::Timeout(_) | ConnectError::System(..))) => {
             plain(error.to_string())
         }
+        // A write to a closed socket fails at once, before the server's alert is read.
+        Cause::Connection(error) if member.tls && member.is_socket() => plain(format!(
+            "TLS connection failed: {error}; if the server requires a client certificate, check {CERT_FILE} and {KEY_FILE}"
+        )),
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {
             describe_tls(member, tls.failures.last(member), error)
         }

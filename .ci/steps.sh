@@ -181,20 +181,20 @@ step_dependencies() {
   fi
 }
 
+define console any 'python3 chromium' 'the console in Chromium'
+step_console() {
+  local suite network=()
+  await_release
+  # Chromium cancels its requests whenever another suite adds a network interface.
+  if is_selected v3 || is_selected packages; then network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -); fi
+  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
+}
+
 define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
   'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
   await_release
   count_job v3
-}
-
-define console any 'python3 chromium' 'the console in Chromium'
-step_console() {
-  local suite network=()
-  await_release
-  # Chromium cancels its requests whenever a booted host adds a network interface.
-  ! is_selected packages || network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -)
-  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
 }
 
 define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm chromium libnss3-tools prometheus" \

@@ -197,7 +197,9 @@ host_run() {
   init=$(host_init "$name")
   [ -n "$init" ] || { echo "$name does not run" >&2; return 1; }
   [ $# -gt 1 ] || set -- /bin/sh -c "$1"
-  nsenter -t "$init" -m -u -i -n -p -C -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LANG=C.UTF-8 "$@"
+  # A shell forks instead of nsenter, which stops itself for good when a shutdown sends SIGSTOP to all processes of the host.
+  nsenter --no-fork -t "$init" -m -u -i -n -p -C -r -w /bin/sh -c '"$@"; exit' - \
+    /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LANG=C.UTF-8 "$@"
 }
 
 # host_wait NAME: wait until it is booted.

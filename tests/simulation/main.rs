@@ -5,23 +5,23 @@
 
 #![allow(unreachable_pub, reason = "a test is a crate of its own")]
 
-mod bootstrap;
-mod client;
-mod disk;
-mod expected_log;
-mod expiry;
-mod faults;
-mod host;
-mod host_bug;
-mod membership;
-mod network;
-mod promises;
-mod random;
-mod reference;
-mod requests;
-mod v3;
-mod watcher;
-mod world;
+pub(crate) mod bootstrap;
+pub(crate) mod client;
+pub(crate) mod disk;
+pub(crate) mod expected_log;
+pub(crate) mod expiry;
+pub(crate) mod faults;
+pub(crate) mod host;
+pub(crate) mod host_bug;
+pub(crate) mod membership;
+pub(crate) mod network;
+pub(crate) mod promises;
+pub(crate) mod random;
+pub(crate) mod reference;
+pub(crate) mod requests;
+pub(crate) mod v3;
+pub(crate) mod watcher;
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -49,8 +49,8 @@ const FULL_DISK_SEEDS: u64 = 20;
 /// Every so many seeds, one is run twice to check that runs are deterministic.
 const REPEAT_EVERY: u64 = 20;
 
-#[test]
-fn every_seed_holds() {
+#[cfg_attr(test, test)]
+pub(crate) fn every_seed_holds() {
     let (first, count) = match number("OXETCD_SEED") {
         Some(seed) => (seed, 1),
         None => (
@@ -100,8 +100,8 @@ fn every_seed_holds() {
     }
 }
 
-#[test]
-fn the_bugs_of_hosts_are_caught() {
+#[cfg_attr(test, test)]
+pub(crate) fn the_bugs_of_hosts_are_caught() {
     for (bug, expected) in HostBug::ALL {
         let mut seeds = bug.likely_seed().into_iter().chain(1..=HOST_BUG_SEEDS);
         let caught = seeds.find_map(|seed| {
@@ -137,7 +137,12 @@ fn requests_make_progress_on_slow_links() {
 /// Run a seed, and some seeds twice.
 fn run(seed: u64) -> Result<Outcome, String> {
     let run = || {
-        std::panic::catch_unwind(|| World::new(seed).with_v3().run())
+        // The message of a panic has the thread's name, also if the process aborts.
+        std::thread::Builder::new()
+            .name(format!("OXETCD_SEED={seed}"))
+            .spawn(move || World::new(seed).with_v3().run())
+            .expect("a thread starts")
+            .join()
             .unwrap_or_else(|_| Err("a panic".to_owned()))
     };
     let failed = |why| {

@@ -21,12 +21,12 @@ list_steps() {
 target=${CARGO_TARGET_DIR:-target}
 programs=$target/release
 hosts='debootstrap iproute2 systemd-container curl openssl python3'
-# These run many seeds, which takes forty times as long without optimization.
+# The example `seeds` runs these, which take forty times as long without optimization.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
-# modules are partitioned. With unwinding, which tests need, so that the simulation and the programs share one build.
-export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_PROFILE_RELEASE_PANIC=unwind
+# modules are partitioned.
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
 # Huge pages for the allocator of rustc, whose heap has gigabytes.
 export MALLOC_CONF=thp:always,metadata_thp:always
 
@@ -37,13 +37,23 @@ start_release() {
     [[ $(declare -f "step_${name//-/_}") != *await_release* ]] || targets=(--bins)
   done
   ! is_selected instructions || targets+=(--example micro)
-  ! is_selected simulation || targets+=(--test simulation)
+  ! is_selected simulation || targets+=(--example seeds)
   [ ${#targets[@]} = 0 ] || niceness=0 start_job release cargo build --quiet --release "${targets[@]}"
 }
 
 await_release() {
   start_release
   await_job release
+}
+
+# run_system_tests FOLDER: run them on a copy of the packages. Its .deb has zstd, since unpacking xz on every host takes minutes in all.
+run_system_tests() {
+  cp -r target/package "$1"
+  local deb
+  deb=$(ls "$1"/oxetcd_*.deb)
+  dpkg-deb --raw-extract "$deb" "$1/files"
+  dpkg-deb -Zzstd -z1 --build "$1/files" "$deb" >/dev/null
+  SYSTEM_DEB=$deb SYSTEM_LANES=3 exec tests/system/run
 }
 
 # start_jobs_before STEP: start the jobs of later steps that run beside this one, whether it is selected or not.
@@ -55,8 +65,7 @@ start_jobs_before() {
   # These only compute, and the suites from here on mostly wait.
   if [ "$1" = faults ] && is_selected simulation; then
     await_release
-    start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" \
-      cargo test --quiet --release --test simulation -- --nocapture "${seed_tests[@]}"
+    start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
   fi
   if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
@@ -68,10 +77,9 @@ start_jobs_before() {
   if [ "$1" = faults ] && is_selected packages; then
     await_release
     await_job tools
-    niceness=0 start_job packages packaging/build --fast --programs "$programs"
+    niceness=0 start_job packages packaging/build --programs "$programs"
     start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
-    # shellcheck disable=SC2016 # Expanded once the package exists.
-    niceness=0 start_job_after packages system sh -c 'SYSTEM_DEB=$(ls target/package/oxetcd_*.deb) && export SYSTEM_DEB SYSTEM_LANES=3 && exec tests/system/run'
+    niceness=0 start_job_after packages system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
   fi
   if [ "$1" = discovery ] && is_selected v3; then
     await_release

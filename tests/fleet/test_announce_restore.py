@@ -1,6 +1,7 @@
 """After a restore, an announcer withdraws the revived key of a predecessor, and leaves that of a successor."""
 
 import shutil
+import time
 
 import pytest
 from fixture.fleet import Fleet, request
@@ -32,6 +33,14 @@ class Service:
         self.member.stop()
         shutil.rmtree(self.member.data)
 
+    def recover(self):
+        self.member.stop()
+        self.member.start("-force-new-cluster").wait_until_served()
+
+    def replace(self):
+        self.lose_member()
+        self.member.start().wait_until_served()
+
     def restore(self):
         self.lose_member()
         self.fleet.ctl("snapshot", "restore", self.backup, "--data-dir", self.member.data, "--name", self.member.label)
@@ -48,16 +57,19 @@ def stop(announcer):
     assert announcer.wait(TIMEOUT) == 0
 
 
-@pytest.mark.parametrize("cluster", ["same", "empty"])
+@pytest.mark.parametrize("cluster", ["same", "empty", "empty after a recovery"])
 def test_a_revived_key_is_withdrawn(service, processes, cluster):
+    if cluster == "empty after a recovery":
+        service.recover()
+        # The next jump is as long as the time since this one.
+        time.sleep(1)
     # So that the key in the backup has a higher index than any in the empty cluster.
     stop(service.announce("first"))
     old = service.announce("old")
     service.save()
     stop(old)
-    if cluster == "empty":
-        service.lose_member()
-        service.member.start().wait_until_served()
+    if cluster != "same":
+        service.replace()
     new = service.announce("new", "--stop-delay", "60")
     service.restore()
     assert service.is_announced()
@@ -70,10 +82,13 @@ def test_a_revived_key_is_withdrawn(service, processes, cluster):
     assert new.poll() is None and not service.is_announced(), processes.read_log("new")
 
 
-def test_a_successor_after_a_restore_keeps_its_key(service, processes):
+@pytest.mark.parametrize("renew_cluster", [Service.restore, Service.replace])
+def test_a_successor_in_a_new_cluster_keeps_its_key(service, processes, renew_cluster):
+    # So that the two writes differ in their indices, also in an empty cluster.
+    stop(service.announce("first"))
     old = service.announce("old")
     service.save()
-    service.restore()
+    renew_cluster(service)
     service.announce("new")
     stop(old)
     assert f"left {KEY}" in processes.read_log("old") and service.is_announced()
@@ -82,7 +97,6 @@ def test_a_successor_after_a_restore_keeps_its_key(service, processes):
 def test_an_owner_keeps_its_key_through_a_recovery(service, processes):
     service.announce("owner")
     other = service.announce("other", "--check", "false", until=f"left {KEY}")
-    service.member.stop()
-    service.member.start("-force-new-cluster").wait_until_served()
+    service.recover()
     stop(other)
     assert "withdrew" not in processes.read_log("other") and service.is_announced()

@@ -247,7 +247,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             self.withdraw(&mut keyspace).await
         };
         if result.is_ok() {
-            self.sighting.advance(keyspace.sighting());
+            self.sighting = keyspace.sighting();
         }
         self.keyspace = Some(keyspace);
         result

@@ -2,6 +2,10 @@
 //!
 //! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
 
+/// A restore moves the index and the revision up to clocks, of which the slower one gains this much in a second. A successor
+/// that is followed by more writes than this before the next read loses its key, and writes it again at once.
+const RESTORE_JUMP_MIN: u64 = 50_000;
+
 /// The state of the key in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
@@ -32,17 +36,11 @@ impl Sighting {
 
     /// Returns whether a restore has brought the shared write back. That of a successor was there before, or follows the restore.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // A restore makes the index jump. The earlier index is no bound for the backup: it may be that of an empty cluster.
-        let within_jump = earlier.index.midpoint(self.index);
+        // The earlier index is no bound for the backup: it may be that of an empty cluster.
+        let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
             && self.shared_write.is_some_and(|write| write <= within_jump)
-    }
-
-    /// Moves on to a later sighting, but keeps the highest index.
-    pub(super) fn advance(&mut self, later: Self) {
-        let index = self.index.max(later.index);
-        *self = Self { index, ..later };
     }
 }
 

@@ -156,7 +156,7 @@ life_check_silence() {
   if host_run n1 systemctl start etcd-backup 2>/dev/null; then fail "a backup without a quorum"; fi
   life_says n1 '^3$' 'etcdctl doctor | grep -cE "^problem +(quorum|hooks|backups) "'
   is_active n1 etcd-hooks-metrics.timer
-  within 10 life_says n1 '^3$' 'systemctl start etcd-hooks-metrics
+  within 10 life_says n1 '^3$' 'systemctl reset-failed etcd-hooks-metrics; systemctl start etcd-hooks-metrics
     grep -cE "^oxetcd_(hook_waiting.*|backup_failing) 1" /var/lib/prometheus/node-exporter/etcd-hooks.prom'
 }
 

@@ -89,7 +89,8 @@ scenario_site_crashed_leader() {
   host_crash "$leader"
   # Longer than the TTL, so that the keys and the lock were renewed at the new leader.
   sleep 12
-  fleet_serves h4 h5 || fail "a backend was lost with the leader"
+  # The load shares the round robin, so a few requests may all reach one backend.
+  FLEET_REQUESTS=40 fleet_serves h4 h5 || fail "a backend was lost with the leader"
   fleet_job_runs_on "$first" || fail "the job was lost with the leader"
   within 30 guide "$second" services-and-jobs/waiting "h4=$first"
   guide "$first" services-and-jobs/stop "h5=$second" >/dev/null

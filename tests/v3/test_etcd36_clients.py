@@ -137,8 +137,7 @@ def test_tls_at_a_socket_verifies_the_name_of_its_file(programs, upstream35, pro
                     f"--advertise-client-urls={url}", "--listen-peer-urls=unix://peer:1", "--cert-file=cert", "--key-file=key",
                     "--trusted-ca-file=cert")
     wait_for(lambda: "serving client traffic" in processes.read_log("etcd"), "etcd serves")
-    # The server's alert may be lost. The option is named either way.
-    assert "--cert" in as_etcd(programs, url, "--cacert=cert", "--command-timeout=2s", "get", "k", status=1)
+    assert "check --cert and --key" in as_etcd(programs, url, "--cacert=cert", "--command-timeout=2s", "get", "k", status=1)
     tls = ["--cacert=cert", "--cert=cert", "--key=key"]
     for form in [url, "unixs:localhost:1", f"unixs://{folder}/localhost:1"]:
         assert as_etcd(programs, form, *tls, "put", "k", "v") == "OK\n"

@@ -63,9 +63,6 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         text,
         is_certificate: false,
     };
-    let is_unexplained_socket = member.tls
-        && member.is_socket()
-        && matches!(tls.failures.last(member), None | Some(TlsError::Other(_)));
     match cause {
         Cause::Connect(ConnectError::NameNotFound(host, error)) => {
             plain(format!("host name {host:?} not found ({error})"))
@@ -80,7 +77,7 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
             plain(error.to_string())
         }
         // A write to a closed socket fails at once, before the server's alert is read.
-        Cause::Connection(error) if is_unexplained_socket => plain(format!(
+        Cause::Connection(error) if member.tls && member.is_socket() => plain(format!(
             "TLS connection failed: {error}; if the server requires a client certificate, check {CERT_FILE} and {KEY_FILE}"
         )),
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {

@@ -158,7 +158,7 @@ impl OtherClusters {
             }
             let address = &caller.address;
             if self.may_yield()
-                && probe(&self.local, address).await == PeerState::Member(caller.cluster)
+                && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
                 // A client may have written meanwhile.
                 && self.may_yield()
@@ -173,6 +173,17 @@ impl OtherClusters {
             );
             sleep(WARNING_INTERVAL).await;
         }
+    }
+
+    /// Returns whether a peer has this state within a few seconds. A starting member may dial before it responds as one.
+    async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
+        for millis in [0, 250, 1000, 4000] {
+            sleep(Duration::from_millis(millis)).await;
+            if probe(&self.local, address).await == state {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns whether the next start would set this cluster aside for the caller's.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use crate::backoff::Backoff;
 use crate::bootstrap::{can_authenticate, listen_time};
 use crate::cluster::{Address, Member, MemberSpec, peer_address};
 use crate::config::MemberConfig;
@@ -24,6 +25,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time between two warnings about the same host.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long a caller is probed until it responds as a member.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
 
 /// The checks of one member.
 pub(super) struct OtherClusters {
@@ -175,15 +181,16 @@ impl OtherClusters {
         }
     }
 
-    /// Returns whether a peer has this state within a few seconds. A starting member may dial before it responds as one.
+    /// Returns whether a peer reaches this state in time. A starting member may dial before it responds as one.
     async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
-        for millis in [0, 250, 1000, 4000] {
-            sleep(Duration::from_millis(millis)).await;
-            if probe(&self.local, address).await == state {
-                return true;
+        let (mut backoff, deadline) = (PROBE_BACKOFF, Instant::now() + START_TIMEOUT);
+        while probe(&self.local, address).await != state {
+            if Instant::now() >= deadline {
+                return false;
             }
+            sleep(backoff.next_delay()).await;
         }
-        false
+        true
     }
 
     /// Returns whether the next start would set this cluster aside for the caller's.

@@ -1,10 +1,15 @@
 //! A host without data joins or refuses; it never founds a second cluster.
 
 use std::fs;
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
 
 use crate::authority::Authority;
-use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
+use crate::cluster::{Cluster, Member, TIMEOUT, exited_with, free_ports};
 use crate::discovery_service::Service;
+use crate::slow_links::relay;
 
 /// Kills a member and deletes its data directory.
 pub fn wipe(cluster: &mut Cluster, number: usize) {
@@ -100,6 +105,43 @@ fn a_first_host_that_founded_while_all_were_down_yields_unless_it_has_keys() {
         }
         cluster.wait_for(0, has_key);
     }
+}
+
+#[test]
+fn an_unused_founder_yields_to_a_member_that_fails_the_first_probe() {
+    let runtime = Runtime::new().expect("a runtime");
+    let mut cluster = Cluster::prepare(2, &[]);
+    let (advertised, bound) = (free_ports(1)[0], cluster.members[1].peer);
+    let listen = || {
+        runtime
+            .block_on(TcpListener::bind(advertised))
+            .expect("a port")
+    };
+    let first_relay = runtime.spawn(relay(listen(), bound, Arc::default()));
+    cluster.members[1].add_argument(&format!("-peer-addr={advertised}"));
+    cluster.members[1].add_argument(&format!("-peer-bind-addr={bound}"));
+    for number in 0..2 {
+        cluster.members[number].start();
+        cluster.wait_for_size(number, number + 1);
+    }
+    cluster.wait_until_formed();
+    cluster.members[1].kill();
+    wipe(&mut cluster, 0);
+    first_relay.abort();
+    runtime.block_on(first_relay).expect_err("it was aborted");
+    cluster.members[0].start();
+    cluster.wait_for(0, Member::is_voter);
+
+    let listener = listen();
+    runtime.spawn(async move {
+        drop(listener.accept().await);
+        relay(listener, bound, Arc::default()).await;
+    });
+    cluster.members[1].start();
+    let status = cluster.members[0].end(TIMEOUT);
+    let log = cluster.members[0].log();
+    assert!(status.is_some_and(|status| exited_with(status, 1)), "{log}");
+    assert!(log.contains("stopping this empty cluster"), "{log}");
 }
 
 #[test]

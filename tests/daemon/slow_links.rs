@@ -48,7 +48,7 @@ fn start(arguments: &[&str]) -> (Cluster, Relays) {
     )
 }
 
-async fn relay(listener: TcpListener, target: SocketAddr, round_trip_ms: Arc<AtomicU64>) {
+pub async fn relay(listener: TcpListener, target: SocketAddr, round_trip_ms: Arc<AtomicU64>) {
     while let Ok((near, _)) = listener.accept().await {
         if let Ok(far) = TcpStream::connect(target).await {
             let (near, far) = (near.into_split(), far.into_split());

@@ -17,8 +17,8 @@ const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 /// The time at which the clock of revisions reads zero, in nanoseconds: the start of 2025.
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
-/// The period of that clock: 50,000 revisions a second, which reach [`REVISION_ROUNDED`] in 2088.
-const REVISION_NANOS: u64 = 20_000;
+/// The period of that clock, which reaches [`REVISION_ROUNDED`] in 2088.
+const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest revision that a bump may give; an image holds 62 bits, whose rest is for later writes and recoveries.
 const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;

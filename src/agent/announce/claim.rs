@@ -4,7 +4,7 @@
 
 /// A restore moves the index and the revision up to clocks, of which the slower one gains this much in a second. A successor
 /// that is followed by more writes than this before the next read loses its key, and writes it again at once.
-const RESTORE_JUMP_MIN: u64 = 50_000;
+const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state of the key in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -98,7 +98,6 @@ impl<'a> Keyspace<'a> for Key<'a> {
             return Ok(Found::Own);
         }
         if !response.is_success() {
-            self.index = response.index.unwrap_or(self.index);
             return Ok(Found::Missing);
         }
         let node = self.note(&response)?;

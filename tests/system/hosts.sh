@@ -112,6 +112,14 @@ host_make() {
     systemd-timesyncd.service e2scrub_reap.service; do
     ln -sfn /dev/null "$disk/etc/systemd/system/$unit"
   done
+  # Each daemon-reload starts every generator. These are for disks, consoles and boot options, which a container does not have.
+  local generator
+  mkdir -p "$disk/etc/systemd/system-generators"
+  for generator in cryptsetup debug getty gpt-auto hibernate-resume integritysetup rc-local run system-update veritysetup; do
+    ln -sfn /dev/null "$disk/etc/systemd/system-generators/systemd-$generator-generator"
+  done
+  # Each apt command would read the index of an archive that the host cannot reach.
+  [ -n "${HOSTS_BASE-}" ] || rm -rf "$disk"/var/lib/apt/lists/*
   host_plug "$name"
 }
 

@@ -27,8 +27,14 @@ seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned.
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
-# Huge pages for the allocator of rustc, whose heap has gigabytes.
-export MALLOC_CONF=thp:always,metadata_thp:always
+# The allocator of rustc, whose heap has gigabytes, uses huge pages and keeps them.
+export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
+
+# count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at
+# once, and compilers that share a core need more CPU time.
+count_build_jobs() {
+  if is_selected test-all && is_selected packages; then echo $((($(nproc) + 1) / 2)); else echo "${CARGO_BUILD_JOBS:-default}"; fi
+}
 
 # start_release: start one release build of what the selected steps use, if they use any.
 start_release() {
@@ -38,7 +44,7 @@ start_release() {
   done
   ! is_selected instructions || targets+=(--example micro)
   ! is_selected simulation || targets+=(--example seeds)
-  [ ${#targets[@]} = 0 ] || niceness=0 start_job release cargo build --quiet --release "${targets[@]}"
+  [ ${#targets[@]} = 0 ] || niceness=0 start_job release cargo build --quiet --release --jobs "$(count_build_jobs)" "${targets[@]}"
 }
 
 await_release() {
@@ -58,6 +64,10 @@ run_system_tests() {
 
 # start_jobs_before STEP: start the jobs of later steps that run beside this one, whether it is selected or not.
 start_jobs_before() {
+  if [ "$1" = test-all ]; then
+    ! is_selected v3 || start_job v3-tools tests/v3/run --prepare
+    ! is_selected clients || niceness=10 start_job_after release client-tools tests/clients/run --prepare
+  fi
   # The images of the booted hosts. A suite that needs one sooner waits for its lock.
   if [ "$1" = instructions ] && is_selected packages; then
     niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_etcd_base'
@@ -74,15 +84,22 @@ start_jobs_before() {
   if [ "$1" = instructions ] && is_selected rustdoc; then
     niceness=0 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
   fi
-  if [ "$1" = faults ] && is_selected packages; then
-    await_release
+  if [ "$1" = instructions ] && is_selected api; then
+    niceness=0 start_job_after rustdoc api tests/api/run
+  fi
+  if [ "$1" = instructions ] && is_selected packages; then
+    # At their priority, these would hardly advance beside the booted hosts.
+    count_job v3-tools
+    count_job client-tools
     await_job tools
+    await_release
     niceness=0 start_job packages packaging/build --programs "$programs"
     start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
     niceness=0 start_job_after packages system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
   fi
   if [ "$1" = discovery ] && is_selected v3; then
     await_release
+    count_job v3-tools
     # More workers than cores, since most tests wait.
     niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 4 --dist loadfile --durations 10
   fi
@@ -100,7 +117,7 @@ define workflows any '' 'actionlint on the workflows of GitHub Actions'
 step_workflows() { counted .ci/lint-workflows; }
 
 define unit any '' 'unit tests, tidy and recorded cases'
-step_unit() { counted cargo test --quiet --lib --bins --test tidy --test scenarios; }
+step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
 
 define test any '' 'cargo test'
 step_test() { run_cargo_test; }
@@ -110,7 +127,7 @@ step_test_all() { run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}";
 
 run_cargo_test() {
   # Behind the release build, whose one thread all later suites wait for.
-  counted nice cargo test --quiet --no-fail-fast -- "$@"
+  counted nice cargo test --quiet --no-fail-fast --jobs "$(count_build_jobs)" -- "$@"
 }
 
 define instructions any 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
@@ -134,6 +151,7 @@ step_discovery() {
 define clients any 'python3 python3-venv npm curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
   'v2 clients of other projects'
 step_clients() {
+  count_job client-tools
   await_release
   counted env PROGRAMS="$programs" tests/clients/run
 }
@@ -168,9 +186,9 @@ define rustdoc any '' 'cargo doc, without warnings'
 step_rustdoc() { count_job rustdoc; }
 
 define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
-step_api() { counted tests/api/run; }
+step_api() { count_job api; }
 
-# It calls cargo, so it runs after the jobs `clippy` and `rustdoc`, which hold cargo's lock.
+# It calls cargo, so it runs after the jobs `clippy`, `rustdoc` and `api`, which hold cargo's lock.
 define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
 step_cloudinit() {
   await_release

@@ -33,7 +33,9 @@ export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 # count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at
 # once, and compilers that share a core need more CPU time.
 count_build_jobs() {
-  if is_selected test-all && is_selected packages; then echo $((($(nproc) + 1) / 2)); else echo "${CARGO_BUILD_JOBS:-default}"; fi
+  local jobs=default
+  if is_selected test-all && is_selected packages; then jobs=$((($(nproc) + 1) / 2)); fi
+  echo "${CARGO_BUILD_JOBS:-$jobs}"
 }
 
 # start_release: start one release build of what the selected steps use, if they use any.
@@ -88,7 +90,7 @@ start_jobs_before() {
     niceness=0 start_job_after rustdoc api tests/api/run
   fi
   if [ "$1" = instructions ] && is_selected packages; then
-    # At their priority, these would hardly advance beside the booted hosts.
+    # Wait for the jobs of low priority, which would hardly advance beside the booted hosts.
     count_job v3-tools
     count_job client-tools
     await_job tools

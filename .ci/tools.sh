@@ -38,7 +38,7 @@ provide_tools() {
       # Compiling it takes minutes.
       cargo-deny) if $may_install && command -v micromamba >/dev/null; then prebuilt+=("$tool"); else crates+=("$tool"); fi ;;
       cargo-*) crates+=("$tool") ;;
-      # Their suites install them, so that the earlier suites run without Debian's etcd and nginx.
+      # Their suites install them. The earlier suites run without Debian's etcd and nginx.
       etcd-* | golang-* | nginx-light) $may_install || packages+=("$tool") ;;
       *) packages+=("$tool") ;;
     esac

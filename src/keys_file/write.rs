@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use data_encoding::BASE64;
+use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::parse::{is_valid_key, parse};
 use super::{KeysFileError, SIZE_MAX};
@@ -81,7 +81,7 @@ pub(crate) fn format_keys_file(
 /// Formats a value, as a block if it has several lines.
 fn format_value(value: &[u8], indent: &str) -> String {
     let Ok(text) = str::from_utf8(value) else {
-        return format!("!!binary {}", BASE64.encode(value));
+        return format!("!!binary {}", BASE64_STANDARD.encode(value));
     };
     let (head, body) = text
         .strip_suffix('\n')

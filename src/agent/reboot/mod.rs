@@ -57,10 +57,12 @@ pub(crate) trait RebootSession {
 #[derive(Default)]
 struct Progress {
     last: String,
+    shows_outage: bool,
 }
 
 impl Progress {
     fn show(&mut self, status: &str) {
+        self.shows_outage = false;
         if status != self.last {
             let line = escape_controls(status).replace('\n', "; ");
             stderr::line(&line);
@@ -85,11 +87,12 @@ impl Progress {
             RebootFailure::Unavailable(error) => {
                 session.client().prefer_next();
                 // The reason differs from member to member; one line for each outage is enough.
-                if !self.last.starts_with("waiting for the cluster") {
+                if !self.shows_outage {
                     self.show(&format!(
                         "waiting for the cluster: {}",
                         session.describe(error)
                     ));
+                    self.shows_outage = true;
                 }
                 sleep(POLL_INTERVAL).await;
             }

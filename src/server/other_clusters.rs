@@ -26,7 +26,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two warnings about the same host.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a caller is probed until it responds as a member.
+/// The timeout for a starting caller to respond as a member.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);

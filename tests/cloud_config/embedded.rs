@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use data_encoding::BASE64;
+use base64::prelude::{BASE64_STANDARD, Engine};
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
@@ -75,8 +75,8 @@ fn findings_are_those_of_the_plain_form_at_the_lines_of_the_file() {
             panic!("{more}");
         };
         assert_eq!(validate(&wrap(&document)), [(line + 5, message.clone())]);
-        let encoded =
-            wrap("").replace('|', &BASE64.encode(document.as_bytes())) + "    encoding: b64\n";
+        let encoded = wrap("").replace('|', &BASE64_STANDARD.encode(document.as_bytes()))
+            + "    encoding: b64\n";
         assert_eq!(validate(&encoded), [(5, message.clone())]);
     }
     assert_eq!(validate(&wrap(&format!("{INNER}    a: b: c\n")))[0].0, 11);
@@ -144,7 +144,7 @@ fn a_typo_around_the_document_keeps_etcd_from_starting() {
             "{text}"
         );
     }
-    let part = BASE64.encode(wrap(INNER).as_bytes());
+    let part = BASE64_STANDARD.encode(wrap(INNER).as_bytes());
     let mime = format!(
         "Content-Type: multipart/mixed; boundary=b\n\n--b\nContent-Transfer-Encoding: base64\n\n{part}\n\n--b--\n"
     );

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::cluster::ClusterVersion;
-use crate::fleet::rollout::{
-    Change, Group, Records, Refusal, Request, Response, RolloutStep, Verdict,
-};
+use crate::fleet::rollout::legacy::Records;
+use crate::fleet::rollout::{Change, Group, Refusal, Request, Response, RolloutStep, Verdict};
 use crate::store::Store;
 
 /// For each enrolled client, records in which it is the only host. Without a halt there, its hook would apply a bad state

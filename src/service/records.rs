@@ -12,10 +12,11 @@ use super::rollout_rights::{
 use super::{Refused, Service, unix_time};
 use crate::access::{Need, Principal};
 use crate::api::Api;
+use crate::fleet::rollout::legacy::TurnQueue;
 use crate::fleet::rollout::{
     Cause, Change, DrainOrder, Gap, Group, HookFacts, HostDrains, HostStep, OUTPUT_BYTES_MAX,
     Obstacle, Overview, OwnRecords, QueuePlace, REBOOT_LOCK, RebootRequest, Refusal, Response,
-    RolloutQuery, RolloutStep, StepOrigin, TurnQueue, Verdict, View, to_service_keys,
+    RolloutQuery, RolloutStep, StepOrigin, Verdict, View, to_service_keys,
 };
 use crate::host::stderr::escape_controls;
 use crate::membership::reports::Reports;

@@ -7,7 +7,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::Service;
-use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnQueue, TurnWatch};
+use crate::fleet::rollout::legacy::TurnQueue;
+use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnWatch};
 
 /// The shortest time between two evaluations. Each costs in proportion to the hosts, so a burst of steps shares one.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);

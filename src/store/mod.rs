@@ -65,7 +65,7 @@ use bytes::Bytes;
 use crate::access::Rules;
 use crate::access::hosts::Hosts;
 use crate::cluster::{ClusterVersion, Member, MemberId};
-use crate::fleet::rollout::Records;
+use crate::fleet::rollout::legacy::Records;
 use state::alarms::Alarms;
 use state::applied::Applied;
 use state::counters::Counters;

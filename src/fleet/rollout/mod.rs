@@ -1,30 +1,21 @@
-//! Rollouts and drains: the replicated records and their rules. Pure.
+//! Rollouts, drains and reboots: their messages, their replicated records and their rules. Nothing here does IO.
 //!
-//! - `step`: the messages between a host and the cluster, about the states of `view`.
-//! - `turns`: the rules of one rollout. `records`: all rollouts and drains, and their changes in the log.
-//! - From cluster version 5 on: `news` has the further messages, `additions` the records, `rule` the changes, and `standing` the steps of a hook.
-//!   `queue` decides who may go out, with the services of `instances`.
-//! - `overview`: the records as the API shows them. `semaphore`: the value of the reboot lock.
+//! - `step` and `news` have the messages between a host and the cluster, and `view` identifies a version of the keys.
+//! - `change` has the requests that change records, and `overview` has the records as the API shows them.
+//! - `legacy` has the records and rules of cluster versions 4 and 5.
+//! - `instances` groups announced keys into services, and `semaphore` is the value of the reboot lock.
 
-mod additions;
 pub(crate) mod advice;
+mod change;
 mod instances;
+pub(crate) mod legacy;
 mod news;
 mod overview;
-mod queue;
-mod records;
-mod rule;
-#[cfg(test)]
-mod rule_tests;
 pub(crate) mod semaphore;
-mod standing;
 mod step;
-#[cfg(test)]
-pub(crate) mod tests;
-mod turns;
 mod view;
 
-pub(crate) use additions::{HaltDetail, HookStanding, HostAbsence, QueueTicket, QueuedReboot};
+pub(crate) use change::{Change, REASON_MAX, Refusal};
 pub(crate) use instances::{ListAnnounced, to_service_keys};
 pub(crate) use news::{
     HookFacts, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing, RebootRequest, RolloutQuery,
@@ -33,11 +24,8 @@ pub(crate) use news::{
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,
 };
-pub(crate) use queue::TurnQueue;
-pub(crate) use records::{Change, REASON_MAX, Records, Refusal};
 pub(crate) use step::{
     Cause, Condition, DrainOrder, HostStep, Obstacle, Order, Phase, REBOOT_LOCK, Request, Response,
     RolloutStep, Verdict,
 };
-pub(crate) use turns::{Halt, Rank, Registration, Rollout};
 pub(crate) use view::{Gap, Group, View};

@@ -2,7 +2,8 @@
 
 use crate::access::ranges::KeyRange;
 use crate::cluster::ClusterVersion;
-use crate::fleet::rollout::{Change, Overview, Records, Refusal, TurnQueue, Verdict};
+use crate::fleet::rollout::legacy::{Records, TurnQueue};
+use crate::fleet::rollout::{Change, Overview, Refusal, Verdict};
 use crate::store::{Action, Code, Error, Event, Path, Store};
 
 /// The largest number of keys of one directory that are examined for the instances of a service.

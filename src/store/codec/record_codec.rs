@@ -11,9 +11,9 @@ use super::rule_codec::{
     texts,
 };
 use crate::api::Api;
+use crate::fleet::rollout::legacy::{Halt, HookStanding, Rank, Records, Registration, Rollout};
 use crate::fleet::rollout::{
-    Change, Condition, Group, Halt, HookFacts, HookStanding, Phase, Rank, RebootRequest, Records,
-    Registration, Request, Rollout, RolloutStep, StepOrigin,
+    Change, Condition, Group, HookFacts, Phase, RebootRequest, Request, RolloutStep, StepOrigin,
 };
 use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_RECORDS;

@@ -4,10 +4,10 @@ use super::access_codec::text;
 use super::record_fields::{
     CAUSES, map, optional, put_optional, put_text, put_variant, put_view, variant, view,
 };
-use crate::fleet::rollout::{
-    HaltDetail, HookFacts, HookStanding, HostAbsence, QueueTicket, QueuedReboot, Records,
-    StepOrigin, StepTrust,
+use crate::fleet::rollout::legacy::{
+    HaltDetail, HookStanding, HostAbsence, QueueTicket, QueuedReboot, Records,
 };
+use crate::fleet::rollout::{HookFacts, StepOrigin, StepTrust};
 use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 
 const TRUSTS: &[StepTrust] = &[StepTrust::Unproven, StepTrust::Open, StepTrust::Proven];

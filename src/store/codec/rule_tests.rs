@@ -3,7 +3,8 @@
 use data_encoding::HEXLOWER;
 
 use super::record_codec::{decode_record_change, encode_record_change, put_records, records};
-use crate::fleet::rollout::tests::{group, view};
+use crate::fleet::rollout::legacy::tests::{group, view};
+use crate::fleet::rollout::legacy::*;
 use crate::fleet::rollout::*;
 use crate::store::encoding::binary::Reader;
 

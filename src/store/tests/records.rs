@@ -139,7 +139,10 @@ fn a_turn_has_a_holder_from_cluster_version_5_on() {
     let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
     assert_eq!(decoded.records(), store.records());
     // Format 1 has the holder too.
-    let (mut plain, mut records) = (crate::fleet::rollout::Records::default(), Vec::new());
+    let (mut plain, mut records) = (
+        crate::fleet::rollout::legacy::Records::default(),
+        Vec::new(),
+    );
     for change in &changes[..2] {
         plain.apply(change).expect("valid");
     }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::machine::PRECEDENCE_MAX;
 use super::*;
-use crate::fleet::rollout::tests::*;
+use crate::fleet::rollout::legacy::tests::*;
+use crate::fleet::rollout::legacy::*;
 use crate::fleet::rollout::*;
 
 fn target(state: &str) -> Target {

@@ -6,7 +6,8 @@ use super::{
     BREAKS, BTreeMap, BTreeSet, Duration, Finished, Instant, Random, SEEDS, TIMEOUT, Value, name,
 };
 use crate::agent::rollout::{Action, Machine, Options, Outcome, Progress, Target};
-use crate::fleet::rollout::tests::{group, view};
+use crate::fleet::rollout::legacy::tests::{group, view};
+use crate::fleet::rollout::legacy::*;
 use crate::fleet::rollout::*;
 
 mod cluster;

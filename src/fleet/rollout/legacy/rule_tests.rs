@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::instances::ServicePattern;
 use super::queue::OVERTAKEN_MAX;
 use super::tests::view;
 use super::*;
+use crate::fleet::rollout::instances::ServicePattern;
+use crate::fleet::rollout::*;
 
 /// Records, with the circumstances of the next steps.
 #[derive(Default)]

@@ -1,12 +1,12 @@
 //! The changes of the records from cluster version 5 on, where turns, reboots and drains share one queue.
 
 use super::queue::{OVERTAKEN_MAX, WaiterId};
-use super::records::{RECORDS_MAX, check_drain};
 use super::standing::RuledStep;
-use super::{
-    Cause, Change, Group, HostAbsence, ListAnnounced, Obstacle, Phase, QueueTicket, QueuedReboot,
-    Rank, RebootRequest, Records, Refusal, Registration, RolloutStep, StepOrigin, StepTrust,
-    TurnQueue, Verdict, to_service_keys,
+use super::{HostAbsence, QueueTicket, QueuedReboot, Rank, Records, Registration, TurnQueue};
+use crate::fleet::rollout::change::{RECORDS_MAX, check_drain};
+use crate::fleet::rollout::{
+    Cause, Change, Group, ListAnnounced, Obstacle, Phase, RebootRequest, Refusal, RolloutStep,
+    StepOrigin, StepTrust, Verdict, to_service_keys,
 };
 
 impl Records {

@@ -1,8 +1,8 @@
 //! The steps of a hook from cluster version 5 on: their effect on its registration and on the halt.
 
-use super::{
-    Condition, Halt, HaltDetail, HookFacts, HookStanding, Obstacle, Phase, QueueTicket, Rank,
-    Registration, Request, Rollout, RolloutStep, StepOrigin, View, to_service_keys,
+use super::{Halt, HaltDetail, HookStanding, QueueTicket, Rank, Registration, Rollout};
+use crate::fleet::rollout::{
+    Condition, HookFacts, Obstacle, Phase, Request, RolloutStep, StepOrigin, View, to_service_keys,
 };
 
 /// The number of renderings for which a rollout remembers that they have passed the hold.

@@ -6,11 +6,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::instances::{ListAnnounced, ServicePattern};
-use super::{
-    Cause, Group, Obstacle, OutCause, Phase, QueuePlace, QueueTicket, Rank, Records, Registration,
-    Rollout, TurnNews,
-};
+use super::{QueueTicket, Rank, Records, Registration, Rollout};
+use crate::fleet::rollout::instances::{ListAnnounced, ServicePattern};
+use crate::fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, QueuePlace, TurnNews};
 
 /// The number of later waiters that may pass a blocked one. With none, a hook of the whole fleet would slow down all others.
 pub(super) const OVERTAKEN_MAX: u8 = 8;

@@ -3,7 +3,8 @@
 
 use imbl::OrdMap;
 
-use super::{Condition, HaltDetail, HookStanding, Obstacle, Phase, Request, RolloutStep, View};
+use super::{HaltDetail, HookStanding};
+use crate::fleet::rollout::{Condition, Obstacle, Phase, Request, RolloutStep, View};
 
 /// The place of a host in the order of turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,9 @@
 //! The rules, case by case.
 
-use super::records::{REASON_MAX, RECORDS_MAX, ROLLOUTS_OF_HOST_MAX};
 use super::*;
 use crate::api::Api;
+use crate::fleet::rollout::change::{REASON_MAX, RECORDS_MAX, ROLLOUTS_OF_HOST_MAX};
+use crate::fleet::rollout::*;
 
 pub(crate) fn group() -> Group {
     Group {

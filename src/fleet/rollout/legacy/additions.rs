@@ -1,6 +1,6 @@
 //! The records that cluster version 5 adds.
 
-use super::{Cause, StepTrust, View};
+use crate::fleet::rollout::{Cause, StepTrust, View};
 
 /// The part of a registration that cluster version 5 adds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

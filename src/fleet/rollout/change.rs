@@ -1,0 +1,190 @@
+//! The requests that change rollouts and drains, with their limits and the reasons for refusing them.
+//!
+//! The legacy rules check these limits when they replay the log, so the limits must not change.
+
+use super::instances::KEYS_MAX;
+use super::{
+    Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RolloutStep, StepOrigin,
+};
+
+/// The largest number of registrations, and of drains.
+pub(super) const RECORDS_MAX: usize = 20_000;
+
+/// The largest number of rollouts of one host.
+pub(super) const ROLLOUTS_OF_HOST_MAX: usize = 256;
+
+/// The longest reason, in characters.
+pub(crate) const REASON_MAX: usize = 256;
+
+const NAME_BYTES_MAX: usize = 255;
+const KEY_BYTES_MAX: usize = 1024;
+const DIGEST_BYTES_MAX: usize = 64;
+
+/// A change of the records, as it is in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a log entry boxes the whole change"
+)]
+pub(crate) enum Change {
+    Step {
+        group: Group,
+        host: String,
+        /// The run of the host's daemon that sent it. From cluster version 5 on.
+        instance: Option<u64>,
+        request: Request,
+        /// From cluster version 5 on.
+        origin: Option<StepOrigin>,
+    },
+    Resume {
+        group: Group,
+        seen: u64,
+    },
+    Release {
+        group: Group,
+        host: String,
+        seen: u64,
+    },
+    /// Begins a drain or, without a reason, ends it.
+    Drain {
+        host: String,
+        cause: Cause,
+        reason: Option<String>,
+        seen: u64,
+        /// The host's announced keys; none below cluster version 5, and if the caller is not proven.
+        services: Option<Vec<String>>,
+    },
+    /// Removes a host's registrations and drains. Its halts stay while the rollout has other hosts.
+    Forget(String),
+    Reboot(RebootRequest),
+    /// Ends all that a host holds up.
+    ReleaseHost {
+        host: String,
+        seen: u64,
+    },
+    /// Asks the hosts of a rollout to confirm their files.
+    Probe(Group),
+    /// Records that the services of a host are back after a drain.
+    Return {
+        host: String,
+        seen: u64,
+    },
+    /// Adds services to those of a drained host.
+    NoteServices {
+        host: String,
+        services: Vec<String>,
+    },
+}
+
+impl Change {
+    pub(crate) fn needs_version_5(&self) -> bool {
+        match self {
+            Self::Step {
+                instance,
+                origin,
+                request,
+                ..
+            } => {
+                instance.is_some()
+                    || origin.is_some()
+                    || matches!(request.step, RolloutStep::Unable { .. })
+            }
+            Self::Drain { services, .. } => services.is_some(),
+            Self::Resume { .. } | Self::Release { .. } | Self::Forget(_) => false,
+            Self::Reboot(_)
+            | Self::ReleaseHost { .. }
+            | Self::Probe(_)
+            | Self::Return { .. }
+            | Self::NoteServices { .. } => true,
+        }
+    }
+}
+
+/// The reason for refusing a change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "rollouts and drains need cluster version 4: upgrade all members, then see etcdctl cluster-version"
+    )]
+    Unsupported,
+    #[error("{0} must have 1 to {1} bytes, and no control characters")]
+    InvalidName(&'static str, usize),
+    #[error("a reason must have at most {REASON_MAX} characters")]
+    LongReason,
+    #[error("at-once must be at least 1, and a failure needs the phase of one")]
+    InvalidStep,
+    #[error(
+        "the limit of {RECORDS_MAX} registrations or drains, or of {ROLLOUTS_OF_HOST_MAX} rollouts of one host, is reached; \
+         etcdctl host forget removes those of a host"
+    )]
+    TooMany,
+    #[error(
+        "no single permission of the hook's user covers all keys of {0}, so it could miss a halt: grant it {1}, and restart the hook"
+    )]
+    Unreadable(String, String),
+    #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
+    Unknown,
+    #[error(
+        "several daemons run under the name {0}, and would go down together: give each host its own -name"
+    )]
+    Copied(String),
+    #[error(
+        "this request needs cluster version 5: upgrade all members, then see etcdctl cluster-version"
+    )]
+    OldVersion,
+    #[error("a step may name {KEYS_MAX} keys, and have {OUTPUT_BYTES_MAX} bytes of output")]
+    LargeStep,
+    #[error(
+        "root on {0} has registered this hook, so no other user may act for it: run it as root, or end the registration by removing its `rollout` once"
+    )]
+    Unproven(String),
+}
+
+pub(super) fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Refusal> {
+    check_name("the name of a host", host, NAME_BYTES_MAX)?;
+    check_name("the name of a hook", &group.hook, NAME_BYTES_MAX)?;
+    check_name("the key of a rollout", &group.key, KEY_BYTES_MAX)?;
+    if let Some(view) = request.step.view() {
+        check_name("a digest", &view.state, DIGEST_BYTES_MAX)?;
+        check_name("a digest", &view.content, DIGEST_BYTES_MAX)?;
+    }
+    request.hook.as_ref().map_or(Ok(()), check_hook)?;
+    match &request.step {
+        _ if request.at_once == 0 => Err(Refusal::InvalidStep),
+        RolloutStep::Failed { phase, .. } if !phase.is_failure() => Err(Refusal::InvalidStep),
+        RolloutStep::Failed { reason, .. } | RolloutStep::Unable { reason, .. } => {
+            check_reason(reason)
+        }
+        RolloutStep::Applied { .. } | RolloutStep::Ask { .. } | RolloutStep::Leave => Ok(()),
+    }
+}
+
+fn check_hook(hook: &HookFacts) -> Result<(), Refusal> {
+    if hook.keys.len() > KEYS_MAX || hook.output.len() > OUTPUT_BYTES_MAX {
+        return Err(Refusal::LargeStep);
+    }
+    for (what, text) in [
+        ("a digest", &hook.file),
+        ("the name of a step", &hook.failed_step),
+    ] {
+        if !text.is_empty() {
+            check_name(what, text, DIGEST_BYTES_MAX)?;
+        }
+    }
+    (hook.keys.iter()).try_for_each(|key| check_name("the key of a hook", key, KEY_BYTES_MAX))
+}
+
+pub(super) fn check_drain(host: &str, reason: Option<&str>) -> Result<(), Refusal> {
+    check_name("the name of a host", host, NAME_BYTES_MAX)?;
+    reason.map_or(Ok(()), check_reason)
+}
+
+fn check_name(what: &'static str, name: &str, bytes_max: usize) -> Result<(), Refusal> {
+    let is_valid = (1..=bytes_max).contains(&name.len()) && !name.contains(char::is_control);
+    (is_valid.then_some(())).ok_or(Refusal::InvalidName(what, bytes_max))
+}
+
+fn check_reason(reason: &str) -> Result<(), Refusal> {
+    let is_valid = reason.chars().nth(REASON_MAX).is_none();
+    is_valid.then_some(()).ok_or(Refusal::LongReason)
+}
